@@ -1,7 +1,7 @@
 //! Why a command failed, said to people or to programs.
 
 use std::fmt;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use flota_core::config::ConfigError;
@@ -9,6 +9,7 @@ use flota_tokio::{ConnectError, Stopped};
 use serde::Serialize;
 
 use crate::output::{self, Style};
+use crate::sink::STDERR;
 
 /// The result of a command.
 pub(crate) type Outcome = Result<End, Failure>;
@@ -80,8 +81,7 @@ impl Failure {
             return ExitCode::SUCCESS;
         }
         let text = if json { self.json() } else { self.human(io::stderr().is_terminal()) };
-        // Nobody is left to be told that this cannot be said.
-        let _ = io::stderr().write_all(text.as_bytes());
+        STDERR.log_final(text.into_bytes());
         ExitCode::from(if self.code == "usage" { 2 } else { 1 })
     }
 

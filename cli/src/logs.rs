@@ -16,6 +16,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::args::LogArgs;
 use crate::error::Failure;
 use crate::output::{self, Style, one_line};
+use crate::sink::STDERR;
 
 /// Warnings unless the flags or `RUST_LOG` say otherwise; flags come first.
 pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
@@ -35,7 +36,7 @@ pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
     };
     let style = Style::for_stream(std::io::stderr().is_terminal());
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(|| &*STDERR)
         .with_ansi(style.colours())
         .with_target(false)
         .without_time();

@@ -25,6 +25,7 @@ mod push;
 mod send;
 mod serve;
 mod signal;
+mod sink;
 mod subscribe;
 mod tail;
 mod topic;
@@ -34,6 +35,7 @@ mod watch;
 use std::future::Future;
 use std::io;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
@@ -41,7 +43,16 @@ use clap::{CommandFactory, Parser};
 use crate::args::{Cli, Command};
 use crate::error::{End, Failure, Outcome};
 
+/// How long the exit waits for a reader of standard error that accepts nothing.
+const LOG_FLUSH: Duration = Duration::from_secs(5);
+
 fn main() -> ExitCode {
+    let code = parse_and_run();
+    sink::STDERR.flush(LOG_FLUSH);
+    code
+}
+
+fn parse_and_run() -> ExitCode {
     let given = args::with_discover_joined(std::env::args_os());
     let cli = match Cli::try_parse_from(&given) {
         Ok(cli) => cli,

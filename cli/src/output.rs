@@ -9,9 +9,14 @@ use anstyle::{AnsiColor, Color};
 use serde::{Serialize, Serializer};
 
 use crate::error::Failure;
+use crate::sink::STDERR;
+
+/// How long output waits for earlier log lines, so that both appear in order on a shared terminal.
+const LOG_ORDER: Duration = Duration::from_millis(100);
 
 /// Writes bytes to standard output.
 pub(crate) fn write(bytes: &[u8]) -> Result<(), Failure> {
+    STDERR.flush(LOG_ORDER);
     let mut out = io::stdout().lock();
     out.write_all(bytes)
         .and_then(|()| out.flush())
@@ -92,9 +97,9 @@ pub(crate) fn count(number: u64, what: &str) -> String {
     format!("{number} {what}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Writes to standard error. Whoever closed it does not read it.
+/// Writes to standard error without blocking.
 pub(crate) fn show(text: fmt::Arguments<'_>) {
-    let _ = io::stderr().write_fmt(text);
+    STDERR.log(text.to_string().into_bytes());
 }
 
 /// A line on a terminal's standard error that says how far something long has come.

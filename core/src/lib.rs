@@ -129,6 +129,7 @@ pub mod reply;
 pub mod rng;
 pub mod router;
 pub mod script;
+mod session;
 pub mod stats;
 mod subs;
 #[cfg(feature = "std")]

@@ -6,7 +6,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::Server;
 use super::place::{Clock, Found, Missed, Place};
 use super::seen::{MessageName, Ring, Seen};
 use crate::config::Endpoint;
@@ -18,6 +17,7 @@ use crate::op::Listen;
 use crate::output::{Event, Gap, Heard};
 use crate::reply::{Entries, StreamId};
 use crate::rng::Seed;
+use crate::session::{Identity, StoreMatch};
 use crate::time::Mono;
 use crate::topic::LEAST_KEPT;
 
@@ -47,7 +47,7 @@ pub(super) struct Listener {
 /// A listener's place on one data set.
 #[derive(Debug)]
 struct Spot {
-    server: Server,
+    server: Identity,
     stage: Stage,
     place: Option<Place>,
     ring: Ring,
@@ -103,27 +103,28 @@ impl Listener {
     pub(super) fn meet(
         &mut self,
         broker: BrokerId,
-        server: &Server,
+        server: &Identity,
         is_left: impl Fn(BrokerId) -> bool,
         cx: &mut Cx<'_>,
     ) {
         if let Some(spot) = self.here.get_mut(broker) {
-            if spot.server.is_same_data(server) {
-                spot.server.store = server.store.clone();
+            if spot.server.compare(server) == StoreMatch::Same {
+                spot.server.update_store_id(server);
                 return self.look_at_refused(broker);
             }
             let place = spot.place.filter(|place| place.id() > StreamId::MIN);
             self.part(broker);
             if let Some(place) = place {
                 let missed = Missed { after: place.id(), before: None, count: None, forgotten: true };
-                self.tell_missed(server.at.clone(), missed, cx);
+                self.tell_missed(server.endpoint().clone(), missed, cx);
             }
         }
-        let moved = self.here.iter().find(|(other, spot)| is_left(*other) && spot.server.is_same_data(server));
+        let moved =
+            self.here.iter().find(|(other, spot)| is_left(*other) && spot.server.compare(server) == StoreMatch::Same);
         if let Some(other) = moved.map(|(other, _)| other) {
             self.part(other);
         }
-        let known = self.gone.iter().position(|spot| spot.server.is_same_data(server));
+        let known = self.gone.iter().position(|spot| spot.server.compare(server) == StoreMatch::Same);
         let mut spot = known.and_then(|at| self.gone.remove(at)).unwrap_or_else(|| Spot {
             server: server.clone(),
             stage: Stage::New,
@@ -132,8 +133,8 @@ impl Listener {
             check: None,
             asked: None,
         });
-        spot.server.store = server.store.clone();
-        spot.server.at = server.at.clone();
+        spot.server.update_store_id(server);
+        spot.server.set_endpoint(server.endpoint().clone());
         self.here.insert(broker, spot);
     }
 
@@ -254,7 +255,7 @@ impl Listener {
                 } else if cx.mutant(Mutant::BackUnnoticed) {
                     None
                 } else {
-                    place.resume(found, clock, is_same_process(&spot.server.run, run))
+                    place.resume(found, clock, is_same_process(spot.server.run_id(), run))
                 }
             }
             (None, _) => {
@@ -268,8 +269,8 @@ impl Listener {
                 missed
             }
         };
-        spot.server.run = run.clone();
-        let at = spot.server.at.clone();
+        spot.server.set_run_id(run.clone());
+        let at = spot.server.endpoint().clone();
         if let Some(missed) = missed.filter(|_| !cx.mutant(Mutant::GapUnsaid)) {
             self.tell_missed(at, missed, cx);
         }

@@ -21,12 +21,12 @@ use alloc::vec::Vec;
 
 use self::listener::Listener;
 use self::reader::Reader;
-use crate::config::Endpoint;
 use crate::effect::{Cx, Effect};
 use crate::id::{BrokerId, ListenerId, Slab, SubId, Table};
 use crate::op::{Listen, Reject, Rejected, Stale};
 use crate::reply::Reply;
 use crate::rng::Seed;
+use crate::session::{Identity, StoreMatch};
 
 /// What was asked, so that an answer finds its way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,15 +39,6 @@ pub(crate) enum Question {
     Read,
     /// Whether a read that waits was woken; on the command lane.
     Wake,
-}
-
-/// What a listener needs to know about a broker.
-#[derive(Clone, Debug)]
-pub(crate) struct Server {
-    pub(crate) store: Arc<str>,
-    /// The server process; empty if it does not say.
-    pub(crate) run: Arc<str>,
-    pub(crate) at: Endpoint,
 }
 
 /// All listeners, and the connections on which they listen.
@@ -131,13 +122,13 @@ impl Broadcasts {
 
     // ---- what brokers do ----
 
-    pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, server: Server, cx: &mut Cx<'_>) {
+    pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, server: Identity, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else {
             self.readers.insert(broker, Reader::new(broker, server.clone(), cx));
             return self.meet(broker, &server, cx);
         };
         reader.ready = true;
-        let is_other = !reader.server.is_same_data(&server);
+        let is_other = reader.server.compare(&server) != StoreMatch::Same;
         reader.server = server.clone();
         if is_other {
             // The connection leads to what is gone.
@@ -147,7 +138,7 @@ impl Broadcasts {
         self.meet(broker, &server, cx);
     }
 
-    fn meet(&mut self, broker: BrokerId, server: &Server, cx: &mut Cx<'_>) {
+    fn meet(&mut self, broker: BrokerId, server: &Identity, cx: &mut Cx<'_>) {
         let readers = &self.readers;
         let is_left = |other: BrokerId| other != broker && readers.get(other).is_none_or(|reader| !reader.ready);
         for (_, listener) in self.listeners.iter_mut() {
@@ -259,13 +250,5 @@ impl Broadcasts {
                 self.dirty.push(broker);
             }
         }
-    }
-}
-
-impl Server {
-    /// Whether both have one data set: by its name, or by the process, which may have been unable to name it at first.
-    fn is_same_data(&self, other: &Self) -> bool {
-        let same = |a: &str, b: &str| !a.is_empty() && a == b;
-        same(&self.store, &other.store) || same(&self.run, &other.run)
     }
 }

@@ -14,7 +14,7 @@ use core::time::Duration;
 
 use super::listener::Stage;
 use super::place::Found;
-use super::{Broadcasts, Question, Server};
+use super::{Broadcasts, Question};
 use crate::command::{Arg, By, Command, Eval, Read};
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, ListenerId, SubId};
@@ -22,6 +22,7 @@ use crate::key::Key;
 use crate::output::{Event, Warning};
 use crate::reply::{Entries, ErrorClass, ErrorReply, Reply, StreamId};
 use crate::script::Script;
+use crate::session::Identity;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
@@ -46,7 +47,7 @@ const SURVEY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Reader {
-    pub(super) server: Server,
+    pub(super) server: Identity,
     /// The command lane is up.
     pub(super) ready: bool,
     /// The connection for reading is up.
@@ -79,7 +80,7 @@ struct Outstanding {
 }
 
 impl Reader {
-    pub(super) fn new(broker: BrokerId, server: Server, cx: &mut Cx<'_>) -> Self {
+    pub(super) fn new(broker: BrokerId, server: Identity, cx: &mut Cx<'_>) -> Self {
         Self {
             server,
             ready: true,
@@ -188,7 +189,7 @@ impl Broadcasts {
             self.look_anew(broker, number, asked, cx);
             return self.rest(broker, "finding the end of a channel (EVAL)", error, cx);
         }
-        let run = reader.server.run.clone();
+        let run = reader.server.run_id().clone();
         let mut items = reply.view().items();
         let now_ms = items.as_mut().and_then(|items| u64::try_from(items.next()?.as_int()?).ok());
         let (mut refused, mut unanswered) = (None, Vec::new());
@@ -363,7 +364,8 @@ impl Broadcasts {
 
     fn tell_refused(&self, broker: BrokerId, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get(broker) {
-            let warning = Warning::Refused { broker: reader.server.at.clone(), what, error: error.text().to_string() };
+            let warning =
+                Warning::Refused { broker: reader.server.endpoint().clone(), what, error: error.text().to_string() };
             cx.event(Event::Warning(warning.into()));
         }
     }

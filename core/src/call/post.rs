@@ -18,8 +18,7 @@ use super::envelope::Envelope;
 use super::server::{Asked, Held, Server, Task, tell};
 use super::{CHANNEL, REPLY_TTL, REQUEST_TTL, Service, minute};
 use crate::command::{Arg, By, Command, Eval};
-use crate::config::Endpoint;
-use crate::effect::{Client, Cx, Effect, Route};
+use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::key::Key;
 use crate::list::OnList;
@@ -28,8 +27,8 @@ use crate::op::Settled;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::{Entries, ErrorClass, ErrorReply, Reply};
 use crate::script::Script;
+use crate::session::{Contact, Session};
 use crate::time::{Mono, Wall};
-use crate::topic::consumer::Contact;
 use crate::topic::producer::is_passing;
 
 /// The most requests that are taken at once.
@@ -60,16 +59,10 @@ const SKEW_MS: i64 = 30_000;
 #[derive(Debug)]
 pub(super) struct Post {
     pub(super) broker: BrokerId,
-    at: Endpoint,
-    /// The server process, as far as it says.
-    run: Arc<str>,
+    pub(super) session: Session,
     /// What is in hand lies under this name there.
     name: Arc<str>,
     held: Key,
-    /// The command lane is up.
-    ready: bool,
-    /// The post's own connection is up.
-    pub(super) lane: bool,
     /// It refused something, and is left alone for a moment.
     pub(super) resting: bool,
     /// There are more requests than the next one, or nobody has looked yet.
@@ -79,8 +72,6 @@ pub(super) struct Post {
     /// The last look found several requests.
     busy: bool,
     read: Option<Read>,
-    /// The connection of a read that has no answer: it may take something yet.
-    lost_client: Option<Client>,
     lost: Lost,
     pub(super) words: Vec<Word>,
     /// What it was told and has not answered, by the number of the command: a script that the server had forgotten is
@@ -130,20 +121,18 @@ pub(super) enum What {
 
 impl Post {
     pub(super) fn new(broker: BrokerId, contact: &Contact, name: &Arc<str>, service: &Service) -> Self {
+        let mut session = Session::new(contact);
+        session.on_ready(contact);
         Self {
             broker,
-            at: contact.at.clone(),
-            run: contact.run.clone(),
+            session,
             name: name.clone(),
             held: service.held(name),
-            ready: true,
-            lane: false,
             resting: false,
             found: true,
             looked: None,
             busy: false,
             read: None,
-            lost_client: None,
             lost: Lost::Nothing,
             words: Vec::new(),
             said: BTreeMap::new(),
@@ -153,20 +142,9 @@ impl Post {
     }
 
     pub(super) fn on_ready(&mut self, contact: &Contact) {
-        self.at = contact.at.clone();
-        self.run = contact.run.clone();
-        self.ready = true;
+        self.session.on_ready(contact);
         self.resting = false;
         self.found = true;
-    }
-
-    pub(super) fn on_unready(&mut self) {
-        self.ready = false;
-    }
-
-    pub(super) fn on_lane_lost(&mut self, client: Option<Client>) {
-        self.lane = false;
-        self.lost_client = client.or(self.lost_client.take());
     }
 
     /// No answer will come. How much room that frees.
@@ -206,7 +184,7 @@ impl Post {
     /// is held.
     pub(super) fn has_left(&self) -> bool {
         let is_told = self.lost == Lost::Nothing && (self.left || self.looked.is_none());
-        !self.ready || (self.read.is_none() && self.owes_nothing() && is_told)
+        !self.session.is_ready() || (self.read.is_none() && self.owes_nothing() && is_told)
     }
 
     fn owes_nothing(&self) -> bool {
@@ -214,7 +192,11 @@ impl Post {
     }
 
     fn may_read(&self) -> bool {
-        self.ready && self.lane && self.read.is_none() && !self.resting && self.lost == Lost::Nothing
+        self.session.is_ready()
+            && self.session.is_read_ready()
+            && self.read.is_none()
+            && !self.resting
+            && self.lost == Lost::Nothing
     }
 
     /// Nobody will hear what came of verdicts there.
@@ -411,7 +393,7 @@ impl Server {
         post.resting = true;
         let broker = post.broker;
         if class != ErrorClass::Oom {
-            let (broker, error) = (post.at.clone(), error.text().into());
+            let (broker, error) = (post.session.endpoint().clone(), error.text().into());
             let what = "taking requests";
             cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
@@ -431,7 +413,7 @@ impl Server {
 impl Server {
     /// Tells brokers what they have not heard yet.
     pub(super) fn speak(&mut self, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        for post in self.posts.iter_mut().filter(|post| post.ready) {
+        for post in self.posts.iter_mut().filter(|post| post.session.is_ready()) {
             let mut words = core::mem::take(&mut post.words);
             while !words.is_empty() {
                 let rest = words.split_off(at_once(&words));
@@ -448,7 +430,9 @@ impl Server {
                 post.said.insert(post.commands, said);
             }
             // First of all: a read that hangs must not take anything after its list was looked through.
-            if let Some(lost) = post.lost_client.take().filter(|lost| lost.is_of(&post.run)) {
+            if let Some(lost) =
+                post.session.take_stale_client().filter(|lost| lost.is_of(post.session.identity().run_id()))
+            {
                 post.send(Command::Kill(lost.id), Route::Discard, cx);
             }
             let is_leaving = self.stop.is_some() && self.held == 0 && !post.left && post.owes_nothing();
@@ -473,7 +457,7 @@ impl Server {
             // It refuses everything for now, and is told again when it does not.
             Reply::Error(error) if is_passing(error.class()) => return post.words.extend(words),
             Reply::Error(error) => {
-                let (broker, error) = (post.at.clone(), error.text().to_string());
+                let (broker, error) = (post.session.endpoint().clone(), error.text().to_string());
                 let what = "answering requests";
                 cx.event(Event::Warning(Warning::Refused { broker, what, error: error.clone() }.into()));
                 Settled::Lost(error)
@@ -497,7 +481,7 @@ impl Server {
         }
         post.lost = Lost::Nothing;
         if let Reply::Error(error) = reply {
-            let (broker, error) = (post.at.clone(), error.text().into());
+            let (broker, error) = (post.session.endpoint().clone(), error.text().into());
             let what = "giving back requests whose delivery was lost";
             cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }

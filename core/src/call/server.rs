@@ -19,9 +19,9 @@ use crate::key::Key;
 use crate::op::{Rejected, Settled, Stale, Verdict};
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
+use crate::session::Contact;
 use crate::subs::{Agenda, Subs};
 use crate::time::Mono;
-use crate::topic::consumer::Contact;
 
 /// What a server asked for, so that an answer finds its way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -223,9 +223,9 @@ impl Servers {
         server.posts.push(Post::new(broker, contact, &name, &server.spec.service));
     }
 
-    pub(crate) fn on_broker_unready(&mut self, broker: BrokerId) {
+    pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
         self.brokers.remove(broker);
-        self.posts_of(broker).for_each(Post::on_unready);
+        self.posts_of(broker).for_each(|post| post.session.on_unready(now));
         self.subs.mark_all();
     }
 
@@ -250,14 +250,14 @@ impl Servers {
 
     pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
         if let Some(post) = self.post(sub, broker) {
-            post.lane = true;
+            post.session.on_read_ready();
             self.subs.mark(sub);
         }
     }
 
     pub(crate) fn on_reader_lost(&mut self, sub: SubId, broker: BrokerId, client: Option<Client>) {
         if let Some(post) = self.post(sub, broker) {
-            post.on_lane_lost(client);
+            post.session.on_read_lost(client);
             self.subs.mark(sub);
         }
     }

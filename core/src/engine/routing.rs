@@ -3,13 +3,12 @@
 use alloc::string::ToString;
 
 use super::{Engine, Life};
-use crate::broadcast::Server;
 use crate::effect::{Answered, Effect, Route};
 use crate::id::{BrokerId, SubId};
 use crate::mutant::Mutant;
 use crate::output::Unready;
 use crate::reply::Reply;
-use crate::topic::consumer::Contact;
+use crate::session::{Contact, Identity};
 
 /// Effects that one input may cause at most. Each settles something, so there is an end; a loop is a bug of ours.
 const STEPS: usize = 1 << 24;
@@ -201,8 +200,7 @@ impl Engine {
     fn on_ready(&mut self, broker: BrokerId) {
         let Some(facts) = self.links.facts(broker).cloned() else { return };
         let Some(at) = self.links.endpoint(broker).cloned() else { return };
-        // Until the data set could be named, the server process stands in for it.
-        let store = if facts.store.is_empty() { facts.run_id.clone() } else { facts.store };
+        let identity = Identity::new(facts.store, facts.run_id.clone(), at.clone());
         let (fleet, mut cx) = self.lend_fleet();
         if !fleet.on_ready(broker, &facts.run_id, &mut cx) {
             return;
@@ -213,18 +211,15 @@ impl Engine {
             return;
         }
         let (placement, mut cx) = self.lend_placement();
-        placement.on_ready(broker, &store, &mut cx);
+        placement.on_ready(broker, identity.store_id(), &mut cx);
         self.tell_why_no_sends(broker);
         let (producer, mut cx) = self.lend_producer();
         producer.on_ready(broker, at.clone(), &mut cx);
-        self.caller.on_broker_ready(broker, at.clone());
-        let run = facts.run_id.clone();
-        let server = Server { store: store.clone(), run: run.clone(), at: at.clone() };
+        self.caller.on_broker_ready(broker, at);
         let (broadcasts, mut cx) = self.lend_broadcasts();
-        broadcasts.on_broker_ready(broker, server, &mut cx);
-        let (clock_offset_ms, started_ms, logs) = (facts.clock_offset_ms, facts.started_ms, facts.logs);
-        let departed = self.fleet.is_leaving(broker);
-        let contact = Contact { store, at, run, clock_offset_ms, started_ms, logs, departed };
+        broadcasts.on_broker_ready(broker, identity.clone(), &mut cx);
+        let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.logs);
+        contact.set_departed(self.fleet.is_leaving(broker));
         let (consumers, mut cx) = self.lend_consumers();
         consumers.on_broker_ready(broker, contact.clone(), &mut cx);
         let (lists, mut cx) = self.lend_lists();
@@ -276,7 +271,7 @@ impl Engine {
         producer.unpark(broker, &mut cx);
         self.consumers.on_broker_unready(broker, self.now.mono);
         self.lists.on_broker_unready(broker, self.now.mono);
-        self.servers.on_broker_unready(broker);
+        self.servers.on_broker_unready(broker, self.now.mono);
         let (caller, mut cx) = self.lend_caller();
         caller.on_broker_unready(broker, &mut cx);
         let (broadcasts, mut cx) = self.lend_broadcasts();

@@ -19,9 +19,9 @@ use crate::op::{Rejected, Stale, Verdict};
 use crate::output::Event;
 use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
+use crate::session::Contact;
 use crate::subs::{Agenda, Subs};
 use crate::time::Mono;
-use crate::topic::consumer::Contact;
 
 /// What a consumer asked for, so that an answer finds its way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,16 +224,16 @@ impl Lists {
 
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
         self.brokers.remove(broker);
-        self.readers_of(broker).for_each(|reader| reader.on_broker_unready(now));
+        self.readers_of(broker).for_each(|reader| reader.session.on_unready(now));
         self.subs.mark_all();
     }
 
     /// A broker has left the fleet, or is back.
     pub(crate) fn set_departed(&mut self, broker: BrokerId, departed: bool) {
         if let Some(contact) = self.brokers.get_mut(broker) {
-            contact.departed = departed;
+            contact.set_departed(departed);
         }
-        self.readers_of(broker).for_each(|reader| reader.contact.departed = departed);
+        self.readers_of(broker).for_each(|reader| reader.session.set_departed(departed));
         self.subs.mark_all();
     }
 
@@ -255,15 +255,14 @@ impl Lists {
 
     pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
         if let Some(reader) = self.reader_mut(sub, broker) {
-            reader.lane = true;
+            reader.session.on_read_ready();
             self.subs.mark(sub);
         }
     }
 
     pub(crate) fn on_reader_lost(&mut self, sub: SubId, broker: BrokerId, client: Option<Client>) {
         if let Some(reader) = self.reader_mut(sub, broker) {
-            reader.lane = false;
-            reader.lost_client = client.or(reader.lost_client.take());
+            reader.session.on_read_lost(client);
             self.subs.mark(sub);
         }
     }

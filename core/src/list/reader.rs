@@ -16,15 +16,15 @@ use super::lease::Lease;
 use super::settle::{What, Word, tell_of};
 use super::sweep::Sweep;
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::{Client, Cx, Effect, Route};
+use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::mutant::Mutant;
 use crate::op::Settled;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::{Entries, ErrorClass, ErrorReply, Reply};
 use crate::script::Script;
+use crate::session::{Contact, Session, StoreMatch};
 use crate::time::Mono;
-use crate::topic::consumer::{Contact, has_moved};
 
 /// The most messages that one answer brings, and about the most bytes.
 const MOST: u32 = 256;
@@ -39,20 +39,12 @@ const REST: Duration = Duration::from_secs(5);
 pub(super) struct Reader {
     /// Absent while no member has this data set.
     pub(super) broker: Option<BrokerId>,
-    pub(super) contact: Contact,
-    /// The command lane is up.
-    pub(super) ready: bool,
-    /// Since when it is not.
-    away_since: Mono,
-    /// The reader's own connection is up.
-    pub(super) lane: bool,
+    pub(super) session: Session,
     /// It refused something, and is left alone for a moment.
     pub(super) resting: bool,
     /// The last answer brought something, or nobody has looked yet.
     pub(super) found: bool,
     pub(super) read: Option<Read>,
-    /// The connection of a read that has no answer: it may take something yet.
-    pub(super) lost_client: Option<Client>,
     /// Messages in the application's hands.
     pub(super) held: u32,
     /// What became of messages, and the broker has not heard.
@@ -77,17 +69,13 @@ pub(super) struct Read {
 }
 
 impl Reader {
-    fn new(contact: Contact) -> Self {
+    fn new(contact: &Contact) -> Self {
         Self {
             broker: None,
-            contact,
-            ready: false,
-            away_since: Mono::default(),
-            lane: false,
+            session: Session::new(contact),
             resting: false,
             found: true,
             read: None,
-            lost_client: None,
             held: 0,
             words: VecDeque::new(),
             said: BTreeMap::new(),
@@ -97,15 +85,9 @@ impl Reader {
         }
     }
 
-    pub(super) fn on_broker_unready(&mut self, now: Mono) {
-        if core::mem::replace(&mut self.ready, false) {
-            self.away_since = now;
-        }
-    }
-
     /// Whether its data set is no longer where it was, as far as can be told.
     pub(super) fn has_moved(&self, now: Mono) -> bool {
-        self.broker.is_none() || (!self.ready && has_moved(self.contact.departed, now.since(self.away_since)))
+        self.broker.is_none() || self.session.has_moved(now)
     }
 
     /// Whether nothing refers to it any more.
@@ -114,7 +96,7 @@ impl Reader {
     }
 
     fn may_read(&self) -> bool {
-        self.ready && self.lane && self.read.is_none() && !self.resting
+        self.session.is_ready() && self.session.is_read_ready() && self.read.is_none() && !self.resting
     }
 
     /// Whether nothing is known to be left there, as of the last contact.
@@ -132,20 +114,8 @@ impl Reader {
     fn owes_nothing(&self) -> bool {
         let is_moot = |word: &Word| word.what == What::Back || self.broker.is_none();
         let is_there = |word: &Word| matches!(word.place, Place::There(_));
-        let is_found = |word: &Word| !self.ready && word.told.is_none() && is_there(word) && is_moot(word);
+        let is_found = |word: &Word| !self.session.is_ready() && word.told.is_none() && is_there(word) && is_moot(word);
         self.words.iter().all(is_found) && self.said.is_empty()
-    }
-
-    /// What the server's clock says now, if it has said.
-    pub(super) fn set_clock(&mut self, server_ms: Option<i64>, now: Mono) {
-        if let Some(server_ms) = server_ms {
-            self.contact.clock_offset_ms = server_ms.saturating_sub(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX));
-        }
-    }
-
-    /// The server's clock, as it was told last and has gone on since.
-    pub(super) fn server_ms(&self, now: Mono) -> i64 {
-        self.contact.clock_offset_ms.saturating_add(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX))
     }
 }
 
@@ -160,7 +130,10 @@ impl Consumer {
     ) {
         let mut known = self.readers.iter().position(|reader| reader.broker == Some(broker));
         if let Some(at) = known
-            && self.readers.get(at).is_some_and(|reader| reader.contact.is_other(contact))
+            && self
+                .readers
+                .get(at)
+                .is_some_and(|reader| reader.session.identity().compare(contact.identity()) == StoreMatch::Different)
         {
             // What is in hand there lies in the data set that is gone, and its read belongs to that, too.
             self.detach(at, cx);
@@ -168,14 +141,12 @@ impl Consumer {
             known = None;
         }
         // A read that hangs at another address of this process takes messages yet.
-        let is_here = |lost: &mut Client| lost.is_of(&contact.run);
         let mut gone = self.readers.iter_mut().filter(|reader| reader.broker.is_none());
-        let lost_client = gone.find_map(|reader| reader.lost_client.take_if(is_here));
+        let lost_client = gone.find_map(|reader| reader.session.take_stale_client_of(contact.identity()));
         let at = known.unwrap_or_else(|| self.new_reader(contact));
         let Some(reader) = self.readers.get_mut(at) else { return };
-        reader.lost_client = lost_client.or(reader.lost_client.take());
-        reader.contact = contact.clone();
-        reader.ready = true;
+        reader.session.set_stale_client(lost_client);
+        reader.session.on_ready(contact);
         reader.found = true;
         reader.resting = false;
         if known.is_none() {
@@ -184,8 +155,13 @@ impl Consumer {
         }
         // Where this data set was before, there is nothing to wait for; unless it has been here before, too: then there are two.
         for old in 0..self.readers.len() {
-            let is_left = |reader: &&Reader| !reader.ready && (known.is_none() || reader.has_moved(cx.now.mono));
-            let left = self.readers.get(old).filter(is_left).filter(|reader| reader.contact.shares_data(contact));
+            let is_left =
+                |reader: &&Reader| !reader.session.is_ready() && (known.is_none() || reader.has_moved(cx.now.mono));
+            let left = self
+                .readers
+                .get(old)
+                .filter(is_left)
+                .filter(|reader| reader.session.identity().compare(contact.identity()) == StoreMatch::Same);
             if let Some(before) = left.and_then(|reader| reader.broker) {
                 self.detach(old, cx);
                 cx.effect(Effect::CloseReader { sub: self.id, broker: before });
@@ -201,7 +177,8 @@ impl Consumer {
     /// The broker is gone, or another data set is behind its address: what it was asked and told has no answer.
     pub(super) fn detach(&mut self, at: usize, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        (reader.broker, reader.ready, reader.lane) = (None, false, false);
+        reader.broker = None;
+        reader.session.on_detach(cx.now.mono);
         let said = reader.said.keys().map(|number| Answer::Said(*number));
         let prolonging = reader.prolonging.keys().map(|number| Answer::Prolonged(*number));
         let open: Vec<Answer> = said.chain(prolonging).chain([Answer::Read]).collect();
@@ -212,7 +189,7 @@ impl Consumer {
     /// A place among the readers: one that nothing refers to any more, or a new one.
     fn new_reader(&mut self, contact: &Contact) -> usize {
         let at = self.readers.iter().position(Reader::is_vacant).unwrap_or(self.readers.len());
-        let reader = Reader::new(contact.clone());
+        let reader = Reader::new(contact);
         match self.readers.get_mut(at) {
             Some(place) => *place = reader,
             None => self.readers.push(reader),
@@ -273,7 +250,7 @@ impl Consumer {
     /// Names for so many messages; none if they are not kept.
     fn new_leases(&mut self, at: usize, count: u32, cx: &Cx<'_>) -> Vec<Lease> {
         let Some(reader) = self.readers.get(at).filter(|_| self.spec.safe) else { return Vec::new() };
-        let (server_ms, apart) = (reader.server_ms(cx.now.mono), reader.sweep.apart);
+        let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.sweep.apart);
         (0..count).map(|_| self.leases.next(server_ms, apart)).collect()
     }
 
@@ -351,7 +328,7 @@ impl Consumer {
         if !is_full {
             let what = "taking messages of a list queue";
             let warning = Warning::Refused {
-                broker: reader.contact.at.clone(),
+                broker: reader.session.endpoint().clone(),
                 what,
                 error: alloc::string::String::from(error.text()),
             };

@@ -18,6 +18,7 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{Reply, View};
 use crate::script::Script;
+use crate::session::StoreMatch;
 use crate::topic::producer::is_passing;
 
 /// Messages that one command is about.
@@ -73,13 +74,17 @@ impl Consumer {
     /// goes to any broker when its own is gone, or when there is no time to wait for that: the queue is read there, too.
     pub(super) fn unite(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         for from in 0..self.readers.len() {
-            let is_left = |reader: &&Reader| !reader.ready && (reader.held > 0 || !reader.words.is_empty());
+            let is_left =
+                |reader: &&Reader| !reader.session.is_ready() && (reader.held > 0 || !reader.words.is_empty());
             let Some(left) = self.readers.get(from).filter(is_left) else { continue };
             let is_gone = left.broker.is_none();
-            let is_twin = |reader: &Reader| reader.ready && reader.contact.shares_data(&left.contact);
+            let is_twin = |reader: &Reader| {
+                reader.session.is_ready()
+                    && left.session.identity().compare(reader.session.identity()) == StoreMatch::Same
+            };
             let twin = self.readers.iter().position(is_twin).filter(|_| left.has_moved(cx.now.mono));
             let is_urgent = self.stop == Some(Stop::Closing);
-            let other = self.readers.iter().position(|reader| reader.ready && (is_gone || is_urgent));
+            let other = self.readers.iter().position(|reader| reader.session.is_ready() && (is_gone || is_urgent));
             if let Some(to) = twin.or(other)
                 && let Ok([left, reader]) = self.readers.get_disjoint_mut([from, to])
             {
@@ -105,10 +110,12 @@ impl Consumer {
     /// Tells brokers what they have not heard yet.
     pub(super) fn speak(&mut self, cx: &mut Cx<'_>) {
         for at in 0..u32::try_from(self.readers.len()).unwrap_or(u32::MAX) {
-            let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.ready) else { continue };
+            let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else {
+                continue;
+            };
             // First of all: a read that hangs must not take anything after its names were looked through.
-            if let (Some(lost), Some(broker)) = (reader.lost_client.take(), reader.broker)
-                && lost.is_of(&reader.contact.run)
+            if let (Some(lost), Some(broker)) = (reader.session.take_stale_client(), reader.broker)
+                && lost.is_of(reader.session.identity().run_id())
             {
                 cx.effect(Effect::Command { broker, command: Command::Kill(lost.id), route: Route::Discard });
             }
@@ -173,7 +180,7 @@ impl Consumer {
             // It refuses everything for now, and is told again when it does not.
             Reply::Error(error) if is_passing(error.class()) => return reader.words.extend(words),
             Reply::Error(error) => {
-                let (broker, error) = (reader.contact.at.clone(), error.text().to_string());
+                let (broker, error) = (reader.session.endpoint().clone(), error.text().to_string());
                 let what = "saying what became of messages of a list queue";
                 let warning = Warning::Refused { broker, what, error: error.clone() };
                 cx.event(Event::Warning(warning.into()));
@@ -183,7 +190,7 @@ impl Consumer {
             reply if took_effect(reply.view()) => Settled::Ok,
             _ => Settled::Fenced,
         };
-        let server_ms = reader.server_ms(cx.now.mono);
+        let server_ms = reader.session.server_ms(cx.now.mono);
         for word in words {
             // Nobody may have taken it meanwhile: it was done when it was said first.
             let is_done = word.again && word.names().last().is_some_and(|name| name.holds_at(server_ms));
@@ -213,7 +220,7 @@ impl Consumer {
     /// any more.
     fn forget_overdue_words(&mut self, cx: &mut Cx<'_>) {
         for reader in self.readers.iter_mut().filter(|reader| reader.broker.is_none()) {
-            let server_ms = reader.server_ms(cx.now.mono);
+            let server_ms = reader.session.server_ms(cx.now.mono);
             let is_over = |word: &Word| word.names().last().is_some_and(|name| !name.holds_at(server_ms));
             let (over, rest): (VecDeque<Word>, _) = core::mem::take(&mut reader.words).into_iter().partition(is_over);
             reader.words = rest;
@@ -223,13 +230,14 @@ impl Consumer {
 
     /// … what lies on one broker.
     pub(super) fn prolong_at(&mut self, at: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.ready && reader.held > 0) else {
+        let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.session.is_ready() && reader.held > 0)
+        else {
             return;
         };
         if cx.mutant(Mutant::ListNotProlonged) {
             return;
         }
-        let (server_ms, apart) = (reader.server_ms(cx.now.mono), reader.sweep.apart);
+        let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.sweep.apart);
         // All names of a message are in one command: its answer says whether it was found under any.
         let mut commands: Vec<Vec<(DeliveryId, Lease, Lease)>> = Vec::new();
         for (id, held) in hand.iter_mut().filter(|(_, held)| held.sub == self.id && held.reader == at) {

@@ -63,7 +63,7 @@ impl Sweep {
 impl Consumer {
     /// Moves what is due to the queue.
     pub(super) fn move_due(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if self.readers.get(at as usize).is_some_and(|reader| reader.ready) {
+        if self.readers.get(at as usize).is_some_and(|reader| reader.session.is_ready()) {
             let keys = [self.spec.list.delayed(), self.spec.list.queue()].map(Key::clone).into();
             let eval = Eval { script: Script::ListDue, keys, args: alloc::vec![Arg::Int(MOST_DUE)] };
             self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Due, cx);
@@ -89,7 +89,7 @@ impl Consumer {
         if let Some(reader) = self.readers.get_mut(at as usize) {
             reader.sweep.waiting = next >= 0;
             // Names are good by the server's clock, and that may be set.
-            reader.set_clock(now_ms, cx.now.mono);
+            reader.session.set_clock(now_ms, cx.now.mono);
         }
         if next == 0 {
             return self.move_due(at, cx);
@@ -101,7 +101,7 @@ impl Consumer {
 
     /// Looks for what the dead held.
     pub(super) fn sweep(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.ready) else { return };
+        let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else { return };
         reader.sweep.now.clear();
         reader.sweep.held = false;
         let (apart, asks, is_second) = (reader.sweep.apart, !reader.sweep.has_said, !reader.sweep.before.is_empty());
@@ -141,7 +141,7 @@ impl Consumer {
             // It refuses to say: everything else works.
             return self.agenda.plan_only(cx.now.mono + PERIOD, Task::Sweep(at), cx);
         };
-        let server_ms = reader.server_ms(cx.now.mono);
+        let server_ms = reader.session.server_ms(cx.now.mono);
         for key in keys.filter_map(View::as_str) {
             let Some(until) = held_until(key, self.spec.list.queue()) else { continue };
             reader.sweep.held = true;
@@ -196,7 +196,7 @@ impl Consumer {
                  consumes ({} is one if it does), with what is in them; update it",
                 self.spec.list.queue().as_str()
             );
-            cx.event(Event::Warning(Warning::Risky { broker: reader.contact.at.clone(), what }.into()));
+            cx.event(Event::Warning(Warning::Risky { broker: reader.session.endpoint().clone(), what }.into()));
             // What is in hand gets a name that it leaves alone.
             self.prolong_at(at, hand, cx);
         }

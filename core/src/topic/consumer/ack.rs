@@ -201,7 +201,8 @@ impl Consumer {
             return reader.put_back(settling);
         }
         let text = error.text().into();
-        let warning = Warning::Refused { broker: reader.at.clone(), what: "acknowledging (XACK)", error: text };
+        let warning =
+            Warning::Refused { broker: reader.session.endpoint().clone(), what: "acknowledging (XACK)", error: text };
         cx.event(Event::Warning(warning.into()));
         if let Some(delivery) = settling.tell {
             cx.event(Event::Settled { delivery, result: Settled::Lost(error.text().into()) });

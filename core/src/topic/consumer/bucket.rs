@@ -139,7 +139,7 @@ impl Consumer {
         }
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
         let [retries, scheduled, there, entry, clock @ ..] = parts.as_slice() else { return };
-        reader.set_clock(clock.first().and_then(|ms| ms.as_int()), cx.now.mono);
+        reader.session.set_clock(clock.first().and_then(|ms| ms.as_int()), cx.now.mono);
         for place in there.items().into_iter().flatten().filter_map(|place| usize::try_from(place.as_int()?).ok()) {
             if let Some(stream) = asked.get(place) {
                 self.open_retry_stream(at, *stream, cx);
@@ -324,7 +324,8 @@ impl Consumer {
     fn bucket_refused(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         if !passes(error.class()) && !core::mem::replace(&mut reader.buckets.refused, true) {
-            let warning = Warning::Refused { broker: reader.at.clone(), what, error: error.text().into() };
+            let warning =
+                Warning::Refused { broker: reader.session.endpoint().clone(), what, error: error.text().into() };
             cx.event(Event::Warning(warning.into()));
         }
     }

@@ -356,7 +356,10 @@ impl Reader {
 
     /// Whether there is anything to read, and a connection for it.
     pub(super) fn reads_there(&self) -> bool {
-        self.is_live() && self.lane && self.room > 0 && (!self.exclusive || self.readable().next().is_some())
+        self.is_live()
+            && self.session.is_read_ready()
+            && self.room > 0
+            && (!self.exclusive || self.readable().next().is_some())
     }
 
     /// Whether a read can be sent.

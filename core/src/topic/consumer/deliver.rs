@@ -27,7 +27,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let streams = reader.streams_of(&batch);
         reader.delivered += batch.len() as u64;
-        let server_ms = reader.server_ms(cx.now.mono);
+        let server_ms = reader.session.server_ms(cx.now.mono);
         let mut expired = 0;
         for index in 0..batch.len() {
             let named = || streams.get(batch.stream(index)).copied().flatten();

@@ -176,8 +176,12 @@ impl Reader {
 
     /// The server can be used, and the group is registered there.
     fn meet(&mut self, now: Mono) {
-        let log_lost_ms = self.logs.then_some(LOG_LOST_MS);
-        let contact = Contact { run: self.run.clone(), started_ms: self.started_ms, log_lost_ms };
+        let log_lost_ms = self.session.aof_enabled().then_some(LOG_LOST_MS);
+        let contact = Contact {
+            run: self.session.identity().run_id().clone(),
+            started_ms: self.session.started_ms(),
+            log_lost_ms,
+        };
         let Some(owned) = &mut self.owned else { return };
         if owned.contact.is_none() {
             owned.contact = Some(contact.clone());
@@ -232,7 +236,7 @@ impl Consumer {
                 let other = self.readers.get(*of).filter(|other| other.owned.is_some());
                 *of != at as usize && other.is_some_and(|other| other.shares_data(reader))
             });
-            if before.and_then(|of| self.readers.get(of)).is_some_and(|other| other.ready) {
+            if before.and_then(|of| self.readers.get(of)).is_some_and(|other| other.session.is_ready()) {
                 return;
             }
             let owned = before.and_then(|of| self.readers.get_mut(of)?.give_up_leases(cx.now.mono));
@@ -251,7 +255,11 @@ impl Consumer {
     }
 
     fn new_lease(&self, at: u32, cx: &Cx<'_>) -> Owned {
-        let store = self.readers.get(at as usize).map(|reader| reader.store.clone()).unwrap_or_default();
+        let store = self
+            .readers
+            .get(at as usize)
+            .map(|reader| reader.session.identity().store_id().clone())
+            .unwrap_or_default();
         let scope = Arc::new(Scope { store, topic: self.spec.topic.name().into(), group: self.spec.group.clone() });
         let timing = &cx.config.timing;
         let terms = Terms {
@@ -288,7 +296,11 @@ impl Consumer {
             if self.stop.is_some() {
                 // Who leaves registers nothing any more after a reconnect. It has to be heard of all the same: for as long as its
                 // handlers run, and to say goodbye.
-                self.readers.get_mut(at).filter(|reader| reader.ready).into_iter().for_each(|of| of.meet(cx.now.mono));
+                self.readers
+                    .get_mut(at)
+                    .filter(|reader| reader.session.is_ready())
+                    .into_iter()
+                    .for_each(|of| of.meet(cx.now.mono));
             }
             if self.readers.get(at).is_some_and(|reader| reader.is_live() && reader.owned.is_none()) {
                 self.join_line(u32::try_from(at).unwrap_or(u32::MAX), cx);
@@ -319,7 +331,7 @@ impl Consumer {
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
             let Some(owned) = &mut reader.owned else { return };
             owned.stirred = false;
-            if reader.read.is_none() && reader.lane {
+            if reader.read.is_none() && reader.session.is_read_ready() {
                 // It is not deaf: it has asked for nothing.
                 owned.lease.on_read(now);
             }
@@ -381,7 +393,7 @@ impl Consumer {
             && !super::settle::passes(error.class())
             && !core::mem::replace(&mut owned.refused, true)
         {
-            let (broker, error) = (reader.at.clone(), error.text().into());
+            let (broker, error) = (reader.session.endpoint().clone(), error.text().into());
             let warning = Warning::Refused { broker, what: "sharing partitions (EVAL)", error };
             cx.event(Event::Warning(warning.into()));
         }
@@ -477,7 +489,8 @@ impl Consumer {
     fn tell_partition(&self, at: u32, partition: u32, change: PartitionChange, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at as usize) else { return };
         let (topic, group) = (self.spec.topic.name().into(), self.spec.group.clone());
-        let event = PartitionEvent { sub: self.id, topic, group, broker: reader.at.clone(), partition, change };
+        let event =
+            PartitionEvent { sub: self.id, topic, group, broker: reader.session.endpoint().clone(), partition, change };
         cx.event(Event::Partition(event.into()));
     }
 

@@ -31,7 +31,7 @@ impl Reader {
     /// What could not be put away yet. It counts until a batch has been stored, or the broker is away: nobody can say then
     /// whether it has memory.
     fn stalled(&self) -> usize {
-        let counts = |memory| self.ready && memory != Memory::Enough;
+        let counts = |memory| self.session.is_ready() && memory != Memory::Enough;
         let retries = if counts(self.retry_memory) { self.retries.len() + self.retrying.len() } else { 0 };
         retries + if counts(self.death_memory) { self.deaths.len() + self.dying.len() } else { 0 }
     }

@@ -45,6 +45,7 @@ use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::rng::{Purpose, Rng, Seed};
+use crate::session::Contact;
 use crate::subs::{Running, Subs};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
@@ -97,47 +98,6 @@ pub(crate) struct Consumers {
     /// `service.incarnation`: the part of a consumer's name that no other process has.
     name: Arc<str>,
     subscriptions: u64,
-}
-
-/// What a subscription needs to know about a broker.
-#[derive(Clone, Debug)]
-pub(crate) struct Contact {
-    pub(crate) store: Arc<str>,
-    pub(crate) at: crate::config::Endpoint,
-    /// The server process; empty if it does not say.
-    pub(crate) run: Arc<str>,
-    /// Server time less local monotonic time.
-    pub(crate) clock_offset_ms: i64,
-    /// When the server process started, by its own clock.
-    pub(crate) started_ms: i64,
-    /// Whether it logs what it is told.
-    pub(crate) logs: bool,
-    /// It has left the fleet, and is still read.
-    pub(crate) departed: bool,
-}
-
-/// How long a member of the fleet is away before its data set, if it is found elsewhere, is taken to have moved there.
-const MOVED_AFTER: Duration = Duration::from_secs(30);
-
-/// Whether a data set that cannot be reached and is found elsewhere is taken to have moved there. What has its name may be a
-/// copy, and a broker that is away for a moment comes back with what it had.
-pub(crate) fn has_moved(departed: bool, away: Duration) -> bool {
-    departed || away >= MOVED_AFTER
-}
-
-impl Contact {
-    /// Whether both have one data set: by its name, or by the process, which may have been unable to name it at first.
-    pub(crate) fn shares_data(&self, other: &Self) -> bool {
-        let same = |a: &str, b: &str| !a.is_empty() && a == b;
-        same(&self.store, &other.store) || same(&self.run, &other.run)
-    }
-
-    /// Whether another data set is behind the address. One that had no name, and the process stood in for it, may have been
-    /// given one since.
-    pub(crate) fn is_other(&self, now: &Self) -> bool {
-        let had_name = !self.store.is_empty() && self.store != self.run;
-        had_name && !now.store.is_empty() && !self.shares_data(now)
-    }
 }
 
 /// One subscription.
@@ -369,11 +329,11 @@ impl Consumers {
     /// A broker has left the fleet, or is back.
     pub(crate) fn set_departed(&mut self, broker: BrokerId, departed: bool) {
         if let Some(contact) = self.brokers.get_mut(broker) {
-            contact.departed = departed;
+            contact.set_departed(departed);
         }
         for (_, consumer) in self.subs.iter_mut() {
             if let Some(reader) = consumer.reader_mut(broker) {
-                reader.departed = departed;
+                reader.session.set_departed(departed);
             }
         }
         self.mark_all();
@@ -395,14 +355,14 @@ impl Consumers {
 
     pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
         if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.reader_mut(broker)) {
-            reader.lane = true;
+            reader.session.on_read_ready();
             self.mark(sub);
         }
     }
 
     pub(crate) fn on_reader_lost(&mut self, sub: SubId, broker: BrokerId, client: Option<Client>) {
         if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.reader_mut(broker)) {
-            reader.on_lane_lost(client);
+            reader.session.on_read_lost(client);
             self.mark(sub);
         }
     }
@@ -447,7 +407,7 @@ impl Consumers {
             && !matches!(reply, Reply::Error(_))
             && let (Some(reader), Some(contact)) = (consumer.reader(broker), self.brokers.get_mut(broker))
         {
-            contact.clock_offset_ms = reader.clock_offset_ms;
+            contact.sync_clock(&reader.session);
         }
         self.mark_one(sub, at, is_simple);
     }

@@ -126,7 +126,8 @@ impl Consumer {
     /// Whether a message that was just read waits until others have been asked for it.
     pub(super) fn hold_back(&mut self, delivery: &Delivery, at: u32, stream: u16, cx: &Cx<'_>) -> bool {
         let (Some(once), Some(reader)) = (&mut self.once, self.readers.get(at as usize)) else { return false };
-        !cx.mutant(Mutant::CopiesUnasked) && once.hold_back(delivery, (at, stream), &reader.store)
+        !cx.mutant(Mutant::CopiesUnasked)
+            && once.hold_back(delivery, (at, stream), reader.session.identity().store_id())
     }
 
     /// Takes out what waits for an answer: of one partition of a reader, or of all.
@@ -294,15 +295,16 @@ impl Consumer {
     pub(super) fn expired_meanwhile(&self, delivery: &Delivery, hand: &Slab<DeliveryId, Held>, cx: &Cx<'_>) -> bool {
         let reader = hand.get(delivery.delivery).and_then(|held| self.readers.get(held.reader as usize));
         let expired = |server_ms| has_expired(&delivery.batch, delivery.index as usize, delivery.retry, server_ms);
-        reader.is_some_and(|reader| expired(reader.server_ms(cx.now.mono))) && !cx.mutant(Mutant::ExpiredDelivered)
+        reader.is_some_and(|reader| expired(reader.session.server_ms(cx.now.mono)))
+            && !cx.mutant(Mutant::ExpiredDelivered)
     }
 
     /// The two brokers that know of a message, the better one first; as many as are there.
     fn keepers(&self, message: MessageId) -> [Option<u32>; 2] {
         let hash = fnv1a(&message.0).rotate_left(32);
         let mut best: [Option<(u64, u32)>; 2] = [None, None];
-        for (reader, at) in self.readers.iter().zip(0u32..).filter(|(reader, _)| reader.ready) {
-            let weight = (fnv1a(&(fnv1a(reader.store.as_bytes()) ^ hash).to_le_bytes()), at);
+        for (reader, at) in self.readers.iter().zip(0u32..).filter(|(reader, _)| reader.session.is_ready()) {
+            let weight = (fnv1a(&(fnv1a(reader.session.identity().store_id().as_bytes()) ^ hash).to_le_bytes()), at);
             if best[0].is_none_or(|first| weight > first) {
                 best = [Some(weight), best[0]];
             } else if best[1].is_none_or(|second| weight > second) {

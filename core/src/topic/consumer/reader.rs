@@ -1,21 +1,19 @@
 //! One subscription's work on one broker: its own connection, reading, recovery, and what is in flight there.
 
 use alloc::collections::VecDeque;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::Answer;
 use super::ack::{Batch, Settling};
 use super::bucket::Buckets;
 use super::claim::Job;
 use super::credit::{Appetite, Watch};
 use super::exclusive::Owned;
 use super::memory::Memory;
-use super::{Answer, Contact};
-use crate::config::Endpoint;
-use crate::effect::{Client, is_same_process};
 use crate::id::{BrokerId, DeliveryId};
 use crate::key::{self, Key};
 use crate::reply::StreamId;
+use crate::session::{Contact, Session, StoreMatch};
 use crate::time::Mono;
 
 pub(super) const NOTHING_SEEN: StreamId = StreamId { ms: 0, seq: 0 };
@@ -40,25 +38,11 @@ pub(super) fn retry_stream_of(partition: u32) -> Option<u16> {
 pub(super) struct Reader {
     /// Absent while no member has this data set.
     pub(super) broker: Option<BrokerId>,
-    pub(super) store: Arc<str>,
-    pub(super) at: Endpoint,
-    pub(super) clock_offset_ms: i64,
-    /// When the server process started, by its own clock.
-    pub(super) started_ms: i64,
-    /// Whether it logs what it is told.
-    pub(super) logs: bool,
+    pub(super) session: Session,
     /// Partitions are exclusive.
     pub(super) exclusive: bool,
     /// Its leases there; none as long as another reader of the same data has them.
     pub(super) owned: Option<Owned>,
-    /// The command lane is up.
-    pub(super) ready: bool,
-    /// Since when it is not.
-    pub(super) away_since: Mono,
-    /// The broker has left the fleet, and is still read.
-    pub(super) departed: bool,
-    /// The reader's own connection is up.
-    pub(super) lane: bool,
     pub(super) stage: Stage,
     /// Registrations under way, and whether another is needed after them.
     pub(super) ensuring: u32,
@@ -94,8 +78,6 @@ pub(super) struct Reader {
     pub(super) delivered: u64,
     /// What the last survey found pending with other consumers, by stream.
     pub(super) elsewhere: Vec<u64>,
-    pub(super) run: Arc<str>,
-    pub(super) lost_client: Option<Client>,
     /// Suspects may have been left pending under this consumer's name because there was no room for one.
     pub(super) suspects_left: bool,
     /// … or under other names.
@@ -164,17 +146,9 @@ impl Reader {
     pub(super) fn new(contact: &Contact, exclusive: bool) -> Self {
         Self {
             broker: None,
-            store: contact.store.clone(),
-            at: contact.at.clone(),
-            clock_offset_ms: 0,
-            started_ms: 0,
-            logs: false,
+            session: Session::new(contact),
             exclusive,
             owned: None,
-            ready: false,
-            away_since: Mono(0),
-            departed: false,
-            lane: false,
             stage: Stage::New,
             ensuring: 0,
             again: false,
@@ -196,8 +170,6 @@ impl Reader {
             unexplained: Vec::new(),
             delivered: 0,
             elsewhere: Vec::new(),
-            run: contact.run.clone(),
-            lost_client: None,
             suspects_left: false,
             suspects_waiting: false,
             suspect_lost: None,
@@ -229,9 +201,7 @@ impl Reader {
     }
 
     pub(super) fn on_broker_unready(&mut self, now: Mono) {
-        if core::mem::replace(&mut self.ready, false) {
-            self.away_since = now;
-        }
+        self.session.on_unready(now);
         self.stage = Stage::New;
         self.jobs.clear();
         self.part(now);
@@ -241,18 +211,13 @@ impl Reader {
         self.on_broker_unready(now);
         self.forget_ticks();
         self.broker = None;
-        self.lane = false;
+        self.session.on_detach(now);
         self.ensuring = 0;
         self.checking = 0;
         self.trimming = 0;
         self.surveys = 0;
         self.renewing.clear();
         self.buckets.forget_asked();
-    }
-
-    pub(super) fn on_lane_lost(&mut self, client: Option<Client>) {
-        self.lane = false;
-        self.lost_client = client.or(self.lost_client.take());
     }
 
     /// Whether nothing is known to be left there, as of the last contact.
@@ -304,29 +269,17 @@ impl Reader {
     /// Whether another is a reader of the same data set: a broker has come back at another address, and nobody has noticed
     /// yet that it is gone from the first.
     pub(super) fn shares_data(&self, other: &Self) -> bool {
-        !self.store.is_empty() && self.store == other.store
+        self.session.identity().same_store_id(other.session.identity())
     }
 
     /// Whether its data set is no longer where it was, as far as can be told.
     pub(super) fn has_moved(&self, now: Mono) -> bool {
-        self.is_detached() || (!self.ready && super::has_moved(self.departed, now.since(self.away_since)))
+        self.is_detached() || self.session.has_moved(now)
     }
 
     /// Whether nothing refers to it any more.
     pub(super) fn is_vacant(&self) -> bool {
         self.broker.is_none() && self.held == 0 && self.is_settled()
-    }
-
-    /// What the server's clock says now, if it has said: it may have been set since the handshake.
-    pub(super) fn set_clock(&mut self, server_ms: Option<i64>, now: Mono) {
-        if let Some(server_ms) = server_ms {
-            self.clock_offset_ms = server_ms.saturating_sub(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX));
-        }
-    }
-
-    /// The server's clock, as it was told last and has gone on since.
-    pub(super) fn server_ms(&self, now: Mono) -> i64 {
-        self.clock_offset_ms.saturating_add(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX))
     }
 
     /// A reply that never came may have been too large to come.
@@ -349,7 +302,7 @@ impl Reader {
     }
 
     pub(super) fn is_live(&self) -> bool {
-        self.ready && self.stage == Stage::Live
+        self.session.is_ready() && self.stage == Stage::Live
     }
 
     /// Which of the streams each of a batch's streams is. Replies keep the order of the request, so the search goes on
@@ -399,9 +352,7 @@ impl Reader {
     /// Another data set is behind the address: what was in hand there is void.
     pub(super) fn is_other(&self, contact: &Contact) -> bool {
         // The same process may have been nameless before, when its memory was full.
-        !is_same_process(&self.run, &contact.run)
-            && !self.store.is_empty()
-            && !contact.store.is_empty()
-            && self.store != contact.store
+        let (old, new) = (self.session.identity(), contact.identity());
+        old.compare(new) != StoreMatch::Same && !old.store_id().is_empty() && !new.store_id().is_empty()
     }
 }

@@ -3,13 +3,14 @@
 use super::credit::{Appetite, Watch};
 use super::reader::{Outstanding, Reader, Stage};
 use super::register::RECHECK;
-use super::{Answer, Consumer, Contact, Held, Task};
+use super::{Answer, Consumer, Held, Task};
 use crate::command::Command;
 use crate::effect::{Cx, Effect};
 use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::link::reader_name;
 use crate::mutant::Mutant;
 use crate::reply::{ErrorClass, ErrorReply, Reply};
+use crate::session::{Contact, Identity};
 use crate::time::Mono;
 
 /// So many data sets are remembered that cannot be reached and have nothing in hand.
@@ -29,7 +30,7 @@ impl Consumer {
             // Its read belongs to the data set that is gone.
             cx.effect(Effect::CloseReader { sub: self.id, broker });
         }
-        let known = self.by_broker.get(broker).copied().or_else(|| self.stranded(&contact.store));
+        let known = self.by_broker.get(broker).copied().or_else(|| self.stranded(contact.identity()));
         let at = known.unwrap_or_else(|| self.new_reader(contact));
         if let Some(before) = self.readers.get(at as usize).and_then(|reader| reader.broker)
             && before != broker
@@ -41,14 +42,7 @@ impl Consumer {
         self.by_broker.insert(broker, at);
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         reader.broker = Some(broker);
-        reader.store = contact.store.clone();
-        reader.at = contact.at.clone();
-        reader.run = contact.run.clone();
-        reader.clock_offset_ms = contact.clock_offset_ms;
-        reader.started_ms = contact.started_ms;
-        reader.logs = contact.logs;
-        reader.departed = contact.departed;
-        reader.ready = true;
+        reader.session.on_ready(contact);
         reader.left = false;
         reader.appetite = Appetite::Hungry;
         reader.watch = Watch::default();
@@ -99,18 +93,18 @@ impl Consumer {
     }
 
     /// A reader of this data set that cannot reach it any more where it was.
-    fn stranded(&self, store: &str) -> Option<u32> {
-        if store.is_empty() {
-            return None;
-        }
-        let at = self.readers.iter().position(|reader| !reader.ready && &*reader.store == store)?;
+    fn stranded(&self, identity: &Identity) -> Option<u32> {
+        let at = self
+            .readers
+            .iter()
+            .position(|reader| !reader.session.is_ready() && reader.session.identity().same_store_id(identity))?;
         u32::try_from(at).ok()
     }
 
     /// What was settled waits for its data set to come back, but not that of every data set there ever was.
     fn oldest_left(&self) -> Option<usize> {
         let left = || self.readers.iter().enumerate().filter(|(_, of)| of.is_detached() && of.held == 0);
-        let oldest = left().min_by_key(|(_, of)| of.away_since)?;
+        let oldest = left().min_by_key(|(_, of)| of.session.down_since())?;
         (left().count() >= REMEMBERED).then_some(oldest.0)
     }
 
@@ -134,8 +128,8 @@ impl Consumer {
             return;
         }
         // A process that has ended took its connections with it, and the next one gives their numbers to others.
-        if let Some(client) = reader.lost_client.take() {
-            if client.is_of(&reader.run) {
+        if let Some(client) = reader.session.take_stale_client() {
+            if client.is_of(reader.session.identity().run_id()) {
                 self.command(at, Command::Kill(client.id), Answer::Kill, cx);
             } else {
                 self.on_killed(at, false, cx);
@@ -151,7 +145,7 @@ impl Consumer {
     pub(super) fn wake(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         if let (Some(broker), Some(read)) = (reader.broker, &mut reader.read)
-            && reader.ready
+            && reader.session.is_ready()
             && read.blocks
             && !core::mem::replace(&mut read.woken, true)
         {

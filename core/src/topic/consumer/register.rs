@@ -31,7 +31,7 @@ impl Consumer {
         let topic = self.spec.topic.clone();
         let group = self.spec.group.clone();
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !reader.ready || self.stop.is_some() {
+        if !reader.session.is_ready() || self.stop.is_some() {
             return;
         }
         reader.stage = Stage::ExpectEnsure;
@@ -44,7 +44,7 @@ impl Consumer {
             Start::Oldest if !cx.mutant(Mutant::StartNow) => alloc::string::String::from("0"),
             Start::Oldest | Start::Now => {
                 // In this broker's clock, with a margin where it was met later: a producer may have met it first.
-                let ms = i64::try_from(self.since.0 / 1_000).unwrap_or(0).saturating_add(reader.clock_offset_ms);
+                let ms = reader.session.server_ms(self.since);
                 let margin = if cx.now.mono == self.since { 0 } else { 1_000 };
                 alloc::format!("{}-0", ms.saturating_sub(margin).max(0))
             }
@@ -81,13 +81,15 @@ impl Consumer {
             self.spread(at, cx);
         }
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        reader.set_clock(reply.view().items().and_then(|mut parts| parts.nth(5)).and_then(View::as_int), cx.now.mono);
+        reader
+            .session
+            .set_clock(reply.view().items().and_then(|mut parts| parts.nth(5)).and_then(View::as_int), cx.now.mono);
         reader.ensuring = reader.ensuring.saturating_sub(1);
         if let Some(ours) = topic.stated().filter(|ours| count.contradicts(*ours))
             && reader.ensuring == 0
         {
             // Nothing is lost by reading all there are: who must not go on is a producer.
-            let (topic, broker) = (topic.name().into(), reader.at.clone());
+            let (topic, broker) = (topic.name().into(), reader.session.endpoint().clone());
             let differ = PartitionsDiffer { topic, broker, ours, theirs: count.used() };
             cx.event(Event::Warning(Warning::Partitions(differ.into()).into()));
         }
@@ -129,7 +131,7 @@ impl Consumer {
         let lags =
             self.count.learn(count) || (count.version, count.partitions) < (self.count.version, self.count.partitions);
         if count.used() > from {
-            let (topic, broker) = (self.spec.topic.name().into(), reader.at.clone());
+            let (topic, broker) = (self.spec.topic.name().into(), reader.session.endpoint().clone());
             cx.event(Event::Warning(Warning::Grown { topic, broker, from, to: count.used() }.into()));
         }
         if count.used() > from || lags {
@@ -181,7 +183,8 @@ impl Consumer {
         if bad && was == Some(false) {
             let key = reader.key(stream).map_or("a key", Key::as_str);
             let error = alloc::format!("{key} is not a stream; it is left out. Delete or rename it");
-            let warning = Warning::Refused { broker: reader.at.clone(), what: "reading (XREADGROUP)", error };
+            let warning =
+                Warning::Refused { broker: reader.session.endpoint().clone(), what: "reading (XREADGROUP)", error };
             cx.event(Event::Warning(warning.into()));
         }
         reader.checking = reader.checking.saturating_sub(1);
@@ -212,8 +215,13 @@ impl Consumer {
     /// Whatever removed a stream or its group may have removed the data set's name with it. It goes by that name still:
     /// under another one, after the next restart, it would be taken for another data set, and what is in hand for lost.
     pub(super) fn name_store(&self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at as usize).filter(|reader| !reader.store.is_empty()) else { return };
-        let words = ["SET", key::STORE, &reader.store, "NX"].map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
+        let Some(reader) =
+            self.readers.get(at as usize).filter(|reader| !reader.session.identity().store_id().is_empty())
+        else {
+            return;
+        };
+        let words = ["SET", key::STORE, reader.session.identity().store_id(), "NX"]
+            .map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
         self.command(at, Command::Raw(words.into()), Answer::Name, cx);
     }
 
@@ -252,7 +260,8 @@ impl Consumer {
                 | ErrorClass::MasterDown
         );
         if !passing {
-            let warning = Warning::Refused { broker: reader.at.clone(), what, error: error.text().into() };
+            let warning =
+                Warning::Refused { broker: reader.session.endpoint().clone(), what, error: error.text().into() };
             cx.event(Event::Warning(warning.into()));
         }
         self.plan(cx.now.mono + if passing { PAUSE } else { REST }, Task::Resume(at), cx);

@@ -295,7 +295,11 @@ impl Consumer {
     pub(super) fn flush_verdicts(&mut self, at: u32, cx: &mut Cx<'_>) {
         self.tell_fenced(at, cx);
         let Some(reader) = self.readers.get(at as usize) else { return };
-        if !reader.ready || reader.left || reader.leaving || (self.is_exclusive() && reader.owned.is_none()) {
+        if !reader.session.is_ready()
+            || reader.left
+            || reader.leaving
+            || (self.is_exclusive() && reader.owned.is_none())
+        {
             return;
         }
         if reader.acking.is_empty() {
@@ -350,7 +354,7 @@ impl Consumer {
         reader.retry_memory = Memory::Enough;
         if let Reply::Error(error) = reply {
             // They stay pending under this name until it has been silent for long enough to be claimed from.
-            let (at, text) = (reader.at.clone(), error.text());
+            let (at, text) = (reader.session.endpoint().clone(), error.text());
             for delivery in sent.into_iter().filter_map(|again| again.tell) {
                 cx.event(Event::Settled { delivery, result: Settled::Lost(text.into()) });
             }
@@ -447,7 +451,7 @@ impl Consumer {
             && !passes(error.class())
         {
             let warning = Warning::Refused {
-                broker: reader.at.clone(),
+                broker: reader.session.endpoint().clone(),
                 what: "moving entries to the dead letters (EVAL)",
                 error: error.text().into(),
             };
@@ -567,7 +571,7 @@ impl Consumer {
         for at in 0..self.readers.len() {
             let at = u32::try_from(at).unwrap_or(u32::MAX);
             let Some(reader) = self.readers.get(at as usize) else { continue };
-            if !reader.ready || !reader.renewing.is_empty() {
+            if !reader.session.is_ready() || !reader.renewing.is_empty() {
                 continue;
             }
             let mut streams = Vec::new();

@@ -124,13 +124,13 @@ impl Consumer {
         let mut waiting = false;
         for at in 0..self.readers.len() {
             let Some(reader) = self.readers.get(at) else { continue };
-            if reader.left || reader.broker.is_none() || (!reader.ready && reader.is_settled()) {
+            if reader.left || reader.broker.is_none() || (!reader.session.is_ready() && reader.is_settled()) {
                 continue;
             }
             waiting = true;
             let quiet = reader.read.is_none() && reader.claiming.is_none() && reader.is_settled();
             let at = u32::try_from(at).unwrap_or(u32::MAX);
-            if quiet && reader.ready && !reader.leaving && self.has_left_line(at, cx.now.mono) {
+            if quiet && reader.session.is_ready() && !reader.leaving && self.has_left_line(at, cx.now.mono) {
                 self.leave(at, cx);
             }
         }

@@ -95,8 +95,11 @@ impl Consumer {
         if let Reply::Error(error) = reply {
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
             if !core::mem::replace(&mut reader.trim_refused, true) {
-                let warning =
-                    Warning::Refused { broker: reader.at.clone(), what: "trimming (EVAL)", error: error.text().into() };
+                let warning = Warning::Refused {
+                    broker: reader.session.endpoint().clone(),
+                    what: "trimming (EVAL)",
+                    error: error.text().into(),
+                };
                 cx.event(Event::Warning(warning.into()));
             }
             return;
@@ -110,7 +113,7 @@ impl Consumer {
                     && let Some(reader) = self.readers.get(at as usize)
                 {
                     cx.stats.dropped = cx.stats.dropped.saturating_add(dropped);
-                    let (topic, broker) = (self.spec.topic.name().into(), reader.at.clone());
+                    let (topic, broker) = (self.spec.topic.name().into(), reader.session.endpoint().clone());
                     let warning = Warning::Dropped { topic, broker, group: group.into(), count: dropped };
                     cx.event(Event::Warning(warning.into()));
                 }

@@ -1,0 +1,7 @@
+//! Per-broker state shared by topics, lists, calls and broadcast.
+
+mod identity;
+mod state;
+
+pub(crate) use identity::{Identity, StoreMatch};
+pub(crate) use state::{Contact, Session};

@@ -1,0 +1,158 @@
+//! The result of a broker's handshake, and one subscription's connection state on that broker.
+
+use core::time::Duration;
+
+use super::Identity;
+use crate::config::Endpoint;
+use crate::effect::Client;
+use crate::time::Mono;
+
+/// How long a broker must be unavailable before its store, if found at another address, counts as moved.
+const MOVED_AFTER: Duration = Duration::from_secs(30);
+
+/// The properties of a ready broker that subscriptions need.
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    identity: Identity,
+    /// Server time minus local monotonic time.
+    clock_offset_ms: i64,
+    /// When the server process started, by its own clock.
+    started_ms: i64,
+    aof_enabled: bool,
+    /// The broker has left the fleet but is still read.
+    departed: bool,
+}
+
+impl Contact {
+    pub(crate) fn new(identity: Identity, clock_offset_ms: i64, started_ms: i64, aof_enabled: bool) -> Self {
+        Self { identity, clock_offset_ms, started_ms, aof_enabled, departed: false }
+    }
+
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    pub(crate) fn set_departed(&mut self, departed: bool) {
+        self.departed = departed;
+    }
+
+    /// Adopts a session's clock correction, so that later subscriptions start with it.
+    pub(crate) fn sync_clock(&mut self, session: &Session) {
+        self.clock_offset_ms = session.contact.clock_offset_ms;
+    }
+}
+
+/// One subscription's connection state on one broker.
+#[derive(Debug)]
+pub(crate) struct Session {
+    contact: Contact,
+    command_up: bool,
+    read_up: bool,
+    /// When the command connection last went down.
+    down_since: Mono,
+    /// A lost read connection, whose blocked read may still take messages on the server.
+    stale_client: Option<Client>,
+}
+
+impl Session {
+    /// A session with both connections down.
+    pub(crate) fn new(contact: &Contact) -> Self {
+        Self { contact: contact.clone(), command_up: false, read_up: false, down_since: Mono(0), stale_client: None }
+    }
+
+    pub(crate) fn on_ready(&mut self, contact: &Contact) {
+        self.contact = contact.clone();
+        self.command_up = true;
+    }
+
+    pub(crate) fn on_unready(&mut self, now: Mono) {
+        if core::mem::replace(&mut self.command_up, false) {
+            self.down_since = now;
+        }
+    }
+
+    pub(crate) fn on_read_ready(&mut self) {
+        self.read_up = true;
+    }
+
+    pub(crate) fn on_read_lost(&mut self, client: Option<Client>) {
+        self.read_up = false;
+        self.set_stale_client(client);
+    }
+
+    /// The broker is gone, or has a different store now.
+    pub(crate) fn on_detach(&mut self, now: Mono) {
+        self.on_unready(now);
+        self.read_up = false;
+    }
+
+    pub(crate) fn set_departed(&mut self, departed: bool) {
+        self.contact.departed = departed;
+    }
+
+    /// Records a lost read connection. `None` keeps the one already recorded.
+    pub(crate) fn set_stale_client(&mut self, client: Option<Client>) {
+        self.stale_client = client.or(self.stale_client.take());
+    }
+
+    pub(crate) fn take_stale_client(&mut self) -> Option<Client> {
+        self.stale_client.take()
+    }
+
+    /// Takes the lost read connection only if it belongs to the server process of `identity`.
+    pub(crate) fn take_stale_client_of(&mut self, identity: &Identity) -> Option<Client> {
+        self.stale_client.take_if(|client| client.is_of(identity.run_id()))
+    }
+
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.contact.identity
+    }
+
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        self.contact.identity.endpoint()
+    }
+
+    /// Whether the command connection is up.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.command_up
+    }
+
+    /// Whether the subscription's read connection is up.
+    pub(crate) fn is_read_ready(&self) -> bool {
+        self.read_up
+    }
+
+    pub(crate) fn down_since(&self) -> Mono {
+        self.down_since
+    }
+
+    pub(crate) fn started_ms(&self) -> i64 {
+        self.contact.started_ms
+    }
+
+    pub(crate) fn aof_enabled(&self) -> bool {
+        self.contact.aof_enabled
+    }
+
+    /// Whether the store, if found at another address, counts as moved there. A short outage is not enough: the other
+    /// server may be a clone, and this one would come back with its own pending entries.
+    pub(crate) fn has_moved(&self, now: Mono) -> bool {
+        !self.command_up && (self.contact.departed || now.since(self.down_since) >= MOVED_AFTER)
+    }
+
+    /// Corrects the clock offset from a reply, if the reply carried the server's time.
+    pub(crate) fn set_clock(&mut self, server_ms: Option<i64>, now: Mono) {
+        if let Some(server_ms) = server_ms {
+            self.contact.clock_offset_ms = server_ms.saturating_sub(millis(now));
+        }
+    }
+
+    /// The server's time at the local instant `at`.
+    pub(crate) fn server_ms(&self, at: Mono) -> i64 {
+        self.contact.clock_offset_ms.saturating_add(millis(at))
+    }
+}
+
+fn millis(at: Mono) -> i64 {
+    i64::try_from(at.0 / 1_000).unwrap_or(i64::MAX)
+}

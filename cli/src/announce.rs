@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
             end = signals.next() => break end,
             event = events.next() => match event {
                 Some(FleetEvent::Broker(event)) => tell(args, &what, &event),
-                Some(FleetEvent::Warning(warning)) => logs::warn(&warning),
+                Some(FleetEvent::Warning(warning)) => logs::warn_if_risky(&warning),
                 Some(FleetEvent::Partition(_) | FleetEvent::Gap(_) | FleetEvent::Skipped(_)) => {}
                 None => return Err(flota_tokio::Stopped.into()),
             },

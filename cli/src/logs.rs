@@ -4,18 +4,18 @@ use std::fmt;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use flota_core::output::{BrokerChange, KeysMoved, PartitionChange, Warning};
-use flota_tokio::{FleetEvent, FleetEvents};
+use flota_core::output::Warning;
+use flota_tokio::{Diagnostic, FleetEvent, FleetEvents};
 use serde::Serialize;
 use tracing::field::{Field, Visit};
-use tracing::{Event, Level, Subscriber};
+use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::args::LogArgs;
 use crate::error::Failure;
-use crate::output::{self, Style, one_line};
+use crate::output::{self, Style};
 use crate::sink::STDERR;
 
 /// Warnings unless the flags or `RUST_LOG` say otherwise; flags come first.
@@ -34,6 +34,8 @@ pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
             Failure::usage(format!("RUST_LOG={text:?}: {error}")).hint("write it like `info` or `flota=debug`")
         })?,
     };
+    // `follow` logs these after a delay.
+    let filter = filter.with_target("flota::settings", LevelFilter::OFF);
     let style = Style::for_stream(std::io::stderr().is_terminal());
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| &*STDERR)
@@ -50,34 +52,52 @@ struct Objects;
 
 impl<S: Subscriber> Layer<S> for Objects {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut message = Message(String::new());
-        event.record(&mut message);
-        output::show(format_args!("{}", object(event.metadata().level().as_str(), &message.0)));
+        let mut log = Log::new(event.metadata().level().as_str(), "");
+        event.record(&mut log);
+        output::show(format_args!("{}", log.line()));
     }
 }
 
 /// A line for programs, beside errors.
 pub(crate) fn object(level: &str, message: &str) -> String {
-    #[derive(Serialize)]
-    struct Object<'a> {
-        log: Log<'a>,
-    }
-    #[derive(Serialize)]
-    struct Log<'a> {
-        level: String,
-        message: &'a str,
-    }
-    output::to_json(&Object { log: Log { level: level.to_lowercase(), message } })
+    Log::new(level, message).line()
 }
 
-/// What an event says, and its fields after that.
-struct Message(String);
+#[derive(Serialize)]
+struct Log {
+    level: String,
+    /// The event's text, followed by its fields other than `code`.
+    message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<String>,
+}
 
-impl Visit for Message {
+impl Log {
+    fn new(level: &str, message: &str) -> Self {
+        Self { level: level.to_lowercase(), message: message.into(), code: None }
+    }
+
+    fn line(self) -> String {
+        #[derive(Serialize)]
+        struct Object {
+            log: Log,
+        }
+        output::to_json(&Object { log: self })
+    }
+}
+
+impl Visit for Log {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "code" => self.code = Some(value.into()),
+            _ => self.record_debug(field, &value),
+        }
+    }
+
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
-            "message" => self.0.insert_str(0, &format!("{value:?}")),
-            name => self.0.push_str(&format!(" {name}={value:?}")),
+            "message" => self.message.insert_str(0, &format!("{value:?}")),
+            name => self.message.push_str(&format!(" {name}={value:?}")),
         }
     }
 }
@@ -85,102 +105,23 @@ impl Visit for Message {
 /// What is wrong with a broker's settings is said by whoever lasts longer than this.
 const MOMENT: Duration = Duration::from_secs(3);
 
-/// Logs what happens to the fleet, for as long as there is one. Settings that endanger messages are not told by commands
-/// that last a moment: each of them would, for each broker.
+/// Logs risky server settings once the command has run for [`MOMENT`], so that short commands do not repeat them for each
+/// broker. The driver logs all other diagnostics itself.
 pub(crate) fn follow(mut events: FleetEvents) {
     drop(tokio::spawn(async move {
-        let mut held = Vec::new();
-        let over = tokio::time::sleep(MOMENT);
-        tokio::pin!(over);
-        loop {
-            tokio::select! {
-                event = events.next() => match event {
-                    Some(FleetEvent::Warning(warning))
-                        if matches!(*warning, Warning::Risky { .. }) && !over.is_elapsed() =>
-                    {
-                        held.push(warning);
-                    }
-                    Some(event) => log(&event),
-                    None => return,
-                },
-                () = &mut over, if !over.is_elapsed() => held.drain(..).for_each(|warning| warn(&warning)),
+        tokio::time::sleep(MOMENT).await;
+        while let Some(event) = events.next().await {
+            if let FleetEvent::Warning(warning) = event {
+                warn_if_risky(&warning);
             }
         }
     }));
 }
 
-fn log(event: &FleetEvent) {
-    match event {
-        FleetEvent::Broker(event) => {
-            let address = &event.address;
-            match &event.change {
-                BrokerChange::Unready(why) => {
-                    tracing::info!("{address}: unready: {}: {}", why.reason, one_line(&why.detail));
-                }
-                BrokerChange::Expired { silent_ms } => tracing::info!("{address}: expired, silent for {silent_ms} ms"),
-                change => tracing::info!("{address}: {change:?}"),
-            }
-        }
-        FleetEvent::Warning(warning) => {
-            if tracing::enabled!(Level::WARN) {
-                warn(warning);
-            }
-        }
-        FleetEvent::Partition(event) => {
-            let (topic, partition, broker) = (&event.topic, event.partition, &event.broker);
-            match event.change {
-                PartitionChange::Acquired(token) => {
-                    tracing::info!("partition {partition} of {topic} on {broker} is this consumer's, token {token}");
-                }
-                PartitionChange::Lost(_) => {
-                    tracing::info!("partition {partition} of {topic} on {broker} is not this consumer's any more");
-                }
-            }
-        }
-        FleetEvent::Gap(gap) => tracing::warn!("{gap}"),
-        FleetEvent::Skipped(count) => tracing::info!("{count} events were skipped"),
-    }
-}
-
-/// One line for an operator.
-pub(crate) fn warn(warning: &Warning) {
-    match warning {
-        // Anybody can send these: they are shown by `watch` and counted in errors.
-        Warning::NotAdmitted { why, count, example } => {
-            tracing::info!("{count} datagrams were not admitted: {why}, such as {}", one_line(example));
-        }
-        Warning::Risky { broker, what } => tracing::warn!("{broker}: {}", one_line(what)),
-        Warning::Partitions(differ) => tracing::warn!("{differ}"),
-        Warning::Grown { topic, broker, from, to } => {
-            tracing::warn!("topic {topic} has grown from {from} to {to} partitions on {broker}: most keys move");
-        }
-        Warning::Paused { topic, group, .. } => {
-            tracing::warn!("{topic}: group {group} is paused, until `flota groups resume {topic} {group}`");
-        }
-        Warning::Resumed { topic, group, .. } => tracing::warn!("{topic}: group {group} goes on"),
-        Warning::KeysMoved { broker, moved: KeysMoved::Away, keys, messages } => tracing::warn!(
-            "{broker} has been away for too long: its keys go to others ({messages} messages of {keys} keys waited)"
-        ),
-        Warning::KeysMoved { broker, moved: KeysMoved::There, .. } => {
-            tracing::info!("{broker} takes the messages of its keys from now on");
-        }
-        Warning::Refused { broker, what, error } => tracing::warn!("{broker} refused {what}: {}", one_line(error)),
-        Warning::Dead { topic, group, count } => tracing::warn!(
-            "{count} messages of {topic} became dead letters of group {group}: see `flota dlq list {topic}`"
-        ),
-        Warning::Expired { topic, group, count } => {
-            tracing::info!("{count} messages of {topic} had expired before group {group} could handle them");
-        }
-        Warning::Dropped { topic, broker, group, count } => tracing::warn!(
-            "{count} messages of {topic} on {broker} were removed by the topic's cap before group {group} had handled them: \
-             add consumers, or widen it (`flota topic retain {topic}`)"
-        ),
-        Warning::Request { service, what } => tracing::warn!("service {service}: {what}"),
-        Warning::BodiesLost { topic, group, count } => tracing::warn!(
-            "{count} messages of {topic} that group {group} had not finished are gone: they were trimmed away"
-        ),
-        Warning::SharedGuid { guid, addresses: [one, other] } => tracing::warn!(
-            "{one} and {other} announce the same GUID {guid} but are different servers: give each its own announcer"
-        ),
+/// Logs a warning about a server's settings, and ignores other warnings.
+pub(crate) fn warn_if_risky(warning: &Warning) {
+    if let Warning::Risky { .. } = warning {
+        let diagnostic = Diagnostic::from(warning);
+        tracing::warn!(code = diagnostic.code(), "{diagnostic}");
     }
 }

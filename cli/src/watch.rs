@@ -223,7 +223,7 @@ impl View {
 
     fn warning(&mut self, warning: &Warning) -> Result<(), Failure> {
         let Warning::NotAdmitted { why, count, example } = warning else {
-            crate::logs::warn(warning);
+            crate::logs::warn_if_risky(warning);
             return Ok(());
         };
         let reason = why.to_string();

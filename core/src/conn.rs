@@ -235,6 +235,15 @@ impl Conn {
         self.doubt.map_or(usual, |doubt| doubt.min(usual))
     }
 
+    /// Since when the server has owed an answer.
+    pub(crate) fn silent_since(&self) -> Mono {
+        match (self.phase, self.slots.front()) {
+            (Phase::Ready, Some(slot)) => self.progress + Duration::from_millis(u64::from(slot.block_ms)),
+            (Phase::Ready, None) => self.progress,
+            _ => self.dialled,
+        }
+    }
+
     /// Nothing is asked and nothing will be for a while: a process may have thousands of connections, most of them idle.
     pub(crate) fn rest(&mut self) {
         if self.slots.is_empty() {

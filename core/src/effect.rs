@@ -8,13 +8,14 @@ use crate::broadcast::Question;
 use crate::call::server::Asked;
 use crate::command::Command;
 use crate::config::Config;
+use crate::diagnostic::Diagnostic;
 use crate::id::{BrokerId, ConnId, OpId, SubId, TopicId};
 use crate::list::consumer as list;
 use crate::mutant::Mutant;
 use crate::output::{Event, Output, Unready};
 use crate::reply::Reply;
 use crate::stats::Stats;
-use crate::time::Now;
+use crate::time::{Mono, Now};
 use crate::timers::Timers;
 use crate::topic::consumer::Answer;
 
@@ -35,6 +36,11 @@ impl Cx<'_> {
 
     pub(crate) fn effect(&mut self, effect: Effect) {
         self.effects.push_back(effect);
+    }
+
+    /// Reports a condition that has no [`Event`].
+    pub(crate) fn report(&mut self, diagnostic: Diagnostic) {
+        self.effect(Effect::Report(diagnostic.into()));
     }
 
     /// Whether this fault is planted.
@@ -97,6 +103,10 @@ pub(crate) enum Effect {
     Draining(BrokerId, bool),
     /// A subscription has ended.
     Ended(SubId),
+    /// The read connection of `sub`, or else the command connection, failed. It made no progress after `since`.
+    ConnectionFailed { broker: BrokerId, sub: Option<SubId>, why: Box<Unready>, since: Mono },
+    /// Queue a diagnostic for the application.
+    Report(Box<Diagnostic>),
 }
 
 /// A server's name for one of our connections. Every server process counts from 1: under another run id the same number
@@ -221,4 +231,6 @@ pub(crate) enum Timer {
     Announce,
     /// The end of the shutdown's grace.
     Shutdown,
+    /// A stall or a recovery is due to be reported.
+    Stalls,
 }

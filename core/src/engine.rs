@@ -7,6 +7,7 @@ mod audit;
 #[cfg(test)]
 mod conversation;
 mod lend;
+mod monitor;
 mod placing;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod property;
@@ -32,6 +33,7 @@ use crate::call::server::Servers;
 use crate::call::{Ask, Serve};
 use crate::config::{self, Config, ConfigError, Endpoint};
 use crate::departure::Departures;
+use crate::diagnostic;
 use crate::draining::Draining;
 use crate::effect::{Effect, Route, Timer};
 use crate::fleet::Fleet;
@@ -41,10 +43,12 @@ use crate::list::ListSub;
 use crate::list::consumer::Lists;
 use crate::mutant::Mutant;
 use crate::op::{Listen, Op, Reject, Rejected, Stale, Sub, Verdict};
+use crate::options::Options;
 use crate::output::{Closed, Event, Output, Unready, WaitReason};
 use crate::placement::Placement;
 use crate::reply::Reply;
 use crate::rng::Seed;
+use crate::stalls::Stalls;
 use crate::stats::Stats;
 use crate::time::{Mono, Now};
 use crate::timers::{TimerSlot, Timers};
@@ -75,6 +79,8 @@ pub struct Engine {
     servers: Servers,
     broadcasts: Broadcasts,
     announcer: Option<Announcer>,
+    stalls: Stalls,
+    diagnostics: diagnostic::Queue,
     life: Life,
     /// Something was put in since the last flush.
     unflushed: bool,
@@ -118,6 +124,26 @@ impl Engine {
     ///
     /// The first field of the configuration that cannot work.
     pub fn new(config: Config, who: Incarnation, seed: Seed, now: Now) -> Result<Self, ConfigError> {
+        Self::with_options(config, who, seed, now)
+    }
+
+    /// Like [`new`](Self::new), but accepts [`Options`] as well as a [`Config`].
+    ///
+    /// # Errors
+    ///
+    /// The first setting that is invalid.
+    pub fn with_options(
+        options: impl Into<Options>,
+        who: Incarnation,
+        seed: Seed,
+        now: Now,
+    ) -> Result<Self, ConfigError> {
+        Self::build(options.into(), who, seed, now)
+    }
+
+    fn build(options: Options, who: Incarnation, seed: Seed, now: Now) -> Result<Self, ConfigError> {
+        let stalls = Stalls::new(options.settings().stall_after);
+        let config = options.into_config();
         config.validate()?;
         let service = config.service.as_deref().unwrap_or("flota");
         let consumer_name: Arc<str> = alloc::format!("{service}.{:016x}", who.0).into();
@@ -142,6 +168,8 @@ impl Engine {
             lists: Lists::new(seed, &consumer_name),
             consumers: Consumers::new(seed, consumer_name),
             announcer,
+            stalls,
+            diagnostics: diagnostic::Queue::default(),
             life: Life::Running,
             unflushed: false,
             timers,
@@ -482,7 +510,9 @@ impl Engine {
                 | Timer::Broadcast(_),
             ) => WaitReason::Consumer,
             Some(Timer::Announce) => WaitReason::Announcement,
-            Some(Timer::Departure(_) | Timer::Draining(_) | Timer::Shutdown) => WaitReason::Housekeeping,
+            Some(Timer::Departure(_) | Timer::Draining(_) | Timer::Stalls | Timer::Shutdown) => {
+                WaitReason::Housekeeping
+            }
         }
     }
 
@@ -582,6 +612,7 @@ impl Engine {
         }
         self.place_waiting();
         self.place_calls();
+        self.monitor_fleet();
         while self.consumers.has_dirty()
             || self.lists.has_dirty()
             || self.caller.has_dirty()
@@ -641,6 +672,7 @@ impl Engine {
         let (servers, mut cx) = self.lend_servers();
         servers.abandon(&mut cx);
         self.effects.clear();
+        self.stalls.finish().for_each(|recovery| self.diagnostics.push(recovery));
         // Nothing that was put in before is of any consequence now.
         self.unflushed = false;
         self.life = Life::Stopped;

@@ -107,6 +107,7 @@ pub mod command;
 pub mod config;
 mod conn;
 mod departure;
+pub mod diagnostic;
 mod draining;
 #[cfg(feature = "std")]
 pub mod driver;
@@ -123,6 +124,7 @@ pub mod list;
 #[doc(hidden)]
 pub mod mutant;
 pub mod op;
+pub mod options;
 pub mod output;
 mod placement;
 pub mod reply;
@@ -130,6 +132,7 @@ pub mod rng;
 pub mod router;
 pub mod script;
 mod session;
+mod stalls;
 pub mod stats;
 mod subs;
 #[cfg(feature = "std")]

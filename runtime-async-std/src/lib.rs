@@ -30,7 +30,16 @@ pub use net::AsyncIo;
 ///
 /// [`ConnectError`], which says what was attempted, what came of it, and what to do.
 pub async fn connect(config: Config) -> Result<Client, ConnectError> {
-    let (driver, client) = start(config)?;
+    connect_with(config).await
+}
+
+/// Like [`connect`], but accepts [`Options`] as well as a [`Config`].
+///
+/// # Errors
+///
+/// As for [`connect`].
+pub async fn connect_with(options: impl Into<Options>) -> Result<Client, ConnectError> {
+    let (driver, client) = start_with(options)?;
     // Its client is told when it ends, also by a panic.
     drop(async_std::task::spawn(driver));
     Ok(client)
@@ -51,5 +60,14 @@ pub async fn connect(config: Config) -> Result<Client, ConnectError> {
 ///
 /// As [`connect`].
 pub fn start(config: Config) -> Result<(Driver<AsyncIo>, Client), ConnectError> {
-    flota_core::driver::connect(config, AsyncIo::new(), Alarm::new(net::Timer::default()), net::Udp::from_std)
+    start_with(config)
+}
+
+/// Like [`start`], but accepts [`Options`] as well as a [`Config`].
+///
+/// # Errors
+///
+/// As for [`connect`].
+pub fn start_with(options: impl Into<Options>) -> Result<(Driver<AsyncIo>, Client), ConnectError> {
+    flota_core::driver::connect_with(options, AsyncIo::new(), Alarm::new(net::Timer::default()), net::Udp::from_std)
 }

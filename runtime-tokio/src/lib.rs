@@ -33,8 +33,17 @@ pub use net::Tokio;
 ///
 /// Outside of a tokio runtime, or in one whose I/O or time is not enabled.
 pub async fn connect(config: Config) -> Result<Client, ConnectError> {
+    connect_with(config).await
+}
+
+/// Like [`connect`], but accepts [`Options`] as well as a [`Config`].
+///
+/// # Errors
+///
+/// As for [`connect`].
+pub async fn connect_with(options: impl Into<Options>) -> Result<Client, ConnectError> {
     let alarm = Alarm::new(net::Timer::default());
-    let (driver, client) = flota_core::driver::connect(config, Tokio::new(), alarm, net::Udp::from_std)?;
+    let (driver, client) = flota_core::driver::connect_with(options, Tokio::new(), alarm, net::Udp::from_std)?;
     // Its client is told when it ends, also by a panic. It bounds its turns by itself; the runtime's own budget would
     // tell it that sockets are empty which are not, and let it forget who has just announced itself.
     drop(tokio::spawn(tokio::task::unconstrained(driver)));

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use flota_sim::embedded::{Fsync, Options};
-use flota_tokio::connect;
+use flota_tokio::connect_with;
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -208,7 +208,10 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     }
     let mut ports = Ports::new();
     let segment = Segment::pick(&mut ports)?;
-    let client = connect(processes::config(segment.listen, &segment.name, "demo-sender")).await?;
+    // The demo narrates its own faults; log lines would break its table.
+    let options =
+        flota_tokio::Options::new(processes::config(segment.listen, &segment.name, "demo-sender")).tracing(false);
+    let client = connect_with(options).await?;
     let pace = Pace::new(messages, args.rate, flow(args), args.workers);
     let mut stage = Stage::new(board.clone(), client.clone(), server.clone(), folder, segment, ports, pace.workload());
 

@@ -61,6 +61,10 @@ impl Broadcasts {
         Self { listeners: Slab::new(), readers: Table::default(), dirty: Vec::new(), name, seed, stopping: false }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.listeners.is_empty()
+    }
+
     pub(crate) fn listen(&mut self, spec: Listen, cx: &mut Cx<'_>) -> Result<ListenerId, Rejected<Listen>> {
         let why = if self.stopping {
             Some(Reject::Stopping)

@@ -12,9 +12,10 @@ use std::net::UdpSocket;
 use super::client::Client;
 use super::net::{DialError, Net};
 use super::sockets::{Announcements, BindError};
-use super::turn::{Driver, Setup};
+use super::turn::Driver;
 use crate::config::{Config, ConfigError};
 use crate::engine::Incarnation;
+use crate::options::Options;
 use crate::rng::Seed;
 
 /// Checks the configuration, binds the announcement socket and makes a driver with its client. What is left to a runtime
@@ -29,8 +30,24 @@ pub fn connect<N: Net>(
     alarm: N::Alarm,
     take: impl FnOnce(UdpSocket) -> io::Result<N::Socket>,
 ) -> Result<(Driver<N>, Client), ConnectError> {
+    connect_with(config, net, alarm, take)
+}
+
+/// Like [`connect`], but accepts [`Options`] as well as a [`Config`].
+///
+/// # Errors
+///
+/// As for [`connect`].
+pub fn connect_with<N: Net>(
+    options: impl Into<Options>,
+    net: N,
+    alarm: N::Alarm,
+    take: impl FnOnce(UdpSocket) -> io::Result<N::Socket>,
+) -> Result<(Driver<N>, Client), ConnectError> {
+    let options = options.into();
+    let config = options.config();
     config.validate().map_err(ConnectError::Config)?;
-    let (socket, gauge) = match Announcements::bind(&config).map_err(ConnectError::Bind)? {
+    let (socket, gauge) = match Announcements::bind(config).map_err(ConnectError::Bind)? {
         Some(Announcements { socket, gauge }) => {
             let address = socket.local_addr().unwrap_or_else(|_| ([0, 0, 0, 0], 0).into());
             let socket = take(socket).map_err(|error| ConnectError::Bind(BindError { address, error }))?;
@@ -38,9 +55,7 @@ pub fn connect<N: Net>(
         }
         None => (None, None),
     };
-    let (incarnation, seed) = identity()?;
-    let setup = Setup { config, net, socket, gauge, alarm, incarnation, seed };
-    Driver::new(setup).map_err(ConnectError::Config)
+    Driver::with_options(options, net, socket, gauge, alarm, identity()?).map_err(ConnectError::Config)
 }
 
 /// What tells this start of a process from every other one, and where its randomness comes from: the operating system.

@@ -9,6 +9,7 @@ use core::time::Duration;
 
 use super::broadcast::Heard;
 use super::client::{BrokerInfo, Client, CloseReport, Inspection};
+use super::diagnostics::Reporter;
 use super::inbox::{Completions, Taken, Ticket};
 use super::message::{Completion, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
 use super::routes::Routes;
@@ -39,6 +40,7 @@ pub(super) struct Front {
     /// Subscribers with something to publish.
     touched: Vec<SubId>,
     watchers: Vec<Watcher>,
+    reporter: Reporter,
     completions: Completions<Completion>,
     fleet_changed: bool,
     closing: Option<Closing>,
@@ -76,7 +78,7 @@ impl Closing {
 }
 
 impl Front {
-    pub(super) fn new(client: &Client) -> Self {
+    pub(super) fn new(client: &Client, reporter: Reporter) -> Self {
         Self {
             inbox: Arc::clone(client.inbox()),
             fleet: Arc::clone(client.view()),
@@ -90,6 +92,7 @@ impl Front {
             timers_kept: 0,
             touched: Vec::new(),
             watchers: Vec::new(),
+            reporter,
             completions: Completions::new(),
             fleet_changed: true,
             closing: None,
@@ -179,6 +182,11 @@ impl Front {
             Message::Watch(watcher) => {
                 self.forget_watchers();
                 self.watchers.push(watcher);
+            }
+            Message::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
+            Message::Report(diagnostic) => self.reporter.report(&diagnostic),
+            Message::Stalls(ticket) => {
+                self.completions.push(ticket, Completion::Stalls(engine.stalls().cloned().collect()))
             }
             Message::Inspect(ticket) => {
                 let inspection = Inspection {
@@ -345,11 +353,11 @@ impl Front {
                 }
             }
             Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
-            Event::Partition(change) => self.tell(&FleetEvent::Partition((*change).into())),
+            Event::Partition(change) => self.tell(engine, now, &FleetEvent::Partition((*change).into())),
             Event::Unsubscribed { sub } => self.unsubscribed(sub),
             Event::Broker(change) => {
                 self.fleet_changed = true;
-                self.tell(&FleetEvent::Broker((*change).into()));
+                self.tell(engine, now, &FleetEvent::Broker((*change).into()));
             }
             Event::Listening { listener } => {
                 if let Some(ticket) = self.listeners.get_mut(listener).and_then(|ears| ears.ticket.take()) {
@@ -370,9 +378,9 @@ impl Front {
                 if let Some(ears) = self.listeners.get_mut(gap.listener) {
                     ears.heard.note_gap();
                 }
-                self.tell(&FleetEvent::Gap((*gap).into()));
+                self.tell(engine, now, &FleetEvent::Gap((*gap).into()));
             }
-            Event::Warning(warning) => self.tell(&FleetEvent::Warning((*warning).into())),
+            Event::Warning(warning) => self.tell(engine, now, &FleetEvent::Warning((*warning).into())),
             Event::Stopped => self.stopped = true,
         }
     }
@@ -416,7 +424,15 @@ impl Front {
         }
     }
 
-    fn tell(&mut self, event: &FleetEvent) {
+    /// Passes on the engine's diagnostics.
+    pub(super) fn report(&mut self, engine: &mut Engine) {
+        while let Some(diagnostic) = engine.poll_diagnostic() {
+            self.reporter.report(&diagnostic);
+        }
+    }
+
+    fn tell(&mut self, engine: &Engine, now: Now, event: &FleetEvent) {
+        self.reporter.report_event(event, engine, now.mono);
         self.forget_watchers();
         self.watchers.iter().for_each(|watcher| watcher.push(event.clone()));
     }
@@ -504,7 +520,7 @@ mod tests {
     #[test]
     fn timers_nobody_waits_for_do_not_pile_up() {
         let client = Client::new(&Config::discover(), Seed::from_u64(1));
-        let mut front = Front::new(&client);
+        let mut front = Front::new(&client, Reporter::new(false));
         for n in 0..100 {
             let after = Duration::from_secs(1);
             drop(client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));

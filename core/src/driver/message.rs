@@ -11,6 +11,7 @@ use super::broadcast::Heard;
 use super::client::{BrokerInfo, CloseReport, Inspection};
 use super::inbox::{Inbox, Ticket, refresh, wake};
 use crate::call::{Answer, Ask, CallError, Serve};
+use crate::diagnostic::Diagnostic;
 use crate::id::{DeliveryId, ListenerId, SubId};
 use crate::list::ListSub;
 use crate::op::{Listen, Op, OpError, Outcome, Reject, Settled, Sub, Verdict};
@@ -53,6 +54,12 @@ pub(crate) enum Message {
     WakeAt { after: Duration, ticket: Ticket },
     /// Tell these about every event from now on, as long as somebody else holds them.
     Watch(Watcher),
+    /// Like `Watch`, for diagnostics.
+    WatchDiagnostics(Watcher<Diagnostic>),
+    /// Log a diagnostic and pass it to the watchers.
+    Report(Box<Diagnostic>),
+    /// Answered with `Stalls`.
+    Stalls(Ticket),
     /// Answered with `Inspected`.
     Inspect(Ticket),
     /// Answered with `Closed` when the engine has stopped.
@@ -108,6 +115,8 @@ pub(crate) enum Completion {
     Timer,
     /// The fleet and the counters as they are.
     Inspected(Box<Inspection>),
+    /// The current stalls.
+    Stalls(Vec<Diagnostic>),
     /// The engine has stopped.
     Closed(CloseReport),
     /// The driver is gone: it was closed, dropped, or it panicked.
@@ -259,34 +268,47 @@ pub enum FleetEvent {
     Skipped(u64),
 }
 
-/// Events for one watcher. The oldest give way when it does not keep up.
-#[derive(Debug)]
-pub(crate) struct Events {
-    state: Mutex<EventsState>,
+/// An item that can stand in for those that a slow watcher missed.
+pub(crate) trait Skipped {
+    fn skipped(count: u64) -> Self;
 }
 
-#[derive(Debug, Default)]
-struct EventsState {
-    queue: VecDeque<FleetEvent>,
+impl Skipped for FleetEvent {
+    fn skipped(count: u64) -> Self {
+        Self::Skipped(count)
+    }
+}
+
+/// Events for one watcher. The oldest give way when it does not keep up.
+#[derive(Debug)]
+pub(crate) struct Events<T = FleetEvent> {
+    state: Mutex<EventsState<T>>,
+}
+
+#[derive(Debug)]
+struct EventsState<T> {
+    queue: VecDeque<T>,
     skipped: u64,
     waker: Option<Waker>,
     ended: bool,
 }
 
-impl Events {
+impl<T: Skipped> Events<T> {
     /// More than a fleet of a thousand brokers says when all of them join at once.
     const KEPT: usize = 4_096;
 
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(EventsState::default()) })
+        Arc::new(Self {
+            state: Mutex::new(EventsState { queue: VecDeque::new(), skipped: 0, waker: None, ended: false }),
+        })
     }
 
     /// The next event; `None` when the driver has stopped and nothing is left.
-    pub(crate) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<FleetEvent>> {
+    pub(crate) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<T>> {
         let mut state = self.state.lock();
         let skipped = mem::take(&mut state.skipped);
         if skipped > 0 {
-            return Poll::Ready(Some(FleetEvent::Skipped(skipped)));
+            return Poll::Ready(Some(T::skipped(skipped)));
         }
         if let Some(event) = state.queue.pop_front() {
             return Poll::Ready(Some(event));
@@ -300,7 +322,7 @@ impl Events {
         Poll::Pending
     }
 
-    pub(super) fn push(&self, event: FleetEvent) {
+    pub(super) fn push(&self, event: T) {
         let mut state = self.state.lock();
         let dropped = if state.queue.len() >= Self::KEPT {
             state.skipped += 1;
@@ -327,10 +349,10 @@ impl Events {
 /// The driver's hold of a watcher's events. They end when it is dropped, also by a driver that panics before it has
 /// looked at what it was told.
 #[derive(Debug)]
-pub(crate) struct Watcher(Arc<Events>);
+pub(crate) struct Watcher<T: Skipped = FleetEvent>(Arc<Events<T>>);
 
-impl Watcher {
-    pub(super) fn new(events: &Arc<Events>) -> Self {
+impl<T: Skipped> Watcher<T> {
+    pub(super) fn new(events: &Arc<Events<T>>) -> Self {
         Self(Arc::clone(events))
     }
 
@@ -339,12 +361,12 @@ impl Watcher {
         Arc::strong_count(&self.0) > 1
     }
 
-    pub(super) fn push(&self, event: FleetEvent) {
+    pub(super) fn push(&self, event: T) {
         self.0.push(event);
     }
 }
 
-impl Drop for Watcher {
+impl<T: Skipped> Drop for Watcher<T> {
     fn drop(&mut self) {
         self.0.end();
     }

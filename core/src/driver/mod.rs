@@ -13,6 +13,7 @@ mod connect;
 mod connection;
 #[cfg(all(any(test, fuzzing), feature = "lists", not(loom)))]
 pub(crate) mod correlation;
+mod diagnostics;
 mod env;
 #[cfg(all(any(test, fuzzing), not(loom)))]
 #[cfg_attr(not(test), allow(dead_code, reason = "tests use more of it than fuzzers"))]
@@ -54,8 +55,9 @@ pub use admin::{
 pub use alarm::{Alarm, Timer};
 pub use broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};
-pub use connect::{ConnectError, connect, first_to_answer, identity};
+pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};
 pub use connection::Connection;
+pub use diagnostics::Diagnostics;
 pub use group::{Group, Subscription};
 pub use job::{Job, Receipt};
 #[cfg(feature = "lists")]
@@ -75,16 +77,18 @@ pub mod app {
     pub use super::Typed;
     pub use super::{
         Admin, Answering, Batch, Batches, Broadcast, BrokerInfo, Client, CloseReport, ConnectError, ConsumerStatus,
-        DeadLetter, DeadLetterPages, Drain, Drained, Each, Error, FleetEvent, FleetEvents, Group, GroupChange,
-        GroupReport, GroupState, GroupStatus, Grown, InUse, Inspection, IntoAnswer, IntoVerdict, Job, Left, LeftKind,
-        Letters, Listener, Moment, Overflow, PartitionReport, Position, Published, Receipt, Reject, Request, Retained,
-        Run, Seen, Service, SocketInfo, Spawned, Stopped, Stopper, Subscription, Sweep, Swept, Tail, Topic,
-        TopicOnBroker, TopicReport,
+        DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents, Group,
+        GroupChange, GroupReport, GroupState, GroupStatus, Grown, InUse, Inspection, IntoAnswer, IntoVerdict, Job,
+        Left, LeftKind, Letters, Listener, Moment, Overflow, PartitionReport, Position, Published, Receipt, Reject,
+        Request, Retained, Run, Seen, Service, SocketInfo, Spawned, Stopped, Stopper, Subscription, Sweep, Swept, Tail,
+        Topic, TopicOnBroker, TopicReport,
     };
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
     pub use crate::call::{Answer, CallError, Content};
     pub use crate::config::Config;
+    pub use crate::diagnostic::Diagnostic;
+    pub use crate::options::Options;
     pub use crate::topic::Message;
-    pub use crate::{call, config, list, op, output, reply, topic};
+    pub use crate::{call, config, diagnostic, list, op, output, reply, topic};
 }

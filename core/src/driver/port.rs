@@ -1,6 +1,7 @@
 //! The announcement socket: what arrives goes to the engine, what leaves waits here when it must.
 
 use alloc::collections::VecDeque;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::task::{Context, Poll, Waker};
@@ -85,15 +86,18 @@ impl<S: Socket> Port<S> {
         self.outbox.push_back((to, payload));
     }
 
-    /// Sends what waits.
-    pub(super) fn flush(&mut self) {
+    /// Sends queued datagrams and gives the engine the results. Returns whether the engine must be drained again.
+    pub(super) fn flush(&mut self, engine: &mut Engine, now: Now) -> bool {
         let mut cx = Context::from_waker(&self.waker);
+        let queued = self.outbox.len();
         while let Some((to, payload)) = self.outbox.front() {
-            // Where one destination fails the others still hear.
-            if self.socket.poll_send(&mut cx, payload, *to).is_pending() {
-                return;
+            match self.socket.poll_send(&mut cx, payload, *to) {
+                Poll::Pending => break,
+                Poll::Ready(Ok(_)) => engine.handle_datagram_sent(now, *to, Ok(())),
+                Poll::Ready(Err(error)) => engine.handle_datagram_sent(now, *to, Err(&error.to_string())),
             }
             self.outbox.pop_front();
         }
+        self.outbox.len() < queued
     }
 }

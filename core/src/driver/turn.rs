@@ -10,6 +10,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::client::{BACKGROUND_GRACE, Client};
+use super::diagnostics::Reporter;
 use super::front::Front;
 use super::lanes::Lanes;
 use super::net::{Alarm, Net};
@@ -17,6 +18,7 @@ use super::port::Port;
 use super::sockets::Gauge;
 use crate::config::{Config, ConfigError};
 use crate::engine::{Engine, Incarnation};
+use crate::options::Options;
 use crate::output::Output;
 use crate::rng::Seed;
 use crate::time::{Mono, Now};
@@ -93,9 +95,27 @@ impl<N: Net> Driver<N> {
     /// When the configuration cannot work.
     pub fn new(setup: Setup<N>) -> Result<(Self, Client), ConfigError> {
         let Setup { config, net, socket, gauge, alarm, incarnation, seed } = setup;
-        let client = Client::new(&config, seed);
-        let front = Front::new(&client);
-        let engine = Engine::new(config, incarnation, seed, net.now())?;
+        Self::with_options(config, net, socket, gauge, alarm, (incarnation, seed))
+    }
+
+    /// Like [`new`](Self::new), with [`Options`] in place of [`Setup::config`]. The other arguments are the other fields
+    /// of [`Setup`].
+    ///
+    /// # Errors
+    ///
+    /// When a setting is invalid.
+    pub fn with_options(
+        options: impl Into<Options>,
+        net: N,
+        socket: Option<N::Socket>,
+        gauge: Option<Gauge>,
+        alarm: N::Alarm,
+        (incarnation, seed): (Incarnation, Seed),
+    ) -> Result<(Self, Client), ConfigError> {
+        let options = options.into();
+        let client = Client::new(options.config(), seed);
+        let front = Front::new(&client, Reporter::new(options.settings().tracing));
+        let engine = Engine::with_options(options, incarnation, seed, net.now())?;
         let lanes = Lanes::new();
         let port = socket.map(|socket| Port::new(socket, gauge, lanes.port_waker()));
         let pace = Pace::default();
@@ -229,13 +249,12 @@ impl<N: Net> Driver<N> {
     fn drain(&mut self, now: Now) {
         loop {
             let output = self.engine.poll_output();
-            if !self.carry_out(now, output) {
+            if !self.carry_out(now, output) && !self.port.as_mut().is_some_and(|port| port.flush(&mut self.engine, now))
+            {
                 break;
             }
         }
-        if let Some(port) = &mut self.port {
-            port.flush();
-        }
+        self.front.report(&mut self.engine);
     }
 
     /// Does one thing. Whether it was not just to wait.

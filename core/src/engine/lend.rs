@@ -12,6 +12,7 @@ use crate::fleet::Fleet;
 use crate::link::Links;
 use crate::list::consumer::Lists;
 use crate::placement::Placement;
+use crate::stalls::Stalls;
 use crate::topic::consumer::Consumers;
 use crate::topic::producer::Producer;
 
@@ -52,6 +53,7 @@ lend! {
     lend_caller => caller: Caller;
     lend_servers => servers: Servers;
     lend_broadcasts => broadcasts: Broadcasts;
+    lend_stalls => stalls: Stalls;
 }
 
 impl Engine {

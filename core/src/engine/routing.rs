@@ -34,7 +34,10 @@ impl Engine {
     }
 
     fn carry(&mut self, effect: Effect) {
+        self.monitor_effect(&effect);
         match effect {
+            Effect::Report(diagnostic) => self.diagnostics.push(*diagnostic),
+            Effect::ConnectionFailed { broker, sub, why, since } => self.connection_failed(broker, sub, &why, since),
             Effect::Joined(broker) => self.on_joined(broker),
             Effect::Rejoined(broker) => {
                 let (placement, mut cx) = self.lend_placement();
@@ -193,6 +196,8 @@ impl Engine {
         servers.forget(broker, &mut cx);
         let (broadcasts, mut cx) = self.lend_broadcasts();
         broadcasts.forget(broker, &mut cx);
+        let (stalls, mut cx) = self.lend_stalls();
+        stalls.forget(broker, &mut cx);
         let (fleet, mut cx) = self.lend_fleet();
         fleet.forget(broker, &mut cx);
     }
@@ -284,6 +289,7 @@ impl Engine {
     }
 
     pub(super) fn on_answer(&mut self, Answered { broker, route, reply }: Answered) {
+        self.monitor_reply(broker, route, &reply);
         match route {
             Route::Op(op) => {
                 let (producer, mut cx) = self.lend_producer();

@@ -87,6 +87,10 @@ impl Engine {
                     announcer.on_timer(&mut cx);
                 }
             }
+            Timer::Stalls => {
+                let (stalls, mut cx) = self.lend_stalls();
+                stalls.on_timer(&mut cx);
+            }
             Timer::Shutdown => self.finish(),
         }
     }

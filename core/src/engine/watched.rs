@@ -12,7 +12,7 @@ use core::time::Duration;
 use super::{Engine, Incarnation};
 use crate::call::{Ask, Serve};
 use crate::command::{Arg, Command};
-use crate::config::{Config, Endpoint};
+use crate::config::Endpoint;
 use crate::id::{CallId, ConnId, DeliveryId, ListenerId, OpId, SubId};
 use crate::list::ListSub;
 use crate::op::{Listen, Op, Rejected, Stale, Sub, Verdict};
@@ -72,8 +72,9 @@ pub(super) struct Ears {
 }
 
 impl Watched {
-    pub(super) fn new(config: Config, seed: u64) -> (Self, Vec<Output>) {
-        let engine = Engine::new(config, Incarnation(1), Seed::from_u64(seed), START).expect("a valid configuration");
+    pub(super) fn new(options: impl Into<crate::options::Options>, seed: u64) -> (Self, Vec<Output>) {
+        let engine =
+            Engine::with_options(options, Incarnation(1), Seed::from_u64(seed), START).expect("a valid configuration");
         let mut watched = Self {
             engine,
             now: START,

@@ -232,7 +232,6 @@ pub(crate) fn reader_name(consumer: &str, topic: &str, group: &str) -> String {
 }
 
 /// The consumer, topic and group of a connection by its name; none for any other.
-#[cfg(feature = "std")]
 pub(crate) fn parse_reader_name(name: &str) -> Option<(&str, &str, &str)> {
     let mut parts = name.strip_prefix("flota.")?.split(':');
     let (consumer, topic, group) = (parts.next()?, parts.next()?, parts.next()?);

@@ -56,8 +56,12 @@ impl Links {
 
     /// A connection is gone: its unanswered commands are orphans, and the next dial is scheduled.
     pub(super) fn lose(&mut self, id: ConnId, why: Unready, cx: &mut Cx<'_>) {
-        let Some((broker, lane, client, phase)) = self.bury(id, cx) else { return };
         let now = cx.now.mono;
+        let timed_out = self.conns.get(id).filter(|_| why.reason == UnreadyReason::Timeout);
+        let since = timed_out.map_or(now, |conn| conn.silent_since().min(now));
+        let Some((broker, lane, client, phase)) = self.bury(id, cx) else { return };
+        let sub = if let Lane::Reader(sub) = lane { Some(sub) } else { None };
+        cx.effect(Effect::ConnectionFailed { broker, sub, why: why.clone().into(), since });
         let Some(link) = self.links.get_mut(broker) else { return };
         let most = if cx.mutant(Mutant::BackoffSkipped) { Duration::from_millis(1) } else { Duration::MAX };
         match lane {

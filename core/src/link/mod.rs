@@ -17,9 +17,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use backoff::Backoff;
-#[cfg(feature = "std")]
-pub(crate) use handshake::parse_reader_name;
-pub(crate) use handshake::{client_name, reader_name};
+pub(crate) use handshake::{client_name, parse_reader_name, reader_name};
 
 use crate::broadcast::Question;
 use crate::command::{By, Command, Eval};
@@ -184,6 +182,11 @@ impl Links {
 
     pub(crate) fn endpoint(&self, broker: BrokerId) -> Option<&Endpoint> {
         self.links.get(broker).map(|link| &link.endpoint)
+    }
+
+    /// The client name of a subscription's read connection, while the subscription wants one.
+    pub(crate) fn reader_name(&self, broker: BrokerId, sub: SubId) -> Option<&str> {
+        self.reader(broker, sub).map(|reader| &*reader.name)
     }
 
     /// Asks whether the server process is still the one from the handshake.

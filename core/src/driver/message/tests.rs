@@ -87,7 +87,7 @@ fn a_slow_watcher_loses_the_oldest_and_hears_how_many() {
     let mut cx = Context::from_waker(&waker);
     let events = Events::new();
     let warning = |count| FleetEvent::Warning(Arc::new(Warning::Dead { topic: "t".into(), group: "g".into(), count }));
-    let most = u32::try_from(Events::KEPT).unwrap();
+    let most = u32::try_from(Events::<FleetEvent>::KEPT).unwrap();
     (0..most + 2).for_each(|n| events.push(warning(n)));
     assert!(matches!(events.poll_next(&mut cx), Poll::Ready(Some(FleetEvent::Skipped(2)))));
     let Poll::Ready(Some(FleetEvent::Warning(first))) = events.poll_next(&mut cx) else { panic!("no event") };

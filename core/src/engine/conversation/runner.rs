@@ -83,7 +83,9 @@ impl Runner {
         }
         let mut config = self.config.take().unwrap_or_else(Config::discover);
         config.service.get_or_insert_with(|| "svc".into());
-        let (watched, first) = Watched::new(config, self.seed);
+        // Conversations show no diagnostics, so `wait` must not stop at their timer.
+        let options = crate::options::Options::new(config).stall_after(Duration::MAX);
+        let (watched, first) = Watched::new(options, self.seed);
         self.watched = Some(watched);
         first.iter().map(|output| self.show(output)).collect()
     }

@@ -1,0 +1,157 @@
+//! [`Diagnostic`]: one type for everything that Flota reports to an operator.
+
+mod convert;
+mod queue;
+pub(crate) mod remedy;
+
+use alloc::string::String;
+use core::fmt;
+
+pub(crate) use queue::Queue;
+
+use crate::config::Endpoint;
+
+/// A report for an operator: a stall, a recovery, a failed handler, a change in the fleet.
+///
+/// Programs should match on [`code`](Self::code) and ignore codes that they do not know. `Display` gives one line with
+/// broker, cause and remedy, in which control characters are escaped. The wording may change between releases.
+///
+/// A client yields diagnostics from `Client::diagnostics`. With a bare engine, use
+/// [`Engine::poll_diagnostic`](crate::Engine::poll_diagnostic) and [`Diagnostic::from_event`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Diagnostic {
+    level: Level,
+    code: &'static str,
+    broker: Option<Endpoint>,
+    message: String,
+    remedy: Option<String>,
+}
+
+/// The severity of a [`Diagnostic`]. More severe levels compare greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Level {
+    /// Normal operation, or a fault that may be brief.
+    Info,
+    /// Work is blocked or at risk. A recovery has this level too, so that it reaches the same log as its warning.
+    Warn,
+    /// Messages were lost.
+    Error,
+}
+
+impl Diagnostic {
+    /// The severity.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// A stable identifier such as `broker_unavailable`. `docs/diagnostics.md` lists all codes.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        self.code
+    }
+
+    /// The affected broker, if the report concerns one.
+    #[must_use]
+    pub fn broker(&self) -> Option<&Endpoint> {
+        self.broker.as_ref()
+    }
+
+    /// The event and its cause.
+    #[must_use]
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// The suggested action, if one is needed.
+    #[must_use]
+    pub fn remedy(&self) -> Option<&str> {
+        self.remedy.as_deref()
+    }
+
+    pub(crate) fn info(code: &'static str, message: impl AsRef<str>) -> Self {
+        Self { level: Level::Info, code, broker: None, message: escape(message.as_ref()), remedy: None }
+    }
+
+    pub(crate) fn warning(code: &'static str, message: impl AsRef<str>) -> Self {
+        Self::info(code, message).with_level(Level::Warn)
+    }
+
+    pub(crate) fn error(code: &'static str, message: impl AsRef<str>) -> Self {
+        Self::info(code, message).with_level(Level::Error)
+    }
+
+    pub(crate) fn with_level(self, level: Level) -> Self {
+        Self { level, ..self }
+    }
+
+    pub(crate) fn with_broker(self, broker: impl Into<Option<Endpoint>>) -> Self {
+        Self { broker: broker.into(), ..self }
+    }
+
+    pub(crate) fn with_remedy(self, remedy: impl AsRef<str>) -> Self {
+        Self { remedy: Some(escape(remedy.as_ref())), ..self }
+    }
+
+    /// Stands in for diagnostics that a full queue discarded.
+    pub(crate) fn skipped(count: u64) -> Self {
+        Self::warning(
+            "skipped",
+            alloc::format!("{count} diagnostics were discarded because they were not read in time"),
+        )
+    }
+}
+
+impl fmt::Display for Diagnostic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(broker) = &self.broker {
+            write!(f, "{broker}: ")?;
+        }
+        match &self.remedy {
+            Some(remedy) => write!(f, "{}; {remedy}", self.message.trim_end_matches('.')),
+            None => f.write_str(&self.message),
+        }
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Info => "info",
+            Self::Warn => "warn",
+            Self::Error => "error",
+        })
+    }
+}
+
+/// Text from servers, datagrams and handlers must not forge log lines or control a terminal.
+fn escape(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c.is_control() {
+            line.extend(c.escape_default());
+        } else {
+            line.push(c);
+        }
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{Event, Warning};
+    use alloc::string::ToString;
+
+    #[test]
+    fn a_converted_warning_is_one_escaped_line() {
+        let broker = "10.0.0.5:6379".parse().unwrap();
+        let warning = Warning::Refused { broker, what: "reading", error: "ERR a\nb\x1b[2J".into() };
+        let diagnostic = Diagnostic::from_event(&Event::Warning(warning.into())).unwrap();
+        assert_eq!((diagnostic.level(), diagnostic.code()), (Level::Warn, "command_refused"));
+        assert!(diagnostic.to_string().starts_with(r"10.0.0.5:6379: the broker refused reading: ERR a\nb\u{1b}[2J; "));
+        assert_eq!(Diagnostic::from_event(&Event::Stopped), None);
+    }
+}

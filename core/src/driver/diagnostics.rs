@@ -1,0 +1,162 @@
+//! Delivers diagnostics to `tracing` and to the client's streams.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::future::poll_fn;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+
+use futures_core::Stream;
+
+use super::client::{Client, Stopped};
+use super::message::{Completion, Events, FleetEvent, Message, Skipped, Watcher};
+use crate::diagnostic::{Diagnostic, Level};
+use crate::engine::Engine;
+use crate::output::Warning;
+use crate::sync::Arc;
+use crate::time::Mono;
+
+/// A refusal that recurs within this time is a repeat, and is not reported again.
+const REPEAT_WINDOW: Duration = Duration::from_secs(90);
+/// The number of distinct refusals remembered.
+const REFUSALS: usize = 256;
+
+impl Client {
+    /// All diagnostics from now on, including the converted [`events`](Self::events).
+    ///
+    /// The driver also logs each one through `tracing`, so a program with a subscriber needs this only to react to them.
+    #[must_use]
+    pub fn diagnostics(&self) -> Diagnostics {
+        let events = Events::new();
+        // A stopped driver drops the watcher, which ends the stream.
+        let _ = self.inbox().push(Message::WatchDiagnostics(Watcher::new(&events)));
+        Diagnostics(events)
+    }
+
+    /// The conditions that block sending, reading or announcing now, including those too recent to be reported.
+    ///
+    /// # Errors
+    ///
+    /// When the driver has stopped.
+    pub async fn stalls(&self) -> Result<Vec<Diagnostic>, Stopped> {
+        match self.inbox().push_with_ticket(Message::Stalls).await {
+            Ok(Completion::Stalls(stalls)) => Ok(stalls),
+            _ => Err(Stopped),
+        }
+    }
+
+    /// Reports a diagnostic that arose outside the engine.
+    pub(crate) fn report(&self, diagnostic: Diagnostic) {
+        let _ = self.inbox().push(Message::Report(diagnostic.into()));
+    }
+}
+
+/// A client's diagnostics as a stream, which ends when the driver stops.
+///
+/// A reader that falls 4,096 behind loses the oldest and gets one with the code `skipped`.
+#[derive(Debug)]
+pub struct Diagnostics(Arc<Events<Diagnostic>>);
+
+impl Diagnostics {
+    /// The next diagnostic, or `None` once the driver has stopped.
+    pub async fn next(&mut self) -> Option<Diagnostic> {
+        poll_fn(|cx| self.0.poll_next(cx)).await
+    }
+}
+
+impl Stream for Diagnostics {
+    type Item = Diagnostic;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Diagnostic>> {
+        self.0.poll_next(cx)
+    }
+}
+
+impl Skipped for Diagnostic {
+    fn skipped(count: u64) -> Self {
+        Self::skipped(count)
+    }
+}
+
+impl From<&FleetEvent> for Diagnostic {
+    fn from(event: &FleetEvent) -> Self {
+        match event {
+            FleetEvent::Broker(event) => event.as_ref().into(),
+            FleetEvent::Warning(warning) => warning.as_ref().into(),
+            FleetEvent::Partition(event) => event.as_ref().into(),
+            FleetEvent::Gap(gap) => gap.as_ref().into(),
+            FleetEvent::Skipped(count) => Self::skipped(*count),
+        }
+    }
+}
+
+impl From<FleetEvent> for Diagnostic {
+    fn from(event: FleetEvent) -> Self {
+        Self::from(&event)
+    }
+}
+
+/// The driver's end of all diagnostic streams.
+pub(super) struct Reporter {
+    tracing: bool,
+    watchers: Vec<Watcher<Diagnostic>>,
+    /// Recent refusals with their latest time, oldest first.
+    refusals: VecDeque<(Diagnostic, Mono)>,
+}
+
+impl Reporter {
+    pub(super) fn new(tracing: bool) -> Self {
+        Self { tracing, watchers: Vec::new(), refusals: VecDeque::new() }
+    }
+
+    pub(super) fn watch(&mut self, watcher: Watcher<Diagnostic>) {
+        self.watchers.retain(Watcher::has_audience);
+        self.watchers.push(watcher);
+    }
+
+    pub(super) fn report_event(&mut self, event: &FleetEvent, engine: &Engine, now: Mono) {
+        let mut diagnostic = Diagnostic::from(event);
+        if let FleetEvent::Warning(warning) = event
+            && let Warning::Refused { broker, error, .. } = warning.as_ref()
+        {
+            if self.is_repeat(&diagnostic, now) {
+                return;
+            }
+            // A refusal that stalls reading gets its warning from the stall.
+            if engine.stalls().any(|stall| stall.broker() == Some(broker) && stall.message().ends_with(error)) {
+                diagnostic = diagnostic.with_level(Level::Info);
+            }
+        }
+        self.report(&diagnostic);
+    }
+
+    pub(super) fn report(&mut self, diagnostic: &Diagnostic) {
+        if self.tracing {
+            log(diagnostic);
+        }
+        self.watchers.retain(Watcher::has_audience);
+        self.watchers.iter().for_each(|watcher| watcher.push(diagnostic.clone()));
+    }
+
+    fn is_repeat(&mut self, refusal: &Diagnostic, now: Mono) -> bool {
+        let index = self.refusals.iter().position(|(known, _)| known == refusal);
+        let previous = index.and_then(|index| self.refusals.remove(index));
+        if self.refusals.len() == REFUSALS {
+            self.refusals.pop_front();
+        }
+        self.refusals.push_back((refusal.clone(), now));
+        previous.is_some_and(|(_, at)| now.since(at) < REPEAT_WINDOW)
+    }
+}
+
+fn log(diagnostic: &Diagnostic) {
+    let code = diagnostic.code();
+    match diagnostic.level() {
+        // Advice on server settings has its own target, so that a deployment that accepts the risk can filter it out.
+        Level::Warn if code == "risky_setting" => tracing::warn!(target: "flota::settings", code, "{diagnostic}"),
+        Level::Info => tracing::info!(target: "flota", code, "{diagnostic}"),
+        Level::Warn => tracing::warn!(target: "flota", code, "{diagnostic}"),
+        Level::Error => tracing::error!(target: "flota", code, "{diagnostic}"),
+    }
+}

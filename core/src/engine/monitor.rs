@@ -1,0 +1,183 @@
+//! Detects stalls in the effects and replies that pass through the engine, for all messaging patterns.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use core::net::SocketAddr;
+
+use super::Engine;
+use crate::broadcast::Question;
+use crate::call::server::Asked;
+use crate::diagnostic::{Diagnostic, remedy};
+use crate::effect::{Effect, Route};
+use crate::id::{BrokerId, SubId};
+use crate::list::consumer as list;
+use crate::output::Unready;
+use crate::reply::{ErrorClass, Reply};
+use crate::stalls::{Activity, Failure, Step};
+use crate::time::{Mono, Now};
+use crate::topic::consumer::Answer;
+
+impl Engine {
+    /// The next diagnostic that has no [`Event`](crate::output::Event), such as a stall or a recovery. Call it after
+    /// draining [`poll_output`](Self::poll_output), and convert the events with [`Diagnostic::from_event`].
+    ///
+    /// Polling is optional: the engine keeps the newest 1,024.
+    #[inline]
+    pub fn poll_diagnostic(&mut self) -> Option<Diagnostic> {
+        self.diagnostics.pop()
+    }
+
+    /// The conditions that block sending, reading or announcing now, including those too recent to be reported.
+    pub fn stalls(&self) -> impl Iterator<Item = &Diagnostic> {
+        self.stalls.current()
+    }
+
+    /// Reports the result of sending an [`Output::Datagram`](crate::Output::Datagram), with the system's error text.
+    /// Without this call, the engine cannot report failed announcements.
+    pub fn handle_datagram_sent(&mut self, now: Now, to: SocketAddr, result: Result<(), &str>) {
+        self.with(now, |engine, now| {
+            let Err(error) = result else { return engine.succeeded(Activity::Announce(to), Step::Work) };
+            let warning = Diagnostic::warning("announce_failed", format!("cannot send announcements to {to}: {error}"))
+                .with_broker(engine.config.announce.as_ref().map(|announce| announce.advertise.clone()))
+                .with_remedy("check the route and the firewall, or announce to another address");
+            engine.failed(Activity::Announce(to), Step::Work, now.mono, warning);
+        });
+    }
+
+    /// Called with each effect before it is routed.
+    #[inline]
+    pub(super) fn monitor_effect(&mut self, effect: &Effect) {
+        match *effect {
+            // The server refuses commands. A lost connection arrives as `Effect::ConnectionFailed`.
+            Effect::Unready(broker, ref why) if self.links.is_connected(broker) => {
+                self.connection_failed(broker, None, why, self.now.mono)
+            }
+            Effect::Ready(broker) => self.succeeded(Activity::Connect(broker), Step::Work),
+            Effect::ReaderReady { sub, broker, .. } => self.succeeded(Activity::Read(broker, sub), Step::Dial),
+            Effect::Memory(broker, true) => self.memory_full(broker),
+            Effect::Memory(broker, false) => self.succeeded(Activity::Store(broker), Step::Work),
+            Effect::CloseReader { sub, broker } => {
+                let (stalls, mut cx) = self.lend_stalls();
+                stalls.cancel(Activity::Read(broker, sub), &mut cx);
+            }
+            _ => {}
+        }
+    }
+
+    /// Called with each reply before it is routed.
+    #[inline]
+    pub(super) fn monitor_reply(&mut self, broker: BrokerId, route: Route, reply: &Reply) {
+        if self.stalls.any() || matches!(reply, Reply::Error(_)) {
+            self.monitor_read(broker, route, reply);
+        }
+    }
+
+    /// Notices work that has no broker at all. A broker that is merely unavailable has its own warning.
+    pub(super) fn monitor_fleet(&mut self) {
+        if self.fleet.iter().any(|(broker, member)| !member.is_leaving() && !self.draining.is_marked(broker)) {
+            return self.succeeded(Activity::Discover, Step::Work);
+        }
+        let is_empty = self.fleet.iter().next().is_none();
+        let sends = !(self.producer.is_idle() && self.caller.is_idle());
+        let consumes = !(self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty());
+        let is_wanted = sends || (is_empty && (consumes || !self.broadcasts.is_empty()));
+        if !is_wanted || self.stalls.is_stalled(Activity::Discover) {
+            return;
+        }
+        let warning = match self.config.discovery.as_ref().filter(|_| is_empty) {
+            Some(discovery) => {
+                Diagnostic::warning("no_broker", format!("no broker is announced on udp {}", discovery.listen))
+                    .with_remedy("check the announcers, the fleet name and the firewall with `flota watch`")
+            }
+            None => Diagnostic::warning("no_broker", "cannot send: every broker is draining or has left the fleet")
+                .with_remedy("add a broker, restart its announcer, or cancel a drain"),
+        };
+        self.failed(Activity::Discover, Step::Work, self.now.mono, warning);
+    }
+
+    /// The read connection of `sub`, or else the command connection, has made no progress after `since`.
+    pub(super) fn connection_failed(&mut self, broker: BrokerId, sub: Option<SubId>, why: &Unready, since: Mono) {
+        let cause = if why.detail.is_empty() { why.reason.to_string() } else { why.detail.clone() };
+        let remedy = remedy::for_connection(why);
+        if let Some(sub) = sub {
+            return self.read_failed((broker, sub), Step::Dial, since, &cause, remedy);
+        }
+        let Some(address) = self.fleet.address(broker).cloned() else { return };
+        let warning = Diagnostic::warning("broker_unavailable", format!("the broker is unavailable: {cause}"));
+        self.failed(Activity::Connect(broker), Step::Dial, since, warning.with_broker(address).with_remedy(remedy));
+    }
+
+    fn memory_full(&mut self, broker: BrokerId) {
+        let activity = Activity::Store(broker);
+        let Some(address) = self.fleet.address(broker).filter(|_| !self.stalls.is_stalled(activity)) else { return };
+        let warning = Diagnostic::warning("memory_full", "cannot send: the broker's memory is full (OOM)")
+            .with_broker(address.clone())
+            .with_remedy(remedy::MEMORY);
+        self.failed(activity, Step::Work, self.now.mono, warning);
+    }
+
+    #[cold]
+    fn monitor_read(&mut self, broker: BrokerId, route: Route, reply: &Reply) {
+        let Some((sub, step)) = read_step(route) else { return };
+        let Reply::Error(error) = reply else { return self.succeeded(Activity::Read(broker, sub), step) };
+        let is_stall = match error.class() {
+            ErrorClass::NoPerm | ErrorClass::WrongType | ErrorClass::UnknownCommand | ErrorClass::Other => true,
+            // A full broker refuses blocking list moves, but readers then poll.
+            ErrorClass::Oom => step != Step::Work,
+            // Readers repair a missing group, and errors about the server's state make the whole broker unready.
+            _ => false,
+        };
+        if is_stall {
+            self.read_failed((broker, sub), step, self.now.mono, error.text(), remedy::for_error(error.text()));
+        }
+    }
+
+    fn read_failed(&mut self, (broker, sub): (BrokerId, SubId), step: Step, since: Mono, cause: &str, remedy: &str) {
+        let Some(source) = self.source(broker, sub) else { return };
+        let warning = Diagnostic::warning("read_stalled", format!("cannot read {source}: {cause}"))
+            .with_broker(self.fleet.address(broker).cloned())
+            .with_remedy(remedy);
+        self.failed(Activity::Read(broker, sub), step, since, warning);
+    }
+
+    /// Names the source that a read connection reads. `None` if the connection is closed or not essential.
+    fn source(&self, broker: BrokerId, sub: SubId) -> Option<String> {
+        let connection = self.links.reader_name(broker, sub)?;
+        Some(match (sub, crate::link::parse_reader_name(connection)) {
+            // Without keyspace notifications, list consumers poll.
+            (SubId::BELLS, _) => return None,
+            (SubId::BROADCAST, _) => "broadcasts".into(),
+            (SubId::CALLER, _) => "replies to calls".into(),
+            _ if self.lists.has(sub) => format!("a list queue (connection {connection})"),
+            (_, Some((_, topic, group))) if !self.servers.has(sub) => format!("topic {topic} for group {group}"),
+            _ => format!("requests (connection {connection})"),
+        })
+    }
+
+    fn failed(&mut self, activity: Activity, step: Step, since: Mono, warning: Diagnostic) {
+        let (stalls, mut cx) = self.lend_stalls();
+        stalls.on_failure(activity, Failure { step, since, warning }, &mut cx);
+    }
+
+    fn succeeded(&mut self, activity: Activity, step: Step) {
+        if self.stalls.any() {
+            let (stalls, mut cx) = self.lend_stalls();
+            stalls.on_success(activity, step, &mut cx);
+        }
+    }
+}
+
+/// The subscription and step of a command that reading depends on.
+fn read_step(route: Route) -> Option<(SubId, Step)> {
+    Some(match route {
+        Route::Consumer(sub, Answer::Ensure | Answer::Tail) => (sub, Step::Prepare),
+        Route::Consumer(sub, Answer::Tick) => (sub, Step::Lease),
+        Route::Consumer(sub, Answer::Read | Answer::Watch)
+        | Route::List(sub, list::Answer::Read)
+        | Route::Serve(sub, Asked::Requests) => (sub, Step::Work),
+        Route::Replies => (SubId::CALLER, Step::Work),
+        Route::Broadcast(Question::Begin(_) | Question::Look(_)) => (SubId::BROADCAST, Step::Prepare),
+        Route::Broadcast(Question::Read) => (SubId::BROADCAST, Step::Work),
+        _ => return None,
+    })
+}

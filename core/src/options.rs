@@ -1,0 +1,79 @@
+//! [`Options`]: a [`Config`] plus the settings that `Config` cannot hold.
+
+use core::time::Duration;
+
+use crate::config::Config;
+
+/// All settings of an engine or client.
+///
+/// Programs build [`Config`] as a struct literal, so it cannot gain fields. Further settings are methods of this builder.
+/// Pass it to [`Engine::with_options`](crate::Engine::with_options) or to a runtime's `connect_with`.
+///
+/// ```
+/// use core::time::Duration;
+/// use flota_core::{config::Config, options::Options};
+///
+/// let options = Options::from(Config::discover()).stall_after(Duration::from_secs(10));
+/// assert!(options.config().discovery.is_some());
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Options {
+    config: Config,
+    settings: Settings,
+}
+
+/// The settings outside `Config`. Each is documented on its builder method.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) stall_after: Duration,
+    #[cfg(feature = "std")]
+    pub(crate) tracing: bool,
+}
+
+impl Options {
+    /// Starts from `config`, with every other setting at its default.
+    pub fn new(config: Config) -> Self {
+        let settings = Settings {
+            stall_after: Duration::from_secs(5),
+            #[cfg(feature = "std")]
+            tracing: true,
+        };
+        Self { config, settings }
+    }
+
+    /// Sets how long sending or reading must be blocked before a warning is reported. The default is 5 s, which keeps
+    /// an ordinary broker restart quiet. `Duration::MAX` turns these warnings off.
+    pub fn stall_after(mut self, duration: Duration) -> Self {
+        self.settings.stall_after = duration;
+        self
+    }
+
+    /// Sets whether the driver logs diagnostics through `tracing`. The default is `true`.
+    /// [`Client::diagnostics`](crate::driver::Client::diagnostics) yields them either way.
+    #[cfg(feature = "std")]
+    pub fn tracing(mut self, enabled: bool) -> Self {
+        self.settings.tracing = enabled;
+        self
+    }
+
+    /// The configuration that these options were built from.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn into_config(self) -> Config {
+        self.config
+    }
+}
+
+impl From<Config> for Options {
+    fn from(config: Config) -> Self {
+        Self::new(config)
+    }
+}

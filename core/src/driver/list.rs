@@ -82,6 +82,7 @@ pub struct List {
     name: Arc<str>,
     spec: Result<Arc<ListSpec>, BadListName>,
     from: Arc<str>,
+    owner: Option<Arc<str>>,
     gzip: bool,
     safe: bool,
     policy: Policy,
@@ -105,6 +106,7 @@ impl Client {
             name: name.into(),
             spec: ListSpec::new(PREFIX, name),
             from: Arc::clone(&self.sender().service),
+            owner: None,
             gzip: false,
             safe: true,
             policy: Policy::default(),
@@ -128,6 +130,13 @@ impl List {
     /// The queue that consumers are to answer to. Default: the name of this service.
     pub fn from(mut self, queue: &str) -> Self {
         self.from = queue.into();
+        self
+    }
+
+    /// Replaces `pid:PID:host:HOST` in key and connection names, so that simulated runs are repeatable.
+    #[doc(hidden)]
+    pub fn owner(mut self, owner: &str) -> Self {
+        self.owner = Some(owner.into());
         self
     }
 
@@ -299,7 +308,7 @@ impl List {
     }
 
     fn sub(&self, in_flight: u32) -> Result<ListSub, Error> {
-        let mut sub = ListSub::new(self.spec()?, &owner());
+        let mut sub = ListSub::new(self.spec()?, &self.owner.clone().unwrap_or_else(|| owner().into()));
         sub.in_flight = self.in_flight.unwrap_or(in_flight);
         sub.safe = self.safe;
         sub.handler_timeout = self.handler_timeout.unwrap_or(sub.handler_timeout);

@@ -76,8 +76,13 @@ pub(crate) fn list(number: u8) -> Arc<ListSpec> {
     ListSpec::new(PREFIX, &Plan::list(number)).expect("a name of letters, digits and a colon")
 }
 
+/// Stands in for the real process id and host name, which would make runs differ.
+pub(crate) fn list_owner(service: u32, life: u32) -> String {
+    format!("pid:{life}:host:s{service}")
+}
+
 pub(crate) fn list_subscription(plan: &Plan, takes: &Takes, service: u32, life: u32) -> ListSub {
-    let mut sub = ListSub::new(list(takes.list), &format!("pid:{life}:host:s{service}"));
+    let mut sub = ListSub::new(list(takes.list), &list_owner(service, life));
     (sub.in_flight, sub.safe) = (takes.in_flight, !takes.at_most_once);
     sub.handler_timeout = Duration::from_millis(plan.knobs.handler_timeout_ms);
     sub.retry_after = Duration::from_millis(plan.knobs.retry_base_ms);

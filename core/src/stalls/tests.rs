@@ -78,7 +78,7 @@ fn an_outage_is_reported_once_with_its_latest_cause() {
 
 #[test]
 fn flapping_is_one_stall() {
-    let flap = |n| [(n * 700, Fail(connect(), "down")), (n * 700 + 500, Succeed(connect(), Step::Work))];
+    let flap = |n: u64| [(n * 700, Fail(connect(), "down")), (n * 700 + 500, Succeed(connect(), Step::Work))];
     assert_eq!(reports(&(0..20).flat_map(flap).collect::<Vec<_>>()), [(5_000, "down"), (14_800, "recovered")]);
 }
 

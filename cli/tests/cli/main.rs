@@ -22,5 +22,6 @@ mod spread;
 mod tail;
 mod terminal;
 mod unready;
+mod upgrade;
 mod usage;
 mod watch;

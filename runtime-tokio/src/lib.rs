@@ -53,3 +53,7 @@ pub async fn connect_with(options: impl Into<Options>) -> Result<Client, Connect
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/diagnostics.md")]
+struct DiagnosticsGuide;

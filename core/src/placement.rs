@@ -4,6 +4,8 @@ mod homes;
 
 use self::homes::Homes;
 pub(crate) use self::homes::News;
+#[cfg(feature = "std")]
+pub(crate) use self::homes::weigh;
 use alloc::sync::Arc;
 
 use bytes::Bytes;

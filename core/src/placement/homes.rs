@@ -284,6 +284,6 @@ impl Homes {
     }
 }
 
-fn weigh(seed: u64, key: u64) -> u64 {
+pub(crate) fn weigh(seed: u64, key: u64) -> u64 {
     fnv1a(&(seed ^ key.rotate_left(32)).to_le_bytes())
 }

@@ -14,6 +14,15 @@ async fn within<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), work).await.expect("in time")
 }
 
+#[tokio::test(flavor = "current_thread")]
+async fn a_new_client_is_ready_on_a_current_thread_runtime() {
+    let ready = |fleet: &[BrokerInfo]| fleet.iter().filter(|broker| broker.ready).count();
+    let owned = within(embedded::client()).await.unwrap();
+    assert_eq!(ready(&flota_tokio::Client::fleet(&owned)), 1);
+    let fleet = Fleet::start(3).unwrap();
+    assert_eq!(ready(&within(fleet.client()).await.unwrap().fleet()), 3);
+}
+
 #[tokio::test]
 async fn a_message_is_sent_and_handled() {
     let flota = embedded::client().await.unwrap();

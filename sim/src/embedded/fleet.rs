@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::ops::Deref;
 
-use flota_tokio::{Client, Config, ConnectError, Stopped};
+use flota_tokio::{BrokerInfo, Client, Config, ConnectError, Stopped};
 
 use super::{Embedded, Options};
 
@@ -86,7 +86,9 @@ impl Fleet {
     /// Outside of a tokio runtime, or in one whose I/O or time is not enabled.
     pub async fn client(&self) -> Result<Client, StartError> {
         let client = flota_tokio::connect(self.config()).await?;
-        client.until(|fleet| fleet.iter().all(|broker| broker.ready || broker.unready.is_some())).await?;
+        // The fleet is empty until the driver has run, so count the brokers.
+        let is_tried = |broker: &&BrokerInfo| broker.ready || broker.unready.is_some();
+        client.until(|fleet| fleet.iter().filter(is_tried).count() >= self.brokers.len()).await?;
         Ok(client)
     }
 }

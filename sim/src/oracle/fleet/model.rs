@@ -323,7 +323,9 @@ impl Model {
         let Some(member) = self.members.get_mut(label).filter(|_| has_room) else { return };
         let hears = |place: &Place| place.guids.iter().any(|heard| heard.guid == guid);
         let alone = member.places.values().filter(|place| hears(place)).count() == 1;
-        let is_doubtful = member.places.get(address).is_some_and(|place| !place.used && !place.configured);
+        // A dial identifies nothing at an address without a server.
+        let may_be_known = |place: &Place| place.used && place_in_plan(address, rules).is_some();
+        let is_doubtful = member.places.get(address).is_some_and(|place| !may_be_known(place) && !place.configured);
         if member.in_use != Some(address) && alone && is_doubtful {
             self.split(label, address);
         }

@@ -15,7 +15,7 @@ use flota_core::key::STORE;
 use super::address::Address;
 use super::track::{Members, News, TURN_US, mono_us, seconds};
 use super::{Oracle, Scene, Verdict};
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan, Trouble};
 use crate::seen::{Host, Item, Seen, What, Word};
 use crate::world::broker_at;
 
@@ -30,8 +30,15 @@ pub(super) struct Ordering {
     refused: BTreeSet<Item>,
     /// Where keys that never move were first stored.
     homes: BTreeMap<u8, u32>,
-    /// When each broker's data set was last given a name: with another one it has other keys.
-    named: BTreeMap<u32, u64>,
+    stores: BTreeMap<u32, Store>,
+}
+
+/// The identity that decides which keys a broker has: its store id or, while it has none, its run id.
+#[derive(Default)]
+struct Store {
+    named: bool,
+    /// The true time of the last change of identity.
+    changed_at: u64,
 }
 
 /// What has an order: service, life, topic, key, broker.
@@ -65,7 +72,7 @@ impl Ordering {
             stored: BTreeSet::new(),
             refused: BTreeSet::new(),
             homes: BTreeMap::new(),
-            named: BTreeMap::new(),
+            stores: BTreeMap::new(),
         }
     }
 }
@@ -83,14 +90,26 @@ impl Oracle for Ordering {
                 None => self.stored(broker, *item, seen, scene, verdict),
             },
             (Host::Broker(broker), What::Keeps(key)) if key == STORE.as_bytes() => {
-                self.named.insert(broker, seen.at);
+                self.stores.insert(broker, Store { named: true, changed_at: seen.at });
+            }
+            (Host::Broker(broker), What::Forgot(commands)) => {
+                let is_lost = |store: &Store| *commands == u64::MAX || seen.at <= store.changed_at + UNSYNCED_US;
+                self.stores.retain(|of, store| *of != broker || !is_lost(store));
+            }
+            (Host::Broker(broker), What::Up(_)) if self.stores.get(&broker).is_none_or(|store| !store.named) => {
+                self.stores.insert(broker, Store { named: false, changed_at: seen.at });
+            }
+            (Host::World, What::FaultBegins(index)) => {
+                if let Some(Fault { what: Trouble::FlushAll { broker }, .. }) = scene.plan.faults.get(*index as usize) {
+                    self.stores.insert(*broker, Store { named: false, changed_at: seen.at });
+                }
             }
             _ => {}
         }
         if let Host::Service(service) = seen.host
             && let Some(sender) = self.services.get_mut(service as usize)
         {
-            sender.see(service, seen, &self.named, scene, verdict);
+            sender.see(service, seen, &self.stores, scene, verdict);
         }
     }
 }
@@ -127,7 +146,14 @@ impl Ordering {
 }
 
 impl Sender {
-    fn see(&mut self, service: u32, seen: &Seen, named: &BTreeMap<u32, u64>, scene: &Scene<'_>, verdict: &mut Verdict) {
+    fn see(
+        &mut self,
+        service: u32,
+        seen: &Seen,
+        stores: &BTreeMap<u32, Store>,
+        scene: &Scene<'_>,
+        verdict: &mut Verdict,
+    ) {
         let now = mono_us(scene.plan, service, seen.at);
         let left = if let What::Fleet { id, .. } = &seen.what { self.members.address(*id) } else { None };
         if self.members.see(&seen.what) {
@@ -148,8 +174,8 @@ impl Sender {
         {
             verdict.mark("a key moved to another broker");
             let broker = before.v4().and_then(|to| broker_at(&Endpoint::Ip(to.into()), scene.plan.brokers.len()));
-            let named = broker.and_then(|broker| named.get(&broker));
-            if named.is_none_or(|named| mono_us(scene.plan, service, *named) < at) {
+            let store = broker.and_then(|broker| stores.get(&broker));
+            if store.is_none_or(|store| mono_us(scene.plan, service, store.changed_at) < at) {
                 self.moved(*item, (before, at), wire.to, now, seen, verdict);
             }
         }
@@ -191,5 +217,7 @@ impl Sender {
     }
 }
 
+/// A crash under `appendfsync everysec` loses at most the writes of this last period.
+const UNSYNCED_US: u64 = 2_000_000;
 /// How long a key waits for its broker: the core's default.
 const REHOME_US: u64 = 6_000_000;

@@ -109,3 +109,18 @@ fn a_key_may_leave_for_a_broker_that_has_come() {
     write(&mut bench, 1, 1);
     assert_eq!(bench.violated(), NOTHING);
 }
+
+#[test]
+fn a_key_may_leave_a_broker_that_restarted_without_its_store_id() {
+    for (lost_commands, violated) in [(1, vec![55]), (u64::MAX, vec![])] {
+        let mut bench = bench(false);
+        bench.see(Host::Broker(0), What::Keeps(STORE.into()));
+        bench.at += 10_000_000;
+        write(&mut bench, 0, 0);
+        tell(&mut bench, 0, unready());
+        bench.see(Host::Broker(0), What::Forgot(lost_commands));
+        bench.see(Host::Broker(0), What::Up(2));
+        write(&mut bench, 1, 1);
+        assert_eq!(bench.violated(), violated);
+    }
+}

@@ -11,7 +11,7 @@ mod text;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::plan::Plan;
+use crate::plan::{ExtendedPlan, Plan};
 use crate::report::Report;
 use crate::seen::Seen;
 use crate::trial::Trial;
@@ -20,10 +20,16 @@ use film::Film;
 /// Runs a plan and draws it: what came of it, and the page as HTML.
 #[must_use]
 pub fn run(plan: Plan) -> (Trial, String) {
-    let film = Rc::new(RefCell::new(Film::new(&plan)));
+    run_extended(&plan.into())
+}
+
+/// Like [`run`], for a plan with extensions.
+#[must_use]
+pub fn run_extended(plan: &ExtendedPlan) -> (Trial, String) {
+    let film = Rc::new(RefCell::new(Film::new(&plan.plan)));
     let watcher = Rc::clone(&film);
     let see = move |seen: &Seen| watcher.borrow_mut().see(seen);
-    let trial = Trial::with(plan, |world| world.watch(see));
+    let trial = Trial::extended(plan, |world| world.watch(see));
     let page = page(&film.borrow(), &trial.report);
     (trial, page)
 }

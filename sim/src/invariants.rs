@@ -139,6 +139,17 @@ pub const ALL: &[(u8, &str, &str)] = &[
     (63, "emptied", "a broker that is said to be empty has nothing left, and is given nothing any more"),
     (64, "paused groups", "a group that an operator has paused is given nothing until it is resumed"),
     (65, "requests in hand", "while nothing is wrong, a request is served once, also by a server that stops"),
+    (
+        66,
+        "fault isolation",
+        "despite a permanent fault, sends succeed, calls are answered and work on readable brokers finishes in bounded time",
+    ),
+    (67, "memory is freed", "a stream that all groups have acknowledged becomes empty without further traffic"),
+    (
+        68,
+        "stalls are reported",
+        "each process that a permanent fault affects warns about it, without repeats or a false recovery",
+    ),
 ];
 
 /// An invariant's short name.

@@ -3,6 +3,7 @@
 //! A plan is drawn from a seed before anything moves. What remains random while it runs — delays, cuts, losses — comes
 //! from generators seeded with [`Plan::seed`], so that a plan with one fault less meets nearly the same network.
 
+mod extended;
 mod fault;
 mod liveness;
 mod service;
@@ -13,6 +14,7 @@ use flota_core::op::Retention;
 use flota_core::topic::TopicSpec;
 use serde::{Deserialize, Serialize};
 
+pub use extended::{ExtendedPlan, Extensions, PermanentFault, PermanentKind};
 pub use fault::{Fault, FloodKind, Trouble, Way};
 pub use liveness::CALM_MS;
 pub use service::{Calls, Chore, Consume, Errand, Exclusive, Listens, Order, Serves, ServicePlan, Takes};

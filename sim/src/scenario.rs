@@ -1,5 +1,6 @@
 //! Scenarios: how plans are drawn. Everything random about a run's shape is decided here, before it begins.
 
+mod any;
 mod broadcast;
 mod calls;
 mod episodes;
@@ -7,8 +8,10 @@ mod exclusive;
 pub(crate) mod faults;
 mod lists;
 mod operator;
+mod permanent;
 mod sometimes;
 
+pub use any::AnyScenario;
 pub use sometimes::{SEEDS, Seldom};
 
 use crate::plan::{BrokerPlan, Consume, Fate, Knobs, Network, Persistence, Plan, ServicePlan, Work};

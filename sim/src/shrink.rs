@@ -7,7 +7,7 @@
 mod parts;
 mod simpler;
 
-use crate::plan::Plan;
+use crate::plan::{ExtendedPlan, Plan};
 
 /// The smallest plan found that fails as `plan` does; `plan` itself if it does not fail.
 ///
@@ -35,6 +35,27 @@ pub fn shrink(plan: Plan, mut fails: impl FnMut(&Plan) -> Option<u8>) -> Plan {
         }
     }
     shrinker.best
+}
+
+/// Like [`shrink`], for a plan with extensions. Drops the extensions that the failure does not need first.
+#[must_use]
+pub fn shrink_extended(mut best: ExtendedPlan, mut fails: impl FnMut(&ExtendedPlan) -> Option<u8>) -> ExtendedPlan {
+    let Some(target) = fails(&best) else { return best };
+    let faults = best.extensions.permanent_faults.clone();
+    let mut attempt = |change: &dyn Fn(&mut ExtendedPlan)| {
+        let mut candidate = best.clone();
+        change(&mut candidate);
+        if candidate != best && fails(&candidate) == Some(target) {
+            best = candidate;
+        }
+    };
+    attempt(&|plan| plan.extensions.await_receipts = false);
+    for fault in &faults {
+        attempt(&|plan| plan.extensions.permanent_faults.retain(|other| other != fault));
+    }
+    let ExtendedPlan { plan, extensions } = best;
+    let plan = shrink(plan, |plan| fails(&ExtendedPlan { plan: plan.clone(), extensions: extensions.clone() }));
+    ExtendedPlan { plan, extensions }
 }
 
 /// More passes than were ever needed: an end if two changes undo each other.

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::invariants::PANIC;
 use crate::oracle::{Marks, Violation};
-use crate::plan::Plan;
+use crate::plan::{ExtendedPlan, Plan};
 use crate::report::Report;
 use crate::seen::{Host, Seen};
 use crate::world::World;
@@ -44,6 +44,15 @@ impl Trial {
             report.violations.push(Violation { invariant: PANIC, at, host: Host::World, text });
         }
         Self { report, panicked: outcome.is_err() }
+    }
+
+    /// Like [`Trial::with`], for a plan with extensions.
+    #[must_use]
+    pub fn extended(plan: &ExtendedPlan, prepare: impl FnOnce(&mut World)) -> Self {
+        Self::with(plan.plan.clone(), |world| {
+            world.extend(&plan.extensions);
+            prepare(world);
+        })
     }
 
     /// Runs a plan and shows everything that is seen to somebody.

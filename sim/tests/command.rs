@@ -138,3 +138,25 @@ fn wrong_usage_says_so() {
     }
     assert_eq!(code(&flota_sim("run --plan /nowhere/plan.json")), 1);
 }
+
+/// The trace hash of a single run that must succeed.
+fn hash(words: &str) -> String {
+    let output = flota_sim(&format!("run {words} --json"));
+    assert_eq!(code(&output), 0, "{output:?}");
+    lines(&output)[0]["hash"].as_str().expect("a hash").to_string()
+}
+
+#[test]
+fn lists_in_full_fidelity_hash_equally_in_every_process() {
+    let words = "lists --seed 1 --minutes 0.05 --full";
+    assert_eq!(hash(words), hash(words));
+}
+
+#[test]
+fn a_saved_plan_replays_its_permanent_faults() {
+    let path = file("permanent.json");
+    for fidelity in ["", "--full"] {
+        let drawn = hash(&format!("permanent --seed 0 {fidelity} --save {}", path.display()));
+        assert_eq!(hash(&format!("--plan {}", path.display())), drawn);
+    }
+}

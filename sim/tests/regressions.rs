@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use flota_sim::{Plan, Trial};
+use flota_sim::Trial;
+use flota_sim::plan::ExtendedPlan;
 
 fn files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
@@ -23,13 +24,19 @@ fn every_saved_plan_holds() {
         let text = fs::read_to_string(&path).expect("a readable file");
         let json: serde_json::Value = serde_json::from_str(&text).expect("JSON");
         assert!(json["comment"].as_str().is_some_and(|comment| !comment.is_empty()), "{}: no comment", path.display());
-        let plan: Plan = serde_json::from_value(json).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        assert_eq!(plan.knobs.mutant, None, "{}: a fault is planted", path.display());
-        let trial = Trial::run(plan.clone());
+        let plan: ExtendedPlan =
+            serde_json::from_value(json).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        assert_eq!(plan.plan.knobs.mutant, None, "{}: a fault is planted", path.display());
+        let trial = Trial::extended(&plan, |_| {});
         if let Some(failure) = trial.failure() {
             failed.push(format!("{}: invariant {}: {}", path.display(), failure.invariant, failure.text));
         }
-        assert_eq!(Trial::run(plan).report.hash, trial.report.hash, "{}: not the same run twice", path.display());
+        assert_eq!(
+            Trial::extended(&plan, |_| {}).report.hash,
+            trial.report.hash,
+            "{}: not the same run twice",
+            path.display()
+        );
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }

@@ -198,6 +198,11 @@ impl Broker {
         self.clients.get(&client).is_some_and(|client| client.blocked.is_some())
     }
 
+    /// The name that a connection has set.
+    pub(crate) fn client_name(&self, client: ClientId) -> Option<&[u8]> {
+        self.clients.get(&client).map(|client| client.name.as_ref())
+    }
+
     /// The protocol a connection speaks, 2 or 3: how to write the next reply.
     #[must_use]
     pub fn resp(&self, client: ClientId) -> u8 {

@@ -224,8 +224,9 @@ impl Canvas {
                 continue;
             }
             let y = self.y + *row as f64 * FAULT_HEIGHT;
-            let until = fault.until_ms() * 1000;
-            let title = format!("{}: {label}, {} to {}", place(fault), seconds(fault.at_ms * 1000), seconds(until));
+            let permanent = fault.for_ms == Fault::PERMANENT_MS;
+            let until = if permanent { "the end".to_string() } else { seconds(fault.until_ms() * 1000) };
+            let title = format!("{}: {label}, {} to {until}", place(fault), seconds(fault.at_ms * 1000));
             self.rect((*from, *to), (y, FAULT_HEIGHT - 2.0), "trouble", &title);
             // A label that would leave the page ends where the page does.
             let x = (from + 4.0).min(RIGHT - label.chars().count() as f64 * 5.4);
@@ -240,6 +241,9 @@ impl Canvas {
         let from = fault.at_ms.max(plan.warm_up_ms);
         let until = if is_instant(&fault.what) { from } else { fault.until_ms().min(plan.heal_at_ms) };
         let from_x = self.scale.x(from * 1000);
+        if fault.for_ms == Fault::PERMANENT_MS {
+            return (from_x, RIGHT, trouble(&fault.what));
+        }
         (from_x, self.scale.x(until * 1000).max(from_x + 3.0), trouble(&fault.what))
     }
 

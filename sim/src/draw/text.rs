@@ -90,7 +90,7 @@ fn faults(report: &Report) -> String {
             html,
             "<tr><td class=\"n\">{n}</td><td class=\"n\">{}</td><td class=\"n\">{}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
             seconds(fault.at_ms * 1000),
-            seconds(fault.for_ms * 1000),
+            if fault.for_ms == Fault::PERMANENT_MS { "permanent".to_string() } else { seconds(fault.for_ms * 1000) },
             place(fault),
             escape(&trouble(&fault.what)),
             if reached { "" } else { "not reached" },

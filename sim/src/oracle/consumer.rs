@@ -58,7 +58,7 @@ impl Oracle for Consuming {
 
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         for ((broker, key), stream) in scene.ledger.streams.iter().filter(|(_, stream)| stream.partition.is_some()) {
-            for name in stream.groups.keys() {
+            for name in stream.groups.keys().filter(|_| scene.ledger.stays_readable(*broker)) {
                 let Some(group) = group_number(name) else { continue };
                 let never = |id: &&StreamId| {
                     !self.given.contains(&(Spot { broker: *broker, key: key.clone(), id: **id }, group))

@@ -91,8 +91,14 @@ impl Ears {
     /// A message that somebody who listens has not heard although it lies there, or has missed and was not told so.
     #[must_use]
     pub fn owed(&self) -> Option<Owed> {
+        self.owed_at(|_| true)
+    }
+
+    /// Like [`Self::owed`], for the selected brokers only.
+    pub(super) fn owed_at(&self, selected: impl Fn(u32) -> bool) -> Option<Owed> {
         self.ears.iter().find_map(|((service, ear), state)| {
-            let here = self.lying.iter().filter(|((_, channel), _)| *channel == state.channel);
+            let here =
+                self.lying.iter().filter(|((broker, channel), _)| selected(*broker) && *channel == state.channel);
             here.flat_map(|((broker, _), all)| all.iter().map(|lying| (*broker, lying))).find_map(|(broker, lying)| {
                 let unheard =
                     state.since.is_some_and(|since| lying.at >= since) && !state.heard.contains_key(&lying.item);

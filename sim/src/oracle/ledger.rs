@@ -13,7 +13,7 @@ use super::ears::channel_of;
 use super::hands::Spot;
 use super::{Ears, Hands, Owners, Queues};
 use crate::broker::{Change, Why, msgpack};
-use crate::plan::Plan;
+use crate::plan::{PermanentFault, PermanentKind, Plan};
 use crate::seen::{Host, Item, Line, Phase, Place, Seen, What, Word};
 use crate::world;
 
@@ -43,6 +43,7 @@ pub struct Ledger {
     /// Services that are operators, and the connections they have had.
     operators: BTreeSet<u32>,
     operated: BTreeSet<Line>,
+    permanent_faults: Vec<PermanentFault>,
 }
 
 /// A message.
@@ -168,7 +169,25 @@ impl Ledger {
                 .map(|(at, _)| at)
                 .collect(),
             operated: BTreeSet::new(),
+            permanent_faults: Vec::new(),
         }
+    }
+
+    pub(super) fn expect_permanent(&mut self, faults: &[PermanentFault]) {
+        self.permanent_faults = faults.to_vec();
+    }
+
+    /// Whether no permanent fault keeps consumers from reading the broker.
+    pub(super) fn stays_readable(&self, broker: u32) -> bool {
+        !self.permanent_faults.iter().any(|fault| fault.broker == broker && fault.kind.blocks_reads())
+    }
+
+    /// The pairs of brokers that share a store id, as (original, clone).
+    pub(super) fn clones(&self) -> impl Iterator<Item = (u32, u32)> {
+        self.permanent_faults.iter().filter_map(|fault| match fault.kind {
+            PermanentKind::CloneOf(original) => Some((original, fault.broker)),
+            _ => None,
+        })
     }
 
     /// An accepted message of a living process that is not resolved.

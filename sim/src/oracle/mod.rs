@@ -22,6 +22,7 @@ mod operating;
 mod order;
 mod outcomes;
 mod owners;
+mod permanent;
 mod producer;
 mod progress;
 mod queues;
@@ -42,10 +43,12 @@ pub use queues::{MailState, Queues};
 
 use std::collections::BTreeMap;
 
+use flota_core::diagnostic::Diagnostic;
+use permanent::Permanent;
 use track::Lines;
 
 use crate::invariants::CHECK;
-use crate::plan::{Fidelity, Plan};
+use crate::plan::{Fidelity, PermanentFault, Plan};
 use crate::seen::{Host, Seen, What};
 
 /// An invariant that did not hold.
@@ -196,12 +199,33 @@ pub(crate) struct Judge {
     ledger: Ledger,
     lines: Lines,
     oracles: Vec<Box<dyn Oracle>>,
+    /// Judges liveness if some faults never heal.
+    permanent: Option<Permanent>,
     verdict: Verdict,
 }
 
 impl Judge {
     pub(crate) fn new(plan: &Plan) -> Self {
-        Self { ledger: Ledger::new(plan), lines: Lines::new(plan), oracles: oracles(plan), verdict: Verdict::default() }
+        Self {
+            ledger: Ledger::new(plan),
+            lines: Lines::new(plan),
+            oracles: oracles(plan),
+            permanent: None,
+            verdict: Verdict::default(),
+        }
+    }
+
+    /// Turns on the oracles for faults that never heal, if there are any.
+    pub(crate) fn expect_permanent(&mut self, faults: &[PermanentFault], plan: &Plan) {
+        self.ledger.expect_permanent(faults);
+        self.permanent = (!faults.is_empty()).then(|| Permanent::new(faults, plan, &mut self.verdict));
+    }
+
+    pub(crate) fn on_diagnostic(&mut self, at: u64, service: u32, diagnostic: &Diagnostic, plan: &Plan) {
+        let scene = Scene { at, plan, ledger: &self.ledger, lines: &self.lines };
+        if let Some(permanent) = &mut self.permanent {
+            permanent.on_diagnostic(service, diagnostic, &scene, &mut self.verdict);
+        }
     }
 
     pub(crate) fn see(&mut self, seen: &Seen, plan: &Plan) {
@@ -214,10 +238,16 @@ impl Judge {
         for oracle in &mut self.oracles {
             oracle.see(seen, &scene, &mut self.verdict);
         }
+        if let Some(permanent) = &mut self.permanent {
+            permanent.see(seen, &scene, &mut self.verdict);
+        }
     }
 
     /// Everything that was accepted is resolved, and nothing is undelivered or pending anywhere.
     pub(crate) fn is_settled(&self) -> bool {
+        if let Some(permanent) = &self.permanent {
+            return permanent.is_settled();
+        }
         self.ledger.unresolved().is_none()
             && self.ledger.unfinished().is_none()
             && self.ledger.queues.unfinished().is_none()
@@ -225,6 +255,9 @@ impl Judge {
     }
 
     pub(crate) fn late(&mut self, at: u64, plan: &Plan) {
+        if let Some(permanent) = &self.permanent {
+            return permanent.late(at, &mut self.verdict);
+        }
         let scene = Scene { at, plan, ledger: &self.ledger, lines: &self.lines };
         if let Some((item, service)) = self.ledger.unresolved() {
             let text = || format!("message {} was accepted and is not resolved long after everything healed", item.0);

@@ -81,8 +81,13 @@ impl Queues {
     /// Something that still waits to be handled, wherever it lies. What is rejected is there for good.
     #[must_use]
     pub fn unfinished(&self) -> Option<(u32, String)> {
+        self.unfinished_at(|_| true)
+    }
+
+    /// Like [`Self::unfinished`], for the selected brokers only.
+    pub(super) fn unfinished_at(&self, selected: impl Fn(u32) -> bool) -> Option<(u32, String)> {
         let waits = |item: &&Item| self.has_taker.get(item.0 as usize).is_some_and(|has| *has);
-        for (keys, broker) in self.brokers.iter().zip(0..) {
+        for (keys, broker) in self.brokers.iter().zip(0..).filter(|(_, broker)| selected(*broker)) {
             for (key, items) in keys.iter().filter(|(key, _)| !key.ends_with(b":rejected")) {
                 if let Some(first) = items.iter().find(waits) {
                     let (key, count) = (String::from_utf8_lossy(key), items.iter().filter(waits).count());

@@ -20,7 +20,7 @@ use super::track::{Members, News, Standing, mono_us, seconds};
 use super::{Oracle, Scene, Verdict};
 use crate::plan::{Plan, Trouble};
 use crate::seen::{Host, Item, Line, Seen, What, Word};
-use crate::world::broker_at;
+use crate::world::{broker_address, broker_at};
 
 pub(super) struct Routing {
     services: Vec<Sender>,
@@ -44,6 +44,8 @@ struct Sender {
     read_after: usize,
     /// When each full broker last got a message; by its own clock.
     probed_us: BTreeMap<Address, u64>,
+    /// Brokers that have a clone and have been sent to.
+    originals_used: BTreeSet<u32>,
 }
 
 impl Routing {
@@ -189,6 +191,7 @@ impl Sender {
     fn placed(&mut self, service: u32, item: Item, line: Line, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(wire) = scene.lines.get(line) else { return };
         self.unplaced.remove(&item);
+        self.avoids_clones(item, wire.to, seen, scene, verdict);
         let there: Vec<&Standing> = at(service, wire.to, scene).collect();
         if !there.iter().any(|standing| standing.ready && !standing.leaving) {
             verdict.fail(17, seen.at, seen.host, || {
@@ -218,6 +221,19 @@ impl Sender {
         if is_unkeyed(item, scene.plan) && !self.crowded && !self.dealt_before {
             *self.counts.entry(wire.to).or_default() += 1;
             self.is_fair(service, wire.to, seen, scene, verdict);
+        }
+    }
+
+    /// 17: a process that uses a store does not send to its clone.
+    fn avoids_clones(&mut self, item: Item, to: Address, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+        for (original, clone) in scene.ledger.clones() {
+            if to == address_of(original) {
+                self.originals_used.insert(original);
+            } else if to == address_of(clone) && self.originals_used.contains(&original) {
+                verdict.fail(17, seen.at, seen.host, || {
+                    format!("{item} is sent to {to}, a clone of broker {original}, which is in use")
+                });
+            }
         }
     }
 
@@ -313,9 +329,16 @@ impl Sender {
     }
 }
 
-/// Those of a service's brokers that may be sent to.
+/// The brokers that are due a share of a service's sends. No event says which of two clones is, so neither counts.
 fn able<'a>(service: u32, scene: &Scene<'a>) -> impl Iterator<Item = &'a Standing> {
-    scene.lines.fleet(service).into_iter().flat_map(Members::able)
+    let ledger = scene.ledger;
+    let is_cloned =
+        move |at| ledger.clones().any(|(original, clone)| address_of(original) == at || address_of(clone) == at);
+    scene.lines.fleet(service).into_iter().flat_map(Members::able).filter(move |standing| !is_cloned(standing.address))
+}
+
+fn address_of(broker: u32) -> Address {
+    Address::from(&Endpoint::Ip(broker_address(broker, false)))
 }
 
 /// Those at an address.

@@ -106,6 +106,9 @@ pub enum FloodKind {
 }
 
 impl Fault {
+    /// The duration that marks a permanent fault in a report.
+    pub(crate) const PERMANENT_MS: u64 = 1 << 50;
+
     /// When it is over, in milliseconds.
     #[must_use]
     pub fn until_ms(&self) -> u64 {

@@ -24,17 +24,7 @@ impl Scenario {
     /// half of [`SEEDS`].
     #[must_use]
     pub fn seldom(self, runs: u64, marks: &Marks) -> Vec<Seldom> {
-        if runs < ENOUGH {
-            return Vec::new();
-        }
-        // What is rare scatters more in fewer runs.
-        let share = if runs < SEEDS { runs / 2 } else { runs };
-        let expected = self.sometimes().iter().map(|(mark, least)| Seldom {
-            mark,
-            hits: marks.hits(mark),
-            least: least.saturating_mul(share) / SEEDS,
-        });
-        expected.filter(|seldom| seldom.hits < seldom.least).collect()
+        seldom(self.sometimes(), runs, marks)
     }
 
     /// What happens sometimes, and how often at least in [`SEEDS`] seeds: about a quarter of what was seen when it was
@@ -193,6 +183,21 @@ impl Scenario {
             Self::Large | Self::Idle => &[],
         }
     }
+}
+
+/// The marks that fall short of their minimum hits per [`SEEDS`] runs.
+pub(super) fn seldom(minimums: &[(&'static str, u64)], runs: u64, marks: &Marks) -> Vec<Seldom> {
+    if runs < ENOUGH {
+        return Vec::new();
+    }
+    // What is rare scatters more in fewer runs.
+    let share = if runs < SEEDS { runs / 2 } else { runs };
+    let expected = minimums.iter().map(|(mark, least)| Seldom {
+        mark,
+        hits: marks.hits(mark),
+        least: least.saturating_mul(share) / SEEDS,
+    });
+    expected.filter(|seldom| seldom.hits < seldom.least).collect()
 }
 
 #[cfg(test)]

@@ -28,6 +28,10 @@ pub(crate) struct BrokerHost {
     pub(crate) machine_down: bool,
     /// Accepts no further connections.
     pub(crate) crowded: bool,
+    /// Refuses read connections at their handshake.
+    pub(crate) refuses_reads: bool,
+    /// Stays down when the other faults heal.
+    pub(crate) never_restarts: bool,
     /// Whether its operator wants it to be emptied; none if that was never asked for.
     drains: Option<bool>,
     /// Stands still; what arrives waits.
@@ -72,6 +76,8 @@ impl BrokerHost {
             life: 0,
             machine_down: false,
             crowded: false,
+            refuses_reads: false,
+            never_restarts: false,
             drains: None,
             paused: false,
             slow: 1,
@@ -97,7 +103,7 @@ impl BrokerHost {
 
     /// Starts, with what its disk holds.
     pub(crate) fn start(&mut self, k: &mut Kernel) {
-        if self.up {
+        if self.up || self.never_restarts {
             return;
         }
         self.life += 1;
@@ -252,7 +258,7 @@ impl BrokerHost {
         let at = self.clock(k.at);
         let address = format!("10.0.0.1:{}", 20_000 + line.0 % 40_000);
         let refusal = if self.crowded {
-            Some(Value::error("ERR max number of clients reached"))
+            Some(Value::error(TOO_MANY_CLIENTS))
         } else {
             self.model.connect(at, ClientId(u64::from(line.0)), &address)
         };
@@ -400,7 +406,11 @@ impl BrokerHost {
         let at = self.clock(k.at);
         let mut out = std::mem::take(&mut self.out);
         let patched = patched(k.plan.knobs.mutant.as_deref(), words);
-        self.model.execute(at, client, patched.as_deref().unwrap_or(words), &mut out);
+        if self.refuses_reads && super::permanent::opens_read_connection(words) {
+            out.extend([Out::Reply(client, Value::error(TOO_MANY_CLIENTS)), Out::Close(client)]);
+        } else {
+            self.model.execute(at, client, patched.as_deref().unwrap_or(words), &mut out);
+        }
         let refused = out.iter().find_map(|out| match out {
             Out::Reply(to, Value::Error(text)) if *to == client => {
                 Some(text.split(' ').next().unwrap_or_default().to_string())
@@ -538,6 +548,7 @@ impl BrokerHost {
     }
 }
 
+const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
 /// How many commands of one connection a server executes before it looks at another.
 const COMMANDS_PER_STEP: usize = 16;
 

@@ -287,6 +287,11 @@ impl FastService {
                 break wait;
             }
         };
+        while k.has_permanent_faults()
+            && let Some(diagnostic) = self.engine.poll_diagnostic()
+        {
+            k.diagnostics.push((self.index, diagnostic));
+        }
         (self.open_turn, self.ends_later) = (None, false);
         // The turn may end a moment after its last input.
         let last = self.recorder.last();

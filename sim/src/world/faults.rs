@@ -157,7 +157,7 @@ impl World {
     }
 }
 
-fn lines_between(k: &Kernel, service: Option<u32>, broker: u32) -> Vec<Line> {
+pub(super) fn lines_between(k: &Kernel, service: Option<u32>, broker: u32) -> Vec<Line> {
     k.net
         .lines()
         .filter(|(_, conn)| conn.broker == Some(broker) && conn.server_open)

@@ -58,6 +58,9 @@ impl FullService {
         let config = super::config::engine_config(&k.plan, index);
         let make = |setup| Driver::new(setup).map(|(driver, client)| (Box::pin(driver) as Task, client));
         let (mut service, client) = Self::launch(index, life, clock, k, config, make).expect("a plan's configuration");
+        if k.has_permanent_faults() {
+            service.watch_diagnostics(&client);
+        }
         service.work(&client);
         service.client = Some(client);
         service.look(k);
@@ -101,6 +104,16 @@ impl FullService {
             stopped: false,
         };
         Ok((service, client))
+    }
+
+    /// Passes the client's diagnostics to the oracles.
+    fn watch_diagnostics(&mut self, client: &Client) {
+        let (outside, index, mut diagnostics) = (self.outside.clone(), self.index, client.diagnostics());
+        self.executor.spawn(Box::pin(async move {
+            while let Some(diagnostic) = diagnostics.next().await {
+                outside.state().k.diagnostics.push((index, diagnostic));
+            }
+        }));
     }
 
     /// Whatever the plan has it do by itself.

@@ -7,12 +7,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use flota_core::diagnostic::Diagnostic;
 
 use super::app::{self, Application};
 use super::net::Net;
 use flota_core::id::ListenerId;
 
-use crate::plan::Plan;
+use crate::plan::{Extensions, Plan};
 use crate::rng::Rng;
 use crate::seen::{Host, Item, Line, Seen, What};
 
@@ -55,6 +56,8 @@ pub(crate) enum Event {
     FaultBegins(u32),
     /// It ends.
     FaultEnds(u32),
+    /// A permanent fault begins.
+    PermanentFault(u32),
     /// Strangers send a few datagrams.
     Flood(u32),
     /// A time of the world's own: the next part, or a look whether everything has come right.
@@ -102,6 +105,9 @@ pub(crate) struct Kernel {
     /// True time, in microseconds.
     pub(crate) at: u64,
     pub(crate) plan: Plan,
+    pub(crate) extensions: Extensions,
+    /// Diagnostics that the oracles have not read yet, each with its service.
+    pub(crate) diagnostics: Vec<(u32, Diagnostic)>,
     pub(crate) net: Net,
     pub(crate) seen: Vec<Seen>,
     /// In place of what the plan says of bodies and fates.
@@ -156,6 +162,8 @@ impl Kernel {
         let seed = plan.seed;
         Self {
             at: 0,
+            extensions: Extensions::default(),
+            diagnostics: Vec::new(),
             net: Net::default(),
             seen: Vec::new(),
             application: None,
@@ -183,6 +191,20 @@ impl Kernel {
             ..Plan::default()
         };
         Self::new(plan)
+    }
+
+    pub(crate) fn has_permanent_faults(&self) -> bool {
+        !self.extensions.permanent_faults.is_empty()
+    }
+
+    /// Whether callers still start new calls.
+    pub(crate) fn is_calling(&self) -> bool {
+        /// Runs with permanent faults have no clock skew, so calls need not cover every minute boundary.
+        const PERMANENT_CALLS_MS: u64 = 25_000;
+        if self.has_permanent_faults() {
+            return self.at < (self.plan.heal_at_ms + PERMANENT_CALLS_MS) * 1000;
+        }
+        self.plan.is_calling_at(self.at)
     }
 
     /// The body of a message, as it is stored.

@@ -11,6 +11,7 @@ mod flood;
 mod full;
 mod kernel;
 pub(crate) mod net;
+mod permanent;
 mod record;
 mod service;
 
@@ -190,6 +191,7 @@ impl World {
             Event::Announce { broker, voice } => self.with_broker(broker, |host, k| host.announce(k, voice)),
             Event::FaultBegins(fault) => self.fault_begins(fault),
             Event::FaultEnds(fault) => self.fault_ends(fault),
+            Event::PermanentFault(fault) => self.permanent_fault_begins(fault),
             Event::Flood(fault) => self.flood(fault),
             Event::Look => self.look(),
         }
@@ -215,6 +217,7 @@ impl World {
             | Event::Announce { .. }
             | Event::FaultBegins(_)
             | Event::FaultEnds(_)
+            | Event::PermanentFault(_)
             | Event::Flood(_)
             | Event::Look => return None,
         };
@@ -338,7 +341,7 @@ impl World {
                 self.k.after(LOOK_US, Event::Look);
             }
             Phase::Liveness => {
-                let nobody_calls = !self.k.plan.has_calls_at(self.k.at);
+                let nobody_calls = !(self.k.is_calling() && self.k.plan.has_calls_at(self.k.at));
                 let settled = nobody_calls
                     && self.judge.is_settled()
                     && self.services.iter().all(|host| host.is_settled(&self.k.plan));
@@ -397,6 +400,10 @@ impl World {
         }
         self.k.seen = seen;
         self.k.seen.clear();
+        for (service, diagnostic) in self.k.diagnostics.drain(..) {
+            self.hash.bytes(diagnostic.code().as_bytes());
+            self.judge.on_diagnostic(self.k.at, service, &diagnostic, &self.k.plan);
+        }
         if let Some(text) = self.k.application.as_ref().and_then(|application| application.borrow_mut().complaint()) {
             self.judge.complain(self.k.at, text);
         }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 use flota_core::mutant::Mutant;
 use flota_sim::plan::{Fidelity, Plan};
-use flota_sim::scenario::Scenario;
+use flota_sim::scenario::AnyScenario;
 
 /// A deterministic simulator for Flota: the same seed is the same run.
 #[derive(Debug, Parser)]
@@ -37,7 +37,7 @@ pub(crate) enum Command {
 pub(crate) struct What {
     /// A scenario: see `flota-sim scenarios`
     #[arg(value_parser = scenario, required_unless_present = "plan")]
-    pub(crate) scenario: Option<Scenario>,
+    pub(crate) scenario: Option<AnyScenario>,
     /// A saved plan instead of a scenario
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scenario", "minutes"])]
     pub(crate) plan: Option<PathBuf>,
@@ -91,7 +91,7 @@ pub(crate) struct RunArgs {
 pub(crate) struct PlanArgs {
     /// A scenario: see `flota-sim scenarios`
     #[arg(value_parser = scenario)]
-    pub(crate) scenario: Scenario,
+    pub(crate) scenario: AnyScenario,
     /// Its seed
     #[arg(long, value_name = "N")]
     pub(crate) seed: u64,
@@ -138,9 +138,9 @@ pub(crate) struct MutantArgs {
     pub(crate) jobs: Option<usize>,
 }
 
-fn scenario(name: &str) -> Result<Scenario, String> {
-    Scenario::named(name).ok_or_else(|| {
-        let names: Vec<&str> = Scenario::ALL.iter().map(|scenario| scenario.name()).collect();
+fn scenario(name: &str) -> Result<AnyScenario, String> {
+    AnyScenario::named(name).ok_or_else(|| {
+        let names: Vec<&str> = AnyScenario::all().map(AnyScenario::name).collect();
         format!("there are {}", names.join(", "))
     })
 }

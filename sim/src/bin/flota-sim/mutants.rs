@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use flota_core::mutant::Mutant;
 use flota_sim::invariants::PANIC;
-use flota_sim::plan::{Fidelity, Plan};
-use flota_sim::scenario::Scenario;
+use flota_sim::plan::{ExtendedPlan, Fidelity, Plan};
+use flota_sim::scenario::{AnyScenario, Scenario};
 use flota_sim::{Report, Trial, World, fidelity, lease};
 use serde::Serialize;
 
@@ -114,10 +114,12 @@ fn hunt(mutant: Mutant, seeds: u64, stop: &AtomicBool) -> Row {
                 return row;
             }
             // No broker is said to be empty before everybody must have heard of it.
-            let for_ms = if scenario == Scenario::Operator { 3 * FOR_MS } else { FOR_MS };
-            let plan = plans::draw(scenario, seed, Some(for_ms), Some(mutant));
-            let plan = if mutant.is_in_driver() { Plan { fidelity: Fidelity::Full, ..plan } } else { plan };
-            let (report, broken) = if target == AGREE { in_both(plan) } else { in_one(plan) };
+            let for_ms = if scenario == Scenario::Operator.into() { 3 * FOR_MS } else { FOR_MS };
+            let mut plan = plans::draw(scenario, seed, Some(for_ms), Some(mutant));
+            if mutant.is_in_driver() {
+                plan.plan.fidelity = Fidelity::Full;
+            }
+            let (report, broken) = if target == AGREE { in_both(plan.plan) } else { in_one(&plan) };
             row.runs += 1;
             row.simulated_us += report.simulated_us;
             if let Some(panic) = report.violations.iter().find(|violation| violation.invariant == PANIC) {
@@ -152,8 +154,8 @@ fn hunt_lease(mutant: Mutant, row: Row) -> Row {
 }
 
 /// Everything that a run breaks.
-fn in_one(plan: Plan) -> (Report, BTreeSet<u8>) {
-    let report = Trial::with(plan, to_the_end).report;
+fn in_one(plan: &ExtendedPlan) -> (Report, BTreeSet<u8>) {
+    let report = Trial::extended(plan, to_the_end).report;
     let broken = report.violations.iter().map(|violation| violation.invariant).collect();
     (report, broken)
 }
@@ -175,11 +177,17 @@ fn to_the_end(world: &mut World) {
     world.limit_events(MOST_EVENTS);
 }
 
-/// Where a fault is most likely to show, then everywhere else that runs fast.
-fn scenarios(mutant: Mutant) -> Vec<Scenario> {
-    if mutant.invariants().first() == Some(&AGREE) {
-        return vec![Scenario::Calm];
+/// The scenarios in which a mutant's invariant is checked.
+fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
+    match mutant.invariants().first() {
+        Some(&AGREE) => vec![Scenario::Calm.into()],
+        Some(66..=68) => vec![AnyScenario::Permanent],
+        _ => basic_scenarios(mutant).into_iter().map(AnyScenario::from).collect(),
     }
+}
+
+/// Where a fault is most likely to show, then everywhere else that runs fast.
+fn basic_scenarios(mutant: Mutant) -> Vec<Scenario> {
     let first: &[Scenario] = match mutant {
         Mutant::GlobalCounter | Mutant::FiresEarly => &[Scenario::Calm],
         Mutant::RunForGood => &[Scenario::Wide],

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use flota_sim::invariants::{self, PANIC};
 use flota_sim::oracle::Marks;
+use flota_sim::plan::ExtendedPlan;
 use flota_sim::scenario::Seldom;
-use flota_sim::{Plan, Trial, draw};
+use flota_sim::{Trial, draw};
 use serde::Serialize;
 
 use crate::args::RunArgs;
@@ -53,34 +54,37 @@ fn seeds(args: &RunArgs, stop: &AtomicBool, all: &mut Summary) -> Result<(), Fai
 
 /// A run, and how long it took.
 struct Timed {
+    plan: ExtendedPlan,
     trial: Trial,
     wall: Duration,
 }
 
-fn one(args: &RunArgs, plan: Plan) -> Result<Timed, Failure> {
+fn one(args: &RunArgs, mut plan: ExtendedPlan) -> Result<Timed, Failure> {
     let watch = Watch::start();
-    let plan = args.what.in_fidelity(plan);
+    plan.plan = args.what.in_fidelity(plan.plan);
     let trial = match (&args.html, &args.trace) {
-        (None, None) => Trial::run(plan),
+        (None, None) => Trial::extended(&plan, |_| {}),
         (Some(path), _) => {
-            let (trial, page) = draw::run(plan);
+            let (trial, page) = draw::run_extended(&plan);
             output::file(path, &page)?;
             trial
         }
         (None, Some(path)) => {
             let lines = Rc::new(RefCell::new(String::new()));
             let said = Rc::clone(&lines);
-            let trial = Trial::watched(plan, move |seen| {
-                if seen.is_transition() {
-                    // Writing to a string cannot fail.
-                    let _ = writeln!(said.borrow_mut(), "{seen}");
-                }
+            let trial = Trial::extended(&plan, |world| {
+                world.watch(move |seen| {
+                    if seen.is_transition() {
+                        // Writing to a string cannot fail.
+                        let _ = writeln!(said.borrow_mut(), "{seen}");
+                    }
+                });
             });
             output::file(path, &lines.borrow())?;
             trial
         }
     };
-    Ok(Timed { trial, wall: watch.elapsed() })
+    Ok(Timed { plan, trial, wall: watch.elapsed() })
 }
 
 /// All runs together.
@@ -132,7 +136,7 @@ impl Summary {
             self.failed += 1;
             *self.invariants.entry(invariant).or_default() += 1;
         }
-        self.save(args, &run.trial)?;
+        self.save(args, &run)?;
         if args.json {
             return self.above(|| output::json(&Line::of(&run)));
         }
@@ -150,7 +154,7 @@ impl Summary {
         }
     }
 
-    fn save(&mut self, args: &RunArgs, trial: &Trial) -> Result<(), Failure> {
+    fn save(&mut self, args: &RunArgs, Timed { plan, trial, .. }: &Timed) -> Result<(), Failure> {
         let Some(path) = &args.save else { return Ok(()) };
         if self.saved || (args.seeds.is_some() && trial.failure().is_none()) {
             return Ok(());
@@ -159,7 +163,7 @@ impl Summary {
         let comment = trial
             .failure()
             .map(|failure| format!("{} did not hold: {}", invariants::title(failure.invariant), failure.text));
-        output::file(path, &plans::to_json(&trial.report.plan, comment.as_deref()))
+        output::file(path, &plans::to_json(plan, comment.as_deref()))
     }
 
     fn above<R>(&self, write: impl FnOnce() -> R) -> R {

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
+use flota_sim::Trial;
 use flota_sim::invariants;
-use flota_sim::shrink::shrink;
-use flota_sim::{Plan, Trial};
+use flota_sim::plan::ExtendedPlan;
+use flota_sim::shrink::shrink_extended;
 
 use crate::args::ShrinkArgs;
 use crate::error::{End, Failure, Outcome};
@@ -12,7 +13,7 @@ use crate::progress::{Progress, Watch};
 use crate::{output, plans, pool};
 
 pub(crate) fn run(args: &ShrinkArgs) -> Outcome {
-    let plan = match (&args.what.plan, args.what.scenario) {
+    let mut plan = match (&args.what.plan, args.what.scenario) {
         (Some(path), _) => plans::read(path, args.what.mutant)?,
         (None, Some(scenario)) => {
             plans::draw(scenario, args.seed.unwrap_or_default(), args.what.minutes, args.what.mutant)
@@ -20,16 +21,16 @@ pub(crate) fn run(args: &ShrinkArgs) -> Outcome {
         (None, None) => return Err(Failure::usage("there is nothing to shrink")),
     };
     // Saved with it: the small plan fails only so.
-    let plan = args.what.in_fidelity(plan);
-    let run = |plan: &Plan| Trial::run(plan.clone());
+    plan.plan = args.what.in_fidelity(plan.plan);
+    let run = |plan: &ExtendedPlan| Trial::extended(plan, |_| {});
     let Some(target) = run(&plan).failed() else {
         eprintln!("every invariant holds in this plan: there is nothing to shrink");
         return Ok(End::Holds);
     };
     let stop = pool::interrupt();
     let (progress, since) = (Progress::endless(), Watch::start());
-    let (mut runs, mut best, before) = (0u64, plan.items(), Sizes::of(&plan));
-    let small = shrink(plan, |candidate| {
+    let (mut runs, mut best, before) = (0u64, Sizes::of(&plan).all, Sizes::of(&plan));
+    let small = shrink_extended(plan, |candidate| {
         // What is reached by an interrupt is kept: nothing fails any more after it, once the first run has.
         if runs > 0 && stop.load(Ordering::Relaxed) {
             return None;
@@ -37,7 +38,7 @@ pub(crate) fn run(args: &ShrinkArgs) -> Outcome {
         runs += 1;
         let failed = run(candidate).failed();
         if failed == Some(target) {
-            best = candidate.items();
+            best = Sizes::of(candidate).all;
         }
         progress.say(format!("{}: {best} items after {runs} runs", invariants::title(target)));
         failed
@@ -72,13 +73,13 @@ struct Sizes {
 }
 
 impl Sizes {
-    fn of(plan: &Plan) -> Self {
+    fn of(ExtendedPlan { plan, extensions, .. }: &ExtendedPlan) -> Self {
         Self {
-            all: plan.items(),
+            all: plan.items() + extensions.permanent_faults.len(),
             brokers: plan.brokers.len(),
             services: plan.services.len(),
             work: plan.work.len(),
-            faults: plan.faults.len(),
+            faults: plan.faults.len() + extensions.permanent_faults.len(),
             ms: plan.heal_at_ms,
         }
     }

@@ -50,7 +50,7 @@ impl FastService {
     /// Calls a few times at once, and again after a while.
     pub(super) fn call(&mut self, k: &mut Kernel, now: Now, at: u32) {
         let Some(calls) = self.plan.calls.get(at as usize).cloned() else { return };
-        if self.stopping || !k.plan.is_calling_at(k.at) {
+        if self.stopping || !k.is_calling() {
             return;
         }
         for _ in 0..k.hosts.between(1, 3) {

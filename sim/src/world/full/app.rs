@@ -113,7 +113,9 @@ impl App {
         let mut subscription = group.subscribe().await.ok()?;
         let mut until = pin!(self.until(period_us));
         while let Some(next) = first(pin!(subscription.next()), until.as_mut()).await {
-            self.take(sub, next?, consume);
+            let job = next?;
+            let received = self.receive(sub, &job);
+            self.dispatch(self.clone().handle(job, received, consume.handler_us)).await;
         }
         let grace = self.leave(sub)?;
         let _ = subscription.close(grace).await;
@@ -165,11 +167,14 @@ impl App {
         Received { hand, item, deed: app::deed(fate, group, job.attempt()) }
     }
 
-    /// Its handler is a task of its own.
-    fn take(&self, sub: u32, job: Job, consume: &Consume) {
-        let received = self.receive(sub, &job);
-        let (app, usual_us) = (self.clone(), consume.handler_us);
-        self.outside.spawn(async move { app.handle(job, received, usual_us).await });
+    /// Runs a handler as its own task, or inline if the application awaits each receipt.
+    pub(super) async fn dispatch(&self, handler: impl Future<Output = ()> + 'static) {
+        let inline = self.outside.state().k.extensions.await_receipts;
+        if inline {
+            handler.await;
+        } else {
+            self.outside.spawn(handler);
+        }
     }
 
     async fn handle(self, job: Job, received: Received, usual_us: u64) {

@@ -35,7 +35,7 @@ impl App {
             self.outside.sleep(calls.every_ms * 1_000).await;
             let count = {
                 let mut state = self.outside.state();
-                if state.stopping || !state.k.plan.is_calling_at(state.k.at) {
+                if state.stopping || !state.k.is_calling() {
                     return;
                 }
                 state.k.hosts.between(1, 3) as u32

@@ -8,6 +8,7 @@ use flota_core::op::{Policy, Stored};
 use flota_core::topic::When;
 
 use super::super::app::{self, Deed};
+use super::super::config;
 use super::app::{App, first};
 use crate::plan::{Plan, Takes, Work};
 use crate::seen::{Given, Hand, Item, Mail, What};
@@ -24,13 +25,18 @@ impl App {
 
     /// Takes messages; in a loop of subscribing and leaving, if the plan says so.
     pub(super) async fn take_from(self, taker: u32, takes: Takes) {
-        let (period_us, knobs) = {
+        let (period_us, knobs, owner) = {
             let state = self.outside.state();
-            (state.plan.subscribe_loop_ms * 1_000, state.k.plan.knobs.clone())
+            (
+                state.plan.subscribe_loop_ms * 1_000,
+                state.k.plan.knobs.clone(),
+                config::list_owner(state.index, state.life),
+            )
         };
         let list = self
             .client
             .list(&Plan::list(takes.list))
+            .owner(&owner)
             .in_flight(takes.in_flight)
             .handler_timeout(Duration::from_millis(knobs.handler_timeout_ms))
             .retry_after(Duration::from_millis(knobs.retry_base_ms));
@@ -47,7 +53,7 @@ impl App {
         while let Some(next) = first(pin!(mails.next()), until.as_mut()).await {
             let (app, mail, usual_us) = (self.clone(), next?, takes.handler_us);
             let (hand, item) = self.receive_mail(taker, &mail);
-            self.outside.spawn(async move { app.handle_mail(mail, hand, item, usual_us).await });
+            self.dispatch(app.handle_mail(mail, hand, item, usual_us)).await;
         }
         if self.outside.state().stopping {
             return None;

@@ -1,0 +1,99 @@
+//! Additions to [`Plan`], which is a closed type and cannot gain fields.
+
+use serde::{Deserialize, Serialize};
+
+use super::Plan;
+
+/// A plan with its extensions. Both share one JSON object, so every saved [`Plan`] loads as this type too.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ExtendedPlan {
+    /// Hosts, messages and the faults that heal.
+    #[serde(flatten)]
+    pub plan: Plan,
+    /// The settings that [`Plan`] has no field for.
+    #[serde(flatten)]
+    pub extensions: Extensions,
+}
+
+impl From<Plan> for ExtendedPlan {
+    fn from(plan: Plan) -> Self {
+        Self { plan, extensions: Extensions::default() }
+    }
+}
+
+/// Further settings of a run, applied by [`World::extend`](crate::World::extend). The default changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// Faults that never heal. If there are any, invariants 66 to 68 replace the liveness checks that assume a healed
+    /// fleet. Their time bounds assume short handlers, retry delays and claim times, as in the scenario `permanent`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub permanent_faults: Vec<PermanentFault>,
+    /// In full fidelity, consumer loops await each receipt before they take the next message.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub await_receipts: bool,
+}
+
+/// A fault of one broker that lasts to the end of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PermanentFault {
+    /// The start, in milliseconds. A fault that does not start before [`Plan::heal_at_ms`] is ignored.
+    pub at_ms: u64,
+    /// The broker's index in the plan.
+    pub broker: u32,
+    /// The failure.
+    pub kind: PermanentKind,
+}
+
+/// The ways in which a broker can fail permanently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum PermanentKind {
+    /// The process is killed, and connections are refused.
+    ProcessDead,
+    /// The machine is gone, and connections time out.
+    MachineDead,
+    /// The process accepts connections but never replies.
+    Frozen,
+    /// `maxmemory` is lowered to this many bytes. At 1, trimming never makes room.
+    MemoryLimit(u64),
+    /// Read connections are closed and refused, as at `maxclients`. Command connections still work.
+    ReadsRefused,
+    /// The broker gets the store id of the broker with this index, as from a disk image that holds no messages.
+    /// Ignored unless the clone starts after the fault.
+    CloneOf(u32),
+}
+
+impl PermanentFault {
+    /// A fault of `broker` that starts at `at_ms`.
+    #[must_use]
+    pub fn new(at_ms: u64, broker: u32, kind: PermanentKind) -> Self {
+        Self { at_ms, broker, kind }
+    }
+
+    /// Whether the fault can occur in `plan`. Shrinking may have removed its broker or shortened the run.
+    pub(crate) fn applies_to(&self, plan: &Plan) -> bool {
+        let start_ms = |broker: u32| plan.brokers.get(broker as usize).map(|broker| broker.from_ms);
+        let runs = |broker| start_ms(broker).is_some_and(|ms| ms < self.at_ms);
+        self.at_ms < plan.heal_at_ms
+            && match self.kind {
+                PermanentKind::CloneOf(source) => runs(source) && start_ms(self.broker) > Some(self.at_ms),
+                _ => runs(self.broker),
+            }
+    }
+}
+
+impl PermanentKind {
+    /// Whether the broker executes no commands at all.
+    pub(crate) fn is_outage(self) -> bool {
+        matches!(self, Self::ProcessDead | Self::MachineDead | Self::Frozen)
+    }
+
+    /// Whether the broker's messages can no longer be consumed.
+    pub(crate) fn blocks_reads(self) -> bool {
+        self.is_outage() || self == Self::ReadsRefused
+    }
+}

@@ -1,0 +1,93 @@
+//! Starts the faults that never heal.
+
+use bytes::Bytes;
+use flota_core::key::STORE;
+
+use super::World;
+use super::faults::lines_between;
+use super::kernel::Event;
+use super::net::Toward;
+use crate::broker::{ClientId, Logged, Object};
+use crate::plan::{Extensions, Fault, PermanentFault, PermanentKind, Trouble};
+use crate::seen::{Host, What};
+
+impl World {
+    /// Applies a plan's extensions. Call it once, before the run.
+    ///
+    /// Each permanent fault except a clone is also appended to the report's plan as the closest [`Trouble`], so that
+    /// traces and drawings show it. To replay a run, use its [`ExtendedPlan`](crate::plan::ExtendedPlan).
+    pub fn extend(&mut self, extensions: &Extensions) {
+        let mut extensions = extensions.clone();
+        extensions.permanent_faults.retain(|fault| fault.applies_to(&self.k.plan));
+        for (fault, index) in extensions.permanent_faults.iter().zip(0u32..) {
+            self.k.at(fault.at_ms * 1000, Event::PermanentFault(index));
+        }
+        self.judge.expect_permanent(&extensions.permanent_faults, &self.k.plan);
+        self.k.extensions = extensions;
+    }
+
+    pub(super) fn permanent_fault_begins(&mut self, index: u32) {
+        let Some(fault) = self.k.extensions.permanent_faults.get(index as usize).copied() else { return };
+        let PermanentFault { at_ms, broker, kind } = fault;
+        let machine = kind == PermanentKind::MachineDead;
+        match kind {
+            PermanentKind::ProcessDead | PermanentKind::MachineDead => {
+                self.record_fault(at_ms, Trouble::BrokerCrash { broker, machine });
+                self.with_broker(broker, |host, k| {
+                    host.crash(k, machine);
+                    host.never_restarts = true;
+                });
+            }
+            PermanentKind::Frozen => {
+                self.record_fault(at_ms, Trouble::BrokerPause { broker });
+                self.with_broker(broker, |host, _| host.paused = true);
+            }
+            PermanentKind::MemoryLimit(bytes) => {
+                self.record_fault(at_ms, Trouble::BrokerFull { broker });
+                self.with_broker(broker, |host, _| host.model.set_memory_max(bytes));
+            }
+            PermanentKind::ReadsRefused => {
+                self.record_fault(at_ms, Trouble::BrokerCrowded { broker });
+                self.refuse_reads(broker);
+            }
+            PermanentKind::CloneOf(source) => self.copy_store_id(source, broker),
+        }
+    }
+
+    /// Shows observers the start of a fault. No end is scheduled.
+    fn record_fault(&mut self, at_ms: u64, what: Trouble) {
+        self.k.see(Host::World, What::FaultBegins(self.k.plan.faults.len() as u32));
+        self.k.plan.faults.push(Fault { at_ms, for_ms: Fault::PERMANENT_MS, what });
+    }
+
+    fn refuse_reads(&mut self, broker: u32) {
+        self.with_broker(broker, |host, k| {
+            host.refuses_reads = true;
+            for line in lines_between(k, None, broker) {
+                if host.model.client_name(ClientId(u64::from(line.0))).is_some_and(is_read_connection) {
+                    host.learn_closed(k, line);
+                    k.part(line, Toward::Service, false);
+                }
+            }
+        });
+    }
+
+    fn copy_store_id(&mut self, source: u32, clone: u32) {
+        let mut items = self.brokers.get(source as usize).into_iter().flat_map(|host| host.model.db().items());
+        let id = items.find(|(key, _)| *key == STORE.as_bytes()).map(|(_, item)| item.object.clone());
+        drop(items);
+        let Some(Object::Str(id)) = id else { return };
+        let args = vec![Bytes::from_static(b"SET"), Bytes::from_static(STORE.as_bytes()), id];
+        self.with_broker(clone, |host, k| host.model.apply(&Logged { at: host.clock(k.at), args }));
+    }
+}
+
+/// Whether a command is the `HELLO … SETNAME` of a read connection.
+pub(super) fn opens_read_connection(words: &[Bytes]) -> bool {
+    matches!(words, [command, .., name] if command == "HELLO" && is_read_connection(name))
+}
+
+/// A read connection's name says after a colon what it reads. A command connection's name has no colon.
+fn is_read_connection(name: &[u8]) -> bool {
+    name.contains(&b':')
+}

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use flota_core::announce::Transport;
 use flota_core::config::{Announce, Config, Credentials, Endpoint};
-use flota_core::output::{BrokerChange, BrokerEvent};
-use flota_tokio::{Client, FleetEvent};
+use flota_tokio::{Client, Diagnostic};
 
 use crate::args::AnnounceArgs;
 use crate::error::{Failure, Outcome};
 use crate::interfaces;
 use crate::logs;
-use crate::output::{self, one_line};
+use crate::output;
 use crate::signal::Signals;
 
 /// Where announcements go when nothing is said: everybody on the segment.
@@ -27,16 +26,11 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
     let what = what(args)?;
     let mut signals = Signals::new()?;
     let client = start(args.redis.clone(), args.credentials.read()?, what.clone()).await?;
-    let mut events = client.events();
+    let mut diagnostics = client.diagnostics();
     let end = loop {
         tokio::select! {
             end = signals.next() => break end,
-            event = events.next() => match event {
-                Some(FleetEvent::Broker(event)) => tell(args, &what, &event),
-                Some(FleetEvent::Warning(warning)) => logs::warn_if_risky(&warning),
-                Some(FleetEvent::Partition(_) | FleetEvent::Gap(_) | FleetEvent::Skipped(_)) => {}
-                None => return Err(flota_tokio::Stopped.into()),
-            },
+            next = diagnostics.next() => tell(args, &what, &next.ok_or(flota_tokio::Stopped)?),
         }
     };
     client.close(CLOSE).await?;
@@ -57,19 +51,17 @@ pub(crate) async fn start(
 }
 
 /// People watch this in a terminal or a journal: it says when it begins, when it ends, and why.
-fn tell(args: &AnnounceArgs, what: &Announce, event: &Arc<BrokerEvent>) {
+fn tell(args: &AnnounceArgs, what: &Announce, diagnostic: &Diagnostic) {
     let say = |line: &str| say(line, args.json);
-    match &event.change {
-        BrokerChange::Ready | BrokerChange::Restarted => {
+    match diagnostic.code() {
+        "broker_ready" | "broker_restarted" => {
             let to: Vec<String> = what.to.iter().map(SocketAddr::to_string).collect();
             let every = what.interval.as_secs_f64();
             say(&format!("announcing {} as {:?} to {} every {every} s", what.advertise, what.name, to.join(", ")));
         }
-        BrokerChange::Unready(why) => {
-            let detail = if why.detail.is_empty() { String::new() } else { format!(" ({})", one_line(&why.detail)) };
-            say(&format!("not announcing: {} cannot be used: {}{detail}", args.redis, why.reason));
-        }
-        BrokerChange::Announced | BrokerChange::Withdrawn | BrokerChange::Expired { .. } | BrokerChange::Forgotten => {}
+        "broker_unready" => say(&format!("not announcing: {diagnostic}")),
+        "risky_setting" => tracing::warn!(code = diagnostic.code(), "{diagnostic}"),
+        _ => {}
     }
 }
 

@@ -138,3 +138,14 @@ async fn a_failed_announcement() {
     let config = Config { announce: Some(announce), brokers: vec![server.address.into()], ..Config::default() };
     Watched::new(config).await.expect("announce_failed", "127.255.255.255:0").await;
 }
+
+#[tokio::test]
+async fn the_first_stream_misses_nothing() {
+    let config = Config::brokers([format!("127.0.0.1:{}", support::free_tcp_port())]).unwrap();
+    let client = connect_with(config).await.unwrap();
+    within(client.until(|fleet| fleet.iter().any(|broker| broker.unready.is_some()))).await.unwrap();
+    let mut diagnostics = client.diagnostics();
+    for code in ["broker_announced", "broker_unready"] {
+        assert_eq!(within(diagnostics.next()).await.unwrap().code(), code);
+    }
+}

@@ -21,9 +21,12 @@ use crate::time::Mono;
 const REPEAT_WINDOW: Duration = Duration::from_secs(90);
 /// The number of distinct refusals remembered.
 const REFUSALS: usize = 256;
+/// The number of diagnostics kept for the first stream.
+const EARLY: usize = 256;
 
 impl Client {
-    /// All diagnostics from now on, including the converted [`events`](Self::events).
+    /// All diagnostics from now on, including the converted [`events`](Self::events). The first stream of a client
+    /// also gets up to 256 earlier ones, so a call right after `connect` misses nothing.
     ///
     /// The driver also logs each one through `tracing`, so a program with a subscriber needs this only to react to them.
     #[must_use]
@@ -101,17 +104,20 @@ impl From<FleetEvent> for Diagnostic {
 pub(super) struct Reporter {
     tracing: bool,
     watchers: Vec<Watcher<Diagnostic>>,
+    /// The newest diagnostics, until the first stream opens.
+    early: Option<VecDeque<Diagnostic>>,
     /// Recent refusals with their latest time, oldest first.
     refusals: VecDeque<(Diagnostic, Mono)>,
 }
 
 impl Reporter {
     pub(super) fn new(tracing: bool) -> Self {
-        Self { tracing, watchers: Vec::new(), refusals: VecDeque::new() }
+        Self { tracing, watchers: Vec::new(), early: Some(VecDeque::new()), refusals: VecDeque::new() }
     }
 
     pub(super) fn watch(&mut self, watcher: Watcher<Diagnostic>) {
         self.watchers.retain(Watcher::has_audience);
+        self.early.take().into_iter().flatten().for_each(|diagnostic| watcher.push(diagnostic));
         self.watchers.push(watcher);
     }
 
@@ -134,6 +140,12 @@ impl Reporter {
     pub(super) fn report(&mut self, diagnostic: &Diagnostic) {
         if self.tracing {
             log(diagnostic);
+        }
+        if let Some(early) = &mut self.early {
+            if early.len() == EARLY {
+                early.pop_front();
+            }
+            early.push_back(diagnostic.clone());
         }
         self.watchers.retain(Watcher::has_audience);
         self.watchers.iter().for_each(|watcher| watcher.push(diagnostic.clone()));

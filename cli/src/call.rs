@@ -11,7 +11,7 @@ use crate::args::CallArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
 use crate::output;
-use crate::send::no_text;
+use crate::send::{blocked, no_text};
 use crate::signal::Signals;
 
 pub(crate) async fn run(args: &CallArgs) -> Outcome {
@@ -28,7 +28,14 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
     };
     let outcome = match answer {
         Ok(answer) => print(&answer, args.json).map(|()| End::Done),
-        Err(Error::Call(CallError::NotSent(NotSent::NoBroker))) => Err(fleet.nobody(begun.elapsed()).await?),
+        Err(Error::Call(error @ (CallError::NotSent(NotSent::NoBroker) | CallError::Refused(_)))) => {
+            Err(match (blocked(&fleet, "call", &format!("cannot call {}", args.service)).await?, error) {
+                (Some(failure), CallError::NotSent(_)) => failure,
+                (Some(failure), error) => failure.detail(error.to_string()),
+                (None, CallError::NotSent(_)) => fleet.nobody(begun.elapsed()).await?,
+                (None, error) => failure(&Error::Call(error), args),
+            })
+        }
         Err(error) => Err(failure(&error, args)),
     };
     let _ = fleet.client.close(CLOSE).await;

@@ -1,6 +1,7 @@
 //! `flota send`: messages to a topic.
 
-use std::collections::BTreeMap;
+mod tally;
+
 use std::ffi::OsStr;
 use std::io::{self, BufRead, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -8,23 +9,28 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flota_core::config::Placement;
-use flota_core::op::{NotSent, OpError, Stored};
+use flota_core::op::Stored;
 use flota_core::topic::Message;
 use flota_tokio::Error;
-use serde::Serialize;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use self::tally::Tally;
+pub(crate) use self::tally::blocked;
 use crate::args::SendArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::fleet::{Addresses, CLOSE, Fleet};
-use crate::output::{self, Progress};
+use crate::fleet::{CLOSE, Fleet};
+use crate::output::Progress;
 use crate::signal::Signals;
 
 /// Lines that are read ahead of those being sent.
 const LINES_AHEAD: usize = 1_024;
 /// Lines are sent together as they come, up to this many bytes at a time.
 const BATCH_BYTES: usize = 4 << 20;
+/// The client has this many sends in flight. A larger batch would wait out `--wait` several times before it fails.
+const BATCH_LINES: usize = 256;
+/// How long the sends in flight may take after a signal.
+const LAST_BATCH: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let signals = Signals::new()?;
@@ -67,7 +73,37 @@ impl<'a> Sending<'a> {
         mut signals: Signals,
         store: impl AsyncFn(Vec<Bytes>) -> Vec<Result<Stored, Error>>,
     ) -> Outcome {
-        let mut tally = Tally::new(fleet);
+        let mut tally = Tally::new(fleet, self.many);
+        let mut waited = Duration::ZERO;
+        let ended = self.store_all(fleet, &mut signals, store, &mut tally, &mut waited).await;
+        if !matches!(ended, Ok(End::Done)) {
+            tally.stop();
+        }
+        let outcome = match ended {
+            Ok(End::Done) => tally.failure(fleet, self.to, waited).await?.map_or(Ok(End::Done), Err),
+            Ok(end) => Ok(end),
+            Err(bad) if self.many => Err(tally.before(bad)),
+            Err(bad) => return Err(bad),
+        };
+        fleet.client.clone().close(CLOSE).await?;
+        let printed = tally.summary(self.json);
+        let end = outcome.map_err(|failure| tally.resume().into_iter().fold(failure, Failure::detail))?;
+        if let Some(resume) = tally.resume() {
+            tracing::warn!("{resume}");
+        }
+        // Ctrl-C also ends the reader of the summary, and a broken pipe would exit with 0.
+        if end == End::Done { printed.map(|()| end) } else { Ok(end) }
+    }
+
+    /// Stores batches until the input ends or `tally` stops. `waited` receives the time that the last batch waited.
+    async fn store_all(
+        &mut self,
+        fleet: &Fleet,
+        signals: &mut Signals,
+        store: impl AsyncFn(Vec<Bytes>) -> Vec<Result<Stored, Error>>,
+        tally: &mut Tally,
+        waited: &mut Duration,
+    ) -> Outcome {
         let begun = Instant::now();
         if self.many {
             // The first broker that is ready must not get them all.
@@ -76,42 +112,34 @@ impl<'a> Sending<'a> {
                 gathered = fleet.gathered() => gathered?,
             }
         }
-        let mut waited = begun.elapsed();
+        *waited = begun.elapsed();
         let mut progress = Progress::new();
-        let end = loop {
-            tokio::select! {
+        loop {
+            let (batch, bad) = tokio::select! {
                 biased;
-                _ = signals.next() => break End::Interrupted,
-                (batch, bad) = next_batch(&mut self.bodies, self.text) => {
-                    if batch.is_empty() && bad.is_none() {
-                        break End::Done;
-                    }
-                    let begun = Instant::now();
-                    let results = tokio::select! {
-                        _ = signals.next() => break End::Interrupted,
-                        results = store(batch) => results,
-                    };
-                    results.into_iter().for_each(|result| tally.count(result));
-                    progress.say(format_args!("{} sent", tally.sent));
-                    // The next would wait as long, for the same.
-                    if tally.nobody {
-                        waited += begun.elapsed();
-                        break End::Done;
-                    }
-                    waited = Duration::ZERO;
-                    if let Some(bad) = bad {
-                        return Err(tally.before(bad));
-                    }
-                },
+                _ = signals.next() => return Ok(End::Interrupted),
+                next = next_batch(&mut self.bodies, self.text) => next,
+            };
+            if batch.is_empty() && bad.is_none() {
+                return Ok(End::Done);
             }
-        };
-        drop(progress);
-        let failure = tally.failure(fleet, self.to, waited).await?;
-        fleet.client.clone().close(CLOSE).await?;
-        tally.summary(self.json)?;
-        match failure {
-            Some(failure) if end == End::Done => Err(failure),
-            _ => Ok(end),
+            let begun = Instant::now();
+            let stored = store(batch);
+            tokio::pin!(stored);
+            let (results, end) = tokio::select! {
+                _ = signals.next() => (timeout(LAST_BATCH, stored).await.unwrap_or_default(), End::Interrupted),
+                results = &mut stored => (results, End::Done),
+            };
+            results.into_iter().for_each(|result| tally.count(result));
+            progress.say(format_args!("{} sent", tally.sent()));
+            if end == End::Interrupted || tally.is_stopped() {
+                *waited += begun.elapsed();
+                return Ok(end);
+            }
+            *waited = Duration::ZERO;
+            if let Some(bad) = bad {
+                return Err(bad);
+            }
         }
     }
 }
@@ -197,7 +225,7 @@ async fn next_batch(bodies: &mut mpsc::Receiver<Result<Bytes, Failure>>, text: b
         };
         bytes += body.len();
         batch.push(body);
-        if bytes >= BATCH_BYTES || batch.len() >= LINES_AHEAD {
+        if bytes >= BATCH_BYTES || batch.len() >= BATCH_LINES {
             break;
         }
         next = bodies.try_recv();
@@ -208,82 +236,4 @@ async fn next_batch(bodies: &mut mpsc::Receiver<Result<Bytes, Failure>>, text: b
 /// What is refused where only text can go: to change it would corrupt it.
 pub(crate) fn no_text(what: &str) -> Failure {
     Failure::usage(format!("the {what} is not UTF-8, and {what}s are text: encode it, as base64"))
-}
-
-/// What came of the messages so far.
-struct Tally {
-    addresses: Addresses,
-    sent: u64,
-    failed: u64,
-    by_broker: BTreeMap<String, u64>,
-    /// The first of each kind, and how many of it.
-    errors: BTreeMap<String, u64>,
-    nobody: bool,
-}
-
-impl Tally {
-    fn new(fleet: &Fleet) -> Self {
-        Self {
-            addresses: Addresses::of(&fleet.client),
-            sent: 0,
-            failed: 0,
-            by_broker: BTreeMap::new(),
-            errors: BTreeMap::new(),
-            nobody: false,
-        }
-    }
-
-    fn count(&mut self, result: Result<Stored, Error>) {
-        match result {
-            Ok(stored) => {
-                self.sent += 1;
-                *self.by_broker.entry(self.addresses.of_broker(stored.broker)).or_default() += 1;
-            }
-            Err(error) => {
-                self.failed += 1;
-                self.nobody |= matches!(error, Error::Op(OpError::NotSent(NotSent::NoBroker)));
-                *self.errors.entry(error.to_string()).or_default() += 1;
-            }
-        }
-    }
-
-    /// What came of those before one that cannot be sent.
-    fn before(&self, bad: Failure) -> Failure {
-        match self.sent + self.failed {
-            0 => bad,
-            all => bad.detail(format!("sent before it: {} of {all}", self.sent)),
-        }
-    }
-
-    async fn failure(&self, fleet: &Fleet, to: &str, waited: Duration) -> Result<Option<Failure>, Failure> {
-        if self.failed == 0 {
-            return Ok(None);
-        }
-        let sum = format!("{} of {} messages to {to} were not sent", self.failed, self.failed + self.sent);
-        if self.nobody {
-            return Ok(Some(fleet.nobody(waited).await?.detail(sum)));
-        }
-        let mut failure = Failure::new("not_sent", sum);
-        for (error, count) in &self.errors {
-            failure = failure.detail(format!("{count}: {error}"));
-        }
-        Ok(Some(failure.hint("what was sent stays sent; send the others again when the cause is gone")))
-    }
-
-    fn summary(&self, json: bool) -> Result<(), Failure> {
-        #[derive(Serialize)]
-        struct Summary<'a> {
-            sent: u64,
-            failed: u64,
-            by_broker: &'a BTreeMap<String, u64>,
-        }
-        if json {
-            return output::json(&Summary { sent: self.sent, failed: self.failed, by_broker: &self.by_broker });
-        }
-        let plural = if self.sent == 1 { "" } else { "s" };
-        let places: Vec<String> =
-            self.by_broker.iter().map(|(address, count)| format!("{count} to {address}")).collect();
-        let colon = if places.is_empty() { "" } else { ": " };
-        output::line(&format!("sent {} message{plural}{colon}{}", self.sent, places.join(", ")))
-    }
 }

@@ -1,44 +1,47 @@
 //! `flota consume`: messages of a topic, printed or given to a command.
 
+mod worker;
+
 use std::collections::BTreeMap;
-use std::future::pending;
-use std::sync::Arc;
 use std::time::Duration;
 
 use flota_core::driver::{Job, Subscription};
-use flota_core::op::{Order, Retry, Settled, Start};
+use flota_core::op::{Order, Retry, Start};
 use serde::Serialize;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
 
+use self::worker::Worker;
 use crate::args::{ConsumeArgs, From, OrderBy};
+use crate::each::{Printed, Source, each};
 use crate::error::{End, Failure, Outcome};
-use crate::exec::{Exec, Exit};
-use crate::fleet::{Addresses, CLOSE, Fleet, any_ready};
+use crate::exec::{Exec, Output};
+use crate::fleet::{Addresses, Fleet};
 use crate::output;
+use crate::printer::Printer;
+use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
 
-/// How long the brokers may take to hear what was settled last.
-const SETTLE: Duration = Duration::from_secs(5);
+const CLAIM_PERIOD: Duration = Duration::from_secs(5);
+/// The default of `--in-flight` without `--exec`.
+const IN_FLIGHT: u32 = 64;
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let mut signals = Signals::new()?;
+    let output = if args.json { Output::Stderr } else { Output::Stdout };
+    let exec = args.exec.as_ref().map(|script| Exec::new(script, args.handler_timeout, args.concurrency, output));
+    let exec = exec.transpose()?;
     let fleet = Fleet::connect(&args.fleet).await?;
     let jobs = subscribe(&fleet, args).await?;
-    let mut consumer = Consumer {
-        args,
-        jobs,
-        addresses: Addresses::of(&fleet.client),
-        exec: args.exec.as_ref().map(|command| Arc::new(Exec::new(command, args.handler_timeout, args.json))),
-        tasks: JoinSet::new(),
-        taken: 0,
-        quiet_since: Instant::now(),
-    };
-    let outcome = consumer.work(&fleet, &mut signals).await;
-    let closed = consumer.close(&mut signals).await;
-    let _ = fleet.client.close(CLOSE).await;
-    let end = outcome?;
-    Ok(closed?.unwrap_or(end))
+    let mut consumer =
+        Consumer { jobs, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
+    if let Some(exec) = exec {
+        return Worker::new(args, exec).run(&fleet, consumer, &mut signals).await;
+    }
+    let mut printer = Printer::default();
+    let outcome = each(&fleet, args.max, args.idle, &mut signals, &mut printer, &mut consumer).await;
+    let closed = settled(consumer.jobs.close(SETTLE), &mut signals).await;
+    consumer.receipts.close(&fleet).await;
+    printer.report_unread(&outcome).await;
+    outcome.map(|end| if end == End::Done { closed } else { end })
 }
 
 async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Failure> {
@@ -51,7 +54,7 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
     let group = fleet.client.topic(&args.topic).group(&args.group);
     let group = group
         .start(start)
-        .in_flight(args.in_flight.min(most))
+        .in_flight(in_flight(args).min(most))
         .max_deliveries(args.max_deliveries)
         .on_retry(if args.block_retries { Retry::Block } else { Retry::Requeue });
     let group = match args.claim_after {
@@ -71,137 +74,46 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
         .map_err(|why| Failure::new("subscribe", format!("cannot consume {} as {}: {why}", args.topic, args.group)))
 }
 
-const CLAIM_PERIOD: Duration = Duration::from_secs(5);
+fn in_flight(args: &ConsumeArgs) -> u32 {
+    args.in_flight.unwrap_or(match (&args.exec, args.order) {
+        (None, _) => IN_FLIGHT,
+        // Messages that wait behind their key count too, and no other worker could take them.
+        (Some(_), Some(_)) if args.concurrency > 1 || args.block_retries => args.concurrency.max(IN_FLIGHT),
+        // Prefetched messages would wait here while other workers are idle.
+        (Some(_), _) => args.concurrency,
+    })
+}
 
 /// One member of the group.
-struct Consumer<'a> {
-    args: &'a ConsumeArgs,
+struct Consumer {
     jobs: Subscription,
     addresses: Addresses,
-    exec: Option<Arc<Exec>>,
-    /// Commands that are running.
-    tasks: JoinSet<Result<(), Failure>>,
-    taken: u64,
-    quiet_since: Instant,
+    receipts: Receipts,
+    json: bool,
 }
 
-impl Consumer<'_> {
-    /// Until it is stopped, or has had enough.
-    async fn work(&mut self, fleet: &Fleet, signals: &mut Signals) -> Outcome {
-        let anybody = || any_ready(&fleet.client.fleet());
-        let mut alone = Some(Instant::now() + fleet.wait());
-        loop {
-            let enough = self.args.max.is_some_and(|max| self.taken >= max);
-            let room = !enough && self.tasks.len() < usize::try_from(self.args.concurrency).unwrap_or(usize::MAX);
-            let busy = !self.tasks.is_empty();
-            if enough && !busy {
-                return Ok(End::Done);
-            }
-            let idle = self.args.idle.filter(|_| !busy).map(|idle| self.quiet_since + idle);
-            tokio::select! {
-                end = signals.next() => return Ok(end),
-                job = self.jobs.next(), if room => match job {
-                    Some(job) => self.take(job)?,
-                    None => return Err(flota_tokio::Stopped.into()),
-                },
-                Some(ended) = self.tasks.join_next(), if busy => {
-                    self.quiet_since = Instant::now();
-                    ended.map_err(|error| Failure::new("internal", error.to_string()))??;
-                }
-                // Silence means nothing where nobody could have spoken.
-                () = at(idle) => {
-                    let quiet = self.quiet_since.elapsed();
-                    return if anybody() { Ok(End::Done) } else { Err(fleet.nobody(quiet).await?) };
-                }
-                () = at(alone) => {
-                    alone = None;
-                    if !anybody() {
-                        let quiet = self.quiet_since.elapsed();
-                        tracing::warn!("still waiting: {}", fleet.nobody(quiet).await?.in_one_line());
-                    }
-                }
-            }
+impl Source for Consumer {
+    type Message = Job;
+
+    async fn next(&mut self) -> Option<Job> {
+        self.jobs.next().await
+    }
+
+    fn line(&mut self, job: &Job) -> Option<Vec<u8>> {
+        Some(if self.json {
+            output::to_json(&Line::new(job, &self.addresses.of_broker(job.broker()))).into_bytes()
+        } else {
+            [job.body(), b"\n"].concat()
+        })
+    }
+
+    fn settle(&mut self, job: Job, printed: Printed) {
+        if printed == Printed::Yes {
+            self.receipts.track(self.addresses.of_broker(job.broker()), job.id().to_string(), job.done());
+        } else {
+            drop(job.release());
         }
     }
-
-    fn take(&mut self, job: Job) -> Result<(), Failure> {
-        self.taken += 1;
-        self.quiet_since = Instant::now();
-        let broker = self.addresses.of_broker(job.broker());
-        match &self.exec {
-            Some(exec) => {
-                drop(self.tasks.spawn(handle(job, broker, Arc::clone(exec), self.args.max_deliveries, self.args.json)));
-                Ok(())
-            }
-            None => {
-                let printed = if self.args.json { output::json(&Line::new(&job, &broker)) } else { print(job.body()) };
-                match printed {
-                    // Nobody waits for the answer: the closing does.
-                    Ok(()) => drop(job.done()),
-                    Err(_) => drop(job.release()),
-                }
-                printed
-            }
-        }
-    }
-
-    /// Gives back what was not begun and lets what runs finish, unless a second signal says that there is no time.
-    async fn close(self, signals: &mut Signals) -> Result<Option<End>, Failure> {
-        let Self { args, jobs, mut tasks, .. } = self;
-        let grace = if tasks.is_empty() { SETTLE } else { args.handler_timeout + SETTLE };
-        let stopped = tokio::select! {
-            _ = signals.next() => Ok(Some(End::Interrupted)),
-            // Everything is settled, and the brokers have heard it.
-            closed = jobs.close(grace) => closed.map(|()| None).map_err(Failure::from),
-        };
-        // What still runs is killed.
-        tasks.shutdown().await;
-        stopped
-    }
-}
-
-/// Waits for a time, or for ever.
-pub(crate) async fn at(when: Option<Instant>) {
-    match when {
-        Some(when) => sleep_until(when).await,
-        None => pending().await,
-    }
-}
-
-fn print(body: &[u8]) -> Result<(), Failure> {
-    let mut line = Vec::with_capacity(body.len() + 1);
-    line.extend_from_slice(body);
-    line.push(b'\n');
-    output::write(&line)
-}
-
-/// Runs the command for one message and settles it.
-async fn handle(job: Job, broker: String, exec: Arc<Exec>, max_deliveries: u32, json: bool) -> Result<(), Failure> {
-    let exit = exec.run(&job, &broker).await;
-    // Said before it is settled: a line too many is a smaller fault than one that is missing.
-    let said = if json { output::json(&Line { exit: exit.code(), ..Line::new(&job, &broker) }) } else { Ok(()) };
-    let id = job.id().to_string();
-    let receipt = match exit {
-        Exit::Done => job.done(),
-        Exit::Failed { reason, .. } => {
-            if job.attempt() < max_deliveries {
-                tracing::warn!("{id} will be tried again: {reason}");
-            } else {
-                let topic = job.topic().to_string();
-                tracing::warn!(
-                    "{id} is a dead letter after {max_deliveries} deliveries: {reason}; see flota dlq show {topic} {id}"
-                );
-            }
-            job.retry(reason)
-        }
-    };
-    match receipt.await {
-        Ok(Settled::Ok) => {}
-        Ok(Settled::Fenced) => tracing::warn!("{id} was taken over by another consumer while it was handled here"),
-        Ok(Settled::Lost(why)) => tracing::warn!("{id} is no longer there to be settled: {why}"),
-        Err(_) => tracing::warn!("{id} was handled, but this could not be said to its broker: it may come again"),
-    }
-    said
 }
 
 /// A message, as programs read it.

@@ -1,41 +1,78 @@
-//! Messages as they come, until there were enough, or none for long enough.
+//! The loop of the commands that print messages.
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::timeout;
 
-use crate::consume::at;
-use crate::error::Failure;
-use crate::fleet::{Fleet, any_ready};
+use crate::error::{End, Failure, Outcome};
+use crate::fleet::Fleet;
+use crate::idle;
+use crate::printer::{self, Printer};
+use crate::signal::Signals;
 
-/// Hands each message to `print`: at most `max`, and until none has come for `idle`.
-pub(crate) async fn each<T>(
+/// How long a line that is being written may take after a signal.
+const LAST_LINE: Duration = Duration::from_secs(1);
+
+/// A subscription whose messages are printed.
+pub(crate) trait Source {
+    type Message;
+
+    /// The next message; `None` if the client has stopped. Must be cancel safe.
+    async fn next(&mut self) -> Option<Self::Message>;
+
+    /// The output for a message, with its newline; `None` if the message cannot be decoded.
+    fn line(&mut self, message: &Self::Message) -> Option<Vec<u8>>;
+
+    /// Settles a message. Must not wait for the broker.
+    fn settle(&mut self, message: Self::Message, printed: Printed);
+}
+
+/// The result of printing one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Printed {
+    Yes,
+    No,
+    Undecodable,
+}
+
+/// Prints until `max` messages were taken, none came for `idle`, a signal arrives or standard output fails.
+pub(crate) async fn each(
     fleet: &Fleet,
     max: Option<u64>,
     idle: Option<Duration>,
-    mut next: impl AsyncFnMut() -> Option<T>,
-    mut print: impl FnMut(T) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let anybody = || any_ready(&fleet.client.fleet());
-    let mut alone = Some(Instant::now() + fleet.wait());
-    let (mut printed, mut quiet_since) = (0, Instant::now());
-    while max.is_none_or(|max| printed < max) {
+    signals: &mut Signals,
+    printer: &mut Printer,
+    source: &mut impl Source,
+) -> Outcome {
+    let stop = async {
         tokio::select! {
-            message = next() => {
-                print(message.ok_or(flota_tokio::Stopped)?)?;
-                (printed, quiet_since) = (printed + 1, Instant::now());
-            }
-            // Silence means nothing where nobody could have spoken.
-            () = at(idle.map(|idle| quiet_since + idle)) => {
-                return if anybody() { Ok(()) } else { Err(fleet.nobody(quiet_since.elapsed()).await?) };
-            }
-            () = at(alone) => {
-                alone = None;
-                if !anybody() {
-                    tracing::warn!("still waiting: {}", fleet.nobody(quiet_since.elapsed()).await?.in_one_line());
-                }
-            }
+            end = signals.next() => Ok(end),
+            error = printer::closed() => Err::<_, Failure>(printer::write_failure(&error)),
+        }
+    };
+    tokio::pin!(stop);
+    for _ in 0..max.unwrap_or(u64::MAX) {
+        let message = tokio::select! {
+            biased;
+            outcome = &mut stop => return outcome,
+            message = source.next() => message.ok_or(flota_tokio::Stopped)?,
+            result = idle::elapsed(fleet, idle) => return result.map(|()| End::Done),
+        };
+        let Some(line) = source.line(&message) else {
+            source.settle(message, Printed::Undecodable);
+            continue;
+        };
+        let print = printer.print(line);
+        tokio::pin!(print);
+        let (printed, outcome) = tokio::select! {
+            biased;
+            result = &mut print => (result.is_ok(), result.err().map(Err)),
+            outcome = &mut stop => (matches!(timeout(LAST_LINE, print).await, Ok(Ok(()))), Some(outcome)),
+        };
+        source.settle(message, if printed { Printed::Yes } else { Printed::No });
+        if let Some(outcome) = outcome {
+            return outcome;
         }
     }
-    Ok(())
+    Ok(End::Done)
 }

@@ -75,9 +75,14 @@ impl Failure {
         Self::new("io", format!("{what}: {error}"))
     }
 
+    /// Whether the reader of standard output has left.
+    pub(crate) fn is_broken_pipe(&self) -> bool {
+        self.code == BROKEN_PIPE
+    }
+
     /// Says it on standard error, and the exit code with it. Whoever closed our output wants to hear no more.
     pub(crate) fn report(&self, json: bool) -> ExitCode {
-        if self.code == BROKEN_PIPE {
+        if self.is_broken_pipe() {
             return ExitCode::SUCCESS;
         }
         let text = if json { self.json() } else { self.human(io::stderr().is_terminal()) };

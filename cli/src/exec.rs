@@ -1,28 +1,41 @@
-//! A command for one message or request: what it is told, how it ends, and that nothing of it stays.
+//! Runs the `--exec` command for one message or request.
 
+mod guard;
+mod relay;
+
+use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
-use std::io;
+use std::future::pending;
+use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use bytes::Buf;
 use flota_core::config::Limits;
 use flota_core::driver::{Job, Request};
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::io::AsyncWriteExt;
+use tokio::process::{ChildStdin, Command};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use self::guard::Guard;
+use self::relay::{OnStall, Relay};
+use crate::error::Failure;
 use crate::output::one_line;
+use crate::sink::STDOUT;
 
 /// Taken away from commands: what they print or start shall not carry them on.
 const SECRETS: [&str; 3] = ["FLOTA_USER", "FLOTA_PASSWORD", "REDISCLI_AUTH"];
 /// Only set where a message has them: those of whoever started this process are not theirs.
 const OPTIONAL: [&str; 3] = ["FLOTA_KEY", "FLOTA_FENCE", "FLOTA_CONTENT_TYPE"];
 const HEADER: &str = "FLOTA_HEADER_";
-/// Something that outlives a command may hold its standard error open: what it has said by then is enough.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// After a command exits, background processes that hold its output open, such as `tee`, have this long to finish.
+const LINGER: Duration = Duration::from_millis(500);
+/// Makes the shell wait for a first line of input, which is sent once the watchdog knows of the command.
+const GATE: &str = "read -r _ || exit; ";
 /// The last line becomes the reason of a retry, which is kept beside the message.
 const REASON_BYTES: usize = 500;
 
@@ -31,10 +44,19 @@ const REASON_BYTES: usize = 500;
 pub(crate) struct Exec {
     command: OsString,
     timeout: Duration,
-    /// Standard output is for this process alone.
-    quiet: bool,
+    output: Output,
+    guard: Guard,
     /// Variables of ours that no command may see.
     unset: Vec<OsString>,
+}
+
+/// Where a command's standard output goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Output {
+    Stdout,
+    Stderr,
+    /// Into the answer to a request.
+    Answer,
 }
 
 /// How a command ended.
@@ -61,81 +83,111 @@ impl Exit {
 }
 
 impl Exec {
-    /// `quiet` sends what commands print to standard error.
-    pub(crate) fn new(command: &OsStr, timeout: Duration, quiet: bool) -> Self {
+    /// Prepares to run up to `concurrency` commands at once.
+    pub(crate) fn new(script: &OsStr, timeout: Duration, concurrency: u32, output: Output) -> Result<Self, Failure> {
+        raise_file_limit(concurrency);
+        let guard = Guard::start().map_err(|error| start_failure(&error))?;
+        let mut command = OsString::from(GATE);
+        command.push(script);
         let inherited = std::env::vars_os().map(|(name, _)| name);
         let headers = inherited.filter(|name| name.as_bytes().starts_with(HEADER.as_bytes()));
         let unset = SECRETS.iter().chain(&OPTIONAL).map(Into::into).chain(headers).collect();
-        Self { command: command.to_os_string(), timeout, quiet, unset }
+        Ok(Self { command, timeout, output, guard, unset })
     }
 
-    /// Runs it for one message. Dropped before it has ended, it kills it and all that it started.
-    pub(crate) async fn run(&self, job: &Job, broker: &str) -> Exit {
-        self.see_through(self.command(job, broker), job.body(), &mut Vec::new()).await
-    }
-
-    /// Runs it for one request, and has what it prints. The same holds.
+    /// Runs the command for one message. Cancelling kills the command and its descendants.
     ///
     /// # Errors
     ///
-    /// How else it ended than by answering.
+    /// The worker cannot start commands or write their output. The message is not at fault.
+    pub(crate) async fn run(&self, job: &Job, broker: &str) -> Result<Exit, Failure> {
+        self.supervise(self.command(job, broker), job.body(), &mut Vec::new()).await
+    }
+
+    /// Runs the command for one request and returns its output. Cancelling kills the command and its descendants.
+    ///
+    /// # Errors
+    ///
+    /// The reason to give to the caller.
     pub(crate) async fn answer(&self, request: &Request) -> Result<String, String> {
         let mut command = self.shell();
-        command.env("FLOTA_SERVICE", request.service()).stdout(Stdio::piped());
+        command.env("FLOTA_SERVICE", request.service());
         if let Some(content_type) = request.content_type() {
             set(&mut command, "FLOTA_CONTENT_TYPE", content_type.as_bytes());
         }
         let mut printed = Vec::new();
-        match self.see_through(command, request.body().as_bytes(), &mut printed).await {
-            Exit::Done => {
+        match self.supervise(command, request.body().as_bytes(), &mut printed).await {
+            Ok(Exit::Done) => {
                 printed.truncate(printed.strip_suffix(b"\n").map_or(printed.len(), <[u8]>::len));
                 String::from_utf8(printed).map_err(|_| "the command's answer is not UTF-8".to_string())
             }
-            Exit::Failed { reason, .. } => Err(reason),
+            Ok(Exit::Failed { reason, .. }) => Err(reason),
+            Err(failure) => Err(failure.in_one_line()),
         }
     }
 
-    async fn see_through(&self, mut command: Command, body: &[u8], printed: &mut Vec<u8>) -> Exit {
+    async fn supervise(&self, mut command: Command, body: &[u8], answer: &mut Vec<u8>) -> Result<Exit, Failure> {
         let mut child = match command.spawn() {
             Ok(child) => child,
-            Err(error) => return failed(None, format!("cannot start sh: {error}")),
+            // The message's id, key or headers do not fit into an environment.
+            Err(error) if matches!(error.kind(), io::ErrorKind::ArgumentListTooLong | io::ErrorKind::InvalidInput) => {
+                return Ok(failed(None, format!("cannot start sh: {error}")));
+            }
+            Err(error) => return Err(start_failure(&error)),
         };
-        let mut group = ProcessGroup::of(&child);
+        let mut group = self.guard.watch(&child).map_err(|error| start_failure(&error))?;
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let mut last_line = Vec::new();
-        let status = timeout(self.timeout, async {
-            let ended = async {
-                let status = child.wait().await;
-                // Its id may be somebody else's from now on.
-                group.forget();
-                status
+        let inherits_stdout = stdout.is_none();
+        // A message can wait for the log reader, but a caller would time out.
+        let relay = Relay::new(if self.output == Output::Answer { OnStall::Drop } else { OnStall::Wait });
+        let copied = Notify::new();
+        let copy_stdout = async {
+            let Some(pipe) = stdout else { return Ok(()) };
+            match self.output {
+                Output::Stdout => relay.print(pipe).await?,
+                Output::Stderr => drop(relay.log(pipe).await),
+                // Two bytes more, so that an oversized answer is still refused after a final newline is removed.
+                Output::Answer => *answer = relay.collect(pipe, Limits::default().body_bytes as usize + 2).await,
+            }
+            Ok(())
+        };
+        let copy = async {
+            let results = tokio::join!(copy_stdout, async { Some(relay.log(stderr?).await) });
+            copied.notify_one();
+            results
+        };
+        let wait = async {
+            let feed = feed(stdin, body);
+            // Standard input stays open until the kill, so that the command never takes a partial body for a whole one.
+            tokio::pin!(feed);
+            let status = tokio::select! {
+                biased;
+                status = child.wait() => Some(status),
+                never = &mut feed => match never {},
+                () = relay.timeout(self.timeout) => None,
             };
-            let talk = async {
-                tokio::join!(feed(stdin, body), collect(stdout, printed), listen(stderr, &mut last_line));
-            };
-            tokio::pin!(ended, talk);
-            let mut talking = true;
-            let status = loop {
+            if status.is_some() {
+                group.leader_exited();
                 tokio::select! {
-                    status = &mut ended => break status,
-                    () = &mut talk, if talking => talking = false,
+                    () = copied.notified() => {}
+                    () = relay.timeout(LINGER) => {}
                 }
-            };
-            if talking {
-                let _ = timeout(LAST_WORDS, talk).await;
             }
+            drop(group);
+            let _ = timeout(LINGER, child.wait()).await;
+            relay.finish();
             status
-        });
-        match status.await {
-            Ok(Ok(status)) => exit(status, &last_line),
-            Ok(Err(error)) => failed(None, format!("cannot wait for sh: {error}")),
-            Err(_) => {
-                group.kill();
-                let _ = child.wait().await;
-                group.forget();
-                failed(None, format!("killed after {} s", self.timeout.as_secs_f64()))
+        };
+        let (status, (printed, last_line)) = tokio::join!(wait, copy);
+        printed.map_err(|error| output_failure(&error))?;
+        Ok(match status {
+            Some(Ok(status)) if !status.success() && inherits_stdout && STDOUT.is_closed() => {
+                return Err(output_failure(&io::ErrorKind::BrokenPipe.into()));
             }
-        }
+            Some(Ok(status)) => exit(status, &last_line.unwrap_or_default()),
+            Some(Err(error)) => failed(None, format!("cannot wait for sh: {error}")),
+            None => failed(None, format!("killed after {} s", self.timeout.as_secs_f64())),
+        })
     }
 
     fn shell(&self) -> Command {
@@ -145,6 +197,9 @@ impl Exec {
             command.env_remove(name);
         }
         command.stdin(Stdio::piped()).stderr(Stdio::piped());
+        // Commands keep a terminal, since it decides their colours and buffering.
+        let inherit = self.output == Output::Stdout && io::stdout().is_terminal();
+        command.stdout(if inherit { Stdio::inherit() } else { Stdio::piped() });
         // A group of its own: it does not end with Ctrl-C, and it can be killed whole.
         command.process_group(0);
         command
@@ -172,8 +227,29 @@ impl Exec {
         for (name, value) in job.headers() {
             set(&mut command, &variable_of(name), value);
         }
-        command.stdout(if self.quiet { io::stderr().into() } else { Stdio::inherit() });
         command
+    }
+}
+
+/// The error that stops a worker whose standard output is closed or cannot be written.
+pub(crate) fn output_failure(error: &io::Error) -> Failure {
+    Failure::new("output", format!("cannot write to standard output: {error}")).hint(
+        "check the program or file that takes the output, then restart the worker; unfinished messages stay queued",
+    )
+}
+
+fn start_failure(error: &io::Error) -> Failure {
+    Failure::new("exec", format!("cannot start sh: {error}"))
+        .hint("check that sh is in PATH; lower --concurrency, or raise the limits on processes and open files")
+}
+
+/// Raises the soft limit on open files as far as the commands need and the hard limit allows.
+fn raise_file_limit(concurrency: u32) {
+    // Three pipes and a process descriptor per command, and a reserve for broker connections.
+    let needed = 4 * u64::from(concurrency) + 256;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    if current.is_some_and(|current| current < needed) {
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(needed.min(maximum.unwrap_or(needed))), maximum });
     }
 }
 
@@ -190,38 +266,12 @@ fn variable_of(header: &str) -> String {
     HEADER.chars().chain(upper).collect()
 }
 
-/// A command need not read what it is given.
-async fn feed(stdin: Option<ChildStdin>, body: &[u8]) {
+/// Opens the [`GATE`], writes the body and closes the pipe. The command need not read the body.
+async fn feed(stdin: Option<ChildStdin>, body: &[u8]) -> Infallible {
     if let Some(mut stdin) = stdin {
-        let _ = stdin.write_all(body).await;
-        let _ = stdin.shutdown().await;
+        let _ = stdin.write_all_buf(&mut Buf::chain(&b"\n"[..], body)).await;
     }
-}
-
-/// Keeps what a command prints, where that is the answer, up to one byte more than an answer may have: what comes after that
-/// goes nowhere.
-async fn collect(stdout: Option<ChildStdout>, printed: &mut Vec<u8>) {
-    if let Some(mut stdout) = stdout {
-        let most = u64::from(Limits::default().body_bytes) + 1;
-        if (&mut stdout).take(most).read_to_end(printed).await.is_ok() {
-            let _ = tokio::io::copy(&mut stdout, &mut tokio::io::sink()).await;
-        }
-    }
-}
-
-/// Passes on what a command says, and keeps the last line that is not blank.
-async fn listen(stderr: Option<ChildStderr>, last_line: &mut Vec<u8>) {
-    let Some(stderr) = stderr else { return };
-    let mut lines = BufReader::new(stderr);
-    let mut line = Vec::new();
-    while lines.read_until(b'\n', &mut line).await.is_ok_and(|read| read > 0) {
-        // Whoever closed our standard error does not read it.
-        let _ = io::Write::write_all(&mut io::stderr(), &line);
-        if !line.trim_ascii().is_empty() {
-            std::mem::swap(last_line, &mut line);
-        }
-        line.clear();
-    }
+    pending().await
 }
 
 fn exit(status: ExitStatus, last_line: &[u8]) -> Exit {
@@ -245,32 +295,6 @@ fn exit(status: ExitStatus, last_line: &[u8]) -> Exit {
 
 fn failed(code: Option<i32>, reason: String) -> Exit {
     Exit::Failed { code, reason }
-}
-
-/// A command and whatever it started, as long as it has not ended.
-struct ProcessGroup(Option<Pid>);
-
-impl ProcessGroup {
-    fn of(child: &Child) -> Self {
-        Self(child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw))
-    }
-
-    fn kill(&self) {
-        if let Some(leader) = self.0 {
-            // It has ended by itself: nothing is left to kill.
-            let _ = kill_process_group(leader, Signal::KILL);
-        }
-    }
-
-    fn forget(&mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        self.kill();
-    }
 }
 
 #[cfg(test)]

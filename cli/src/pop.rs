@@ -1,21 +1,19 @@
 //! `flota pop`: messages of a list queue, taken out of it and printed.
 
-use std::time::Duration;
-
-use flota_core::driver::Mail;
+use flota_core::driver::{Mail, Mails};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::args::PopArgs;
-use crate::each::each;
+use crate::each::{Printed, Source, each};
 use crate::error::{End, Failure, Outcome};
-use crate::fleet::{Addresses, CLOSE, Fleet};
+use crate::fleet::{Addresses, Fleet};
 use crate::output;
+use crate::printer::Printer;
 use crate::push::list;
+use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
 
-/// How long the brokers may take to hear what was printed last.
-const SETTLE: Duration = Duration::from_secs(5);
 /// Messages that are asked for at a time.
 const IN_FLIGHT: u32 = 64;
 
@@ -25,50 +23,57 @@ pub(crate) async fn run(args: &PopArgs) -> Outcome {
     // More than it may take would only be given back.
     let most = args.max.and_then(|max| u32::try_from(max).ok()).unwrap_or(u32::MAX);
     let subscribed = list(&fleet, &args.of).in_flight(IN_FLIGHT.min(most)).subscribe().await;
-    let mut mails =
+    let mails =
         subscribed.map_err(|why| Failure::new("subscribe", format!("cannot take from {}: {why}", args.of.list)))?;
-    let mut addresses = Addresses::of(&fleet.client);
-    let print = |mail: Mail| {
-        let broker = addresses.of_broker(mail.broker());
-        print(mail, &broker, args.json)
-    };
-    let end = tokio::select! {
-        end = signals.next() => Ok(end),
-        printed = each(&fleet, args.max, args.idle, async || mails.next().await, print) => printed.map(|()| End::Done),
-    };
-    // What was not printed is given back.
-    let closed = tokio::select! {
-        _ = signals.next() => Ok(()),
-        closed = mails.close(SETTLE) => closed,
-    };
-    let _ = fleet.client.close(CLOSE).await;
-    let end = end?;
-    closed?;
-    Ok(end)
+    let mut queue =
+        Queue { mails, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
+    let mut printer = Printer::default();
+    let outcome = each(&fleet, args.max, args.idle, &mut signals, &mut printer, &mut queue).await;
+    let closed = settled(queue.mails.close(SETTLE), &mut signals).await;
+    queue.receipts.close(&fleet).await;
+    printer.report_unread(&outcome).await;
+    outcome.map(|end| if end == End::Done { closed } else { end })
 }
 
-/// Prints a message and says that it is done; what cannot be read is put aside.
-fn print(mail: Mail, broker: &str, json: bool) -> Result<(), Failure> {
-    let text = match mail.text() {
-        Ok(text) => text,
-        Err(why) => {
-            tracing::warn!("a message on {broker} is put aside: {why}");
-            drop(mail.reject());
-            return Ok(());
-        }
-    };
-    let printed = if json {
-        let body = serde_json::from_str(text).map_err(|error| Failure::new("internal", error.to_string()))?;
-        output::json(&Line { id: mail.id(), body, from: mail.from(), broker })
-    } else {
-        output::line(&serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_string()))
-    };
-    match printed {
-        // Nobody waits for the answer: the closing does.
-        Ok(()) => drop(mail.done()),
-        Err(_) => drop(mail.release()),
+struct Queue {
+    mails: Mails,
+    addresses: Addresses,
+    receipts: Receipts,
+    json: bool,
+}
+
+impl Source for Queue {
+    type Message = Mail;
+
+    async fn next(&mut self) -> Option<Mail> {
+        self.mails.next().await
     }
-    printed
+
+    fn line(&mut self, mail: &Mail) -> Option<Vec<u8>> {
+        let broker = self.addresses.of_broker(mail.broker());
+        let line = render(mail, &broker, self.json);
+        line.inspect_err(|why| tracing::warn!("a message on {broker} is put aside: {why}")).ok().map(String::into_bytes)
+    }
+
+    fn settle(&mut self, mail: Mail, printed: Printed) {
+        match printed {
+            Printed::Yes => {
+                self.receipts.track(self.addresses.of_broker(mail.broker()), mail.id().to_string(), mail.done())
+            }
+            Printed::No => drop(mail.release()),
+            Printed::Undecodable => drop(mail.reject()),
+        }
+    }
+}
+
+fn render(mail: &Mail, broker: &str, json: bool) -> Result<String, String> {
+    let text = mail.text().map_err(|why| why.to_string())?;
+    if json {
+        let body = serde_json::from_str(text).map_err(|why| why.to_string())?;
+        Ok(output::to_json(&Line { id: mail.id(), body, from: mail.from(), broker }))
+    } else {
+        Ok(serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_string()) + "\n")
+    }
 }
 
 /// A message, as programs read it.

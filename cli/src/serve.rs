@@ -7,7 +7,7 @@ use flota_tokio::{Error, Request};
 
 use crate::args::ServeArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::exec::Exec;
+use crate::exec::{Exec, Output};
 use crate::fleet::{CLOSE, Fleet};
 use crate::signal::Signals;
 
@@ -17,12 +17,13 @@ const ANSWER: Duration = Duration::from_secs(5);
 pub(crate) async fn run(args: &ServeArgs) -> Outcome {
     let mut signals = Signals::new()?;
     let fleet = Fleet::connect(&args.fleet).await?;
-    let exec = Arc::new(Exec::new(&args.exec, args.handler_timeout, false));
+    let exec = Arc::new(Exec::new(&args.exec, args.handler_timeout, args.concurrency, Output::Answer)?);
     let service = fleet
         .client
         .service(&args.service)
         // More than can be handled at once is better off with other servers.
         .in_flight(args.concurrency)
+        .concurrency(args.concurrency)
         .handler_timeout(args.handler_timeout + ANSWER)
         .grace(args.handler_timeout + ANSWER);
     let mut run = Box::pin(service.serve(|request: Request| {

@@ -8,9 +8,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
+use tokio::sync::oneshot;
 
+/// Standard output, for commands that hold messages while they print.
+pub(crate) static STDOUT: LazyLock<Sink> = LazyLock::new(|| Sink::new(io::stdout()));
 /// Standard error.
 pub(crate) static STDERR: LazyLock<Sink> = LazyLock::new(|| Sink::new(io::stderr()));
 
@@ -38,6 +41,7 @@ struct Queue {
 
 struct Chunk {
     bytes: Vec<u8>,
+    written: Option<oneshot::Sender<io::Result<()>>>,
 }
 
 impl Sink {
@@ -51,13 +55,42 @@ impl Sink {
         if queue.bytes >= LOG_BYTES {
             queue.dropped_lines += bytes.split_inclusive(|byte| *byte == b'\n').count();
         } else {
-            self.push(queue, Chunk { bytes });
+            self.push(queue, Chunk { bytes, written: None });
         }
     }
 
     /// Queues the final error message, even if the queue is full.
     pub(crate) fn log_final(&'static self, bytes: Vec<u8>) {
-        self.push(self.lock(), Chunk { bytes });
+        self.push(self.lock(), Chunk { bytes, written: None });
+    }
+
+    /// Queues `bytes` and waits until they are written. Cancelling does not remove them from the queue.
+    pub(crate) async fn write(&'static self, bytes: Vec<u8>) -> io::Result<()> {
+        let (written, result) = oneshot::channel();
+        self.push(self.lock(), Chunk { bytes, written: Some(written) });
+        result.await.map_err(io::Error::other)?
+    }
+
+    /// How long the reader has accepted nothing although output is waiting.
+    pub(crate) fn blocked_for(&self) -> Duration {
+        self.lock().busy_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Resolves once [`blocked_for`](Self::blocked_for) exceeds `threshold`.
+    pub(crate) async fn stalled(&self, threshold: Duration) {
+        while let Some(left) = threshold.checked_sub(self.blocked_for()) {
+            tokio::time::sleep(left).await;
+        }
+    }
+
+    /// Whether the stream accepts [`PIPE_BUF`] bytes without blocking.
+    pub(crate) fn has_room(&self) -> bool {
+        self.readiness().contains(PollFlags::OUT)
+    }
+
+    /// Whether the reader has closed the pipe, socket or terminal.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.readiness().intersects(PollFlags::ERR | PollFlags::HUP)
     }
 
     /// Blocks until the queue is written, the reader has accepted nothing for `timeout`, or twice that has passed.
@@ -72,6 +105,11 @@ impl Sink {
         }
     }
 
+    fn readiness(&self) -> PollFlags {
+        let mut stream = [PollFd::new(&self.stream, PollFlags::OUT)];
+        poll(&mut stream, Some(&Timespec::default())).map_or(PollFlags::empty(), |_| stream[0].revents())
+    }
+
     fn push(&'static self, mut queue: MutexGuard<'_, Queue>, chunk: Chunk) {
         queue.bytes += chunk.bytes.len();
         queue.busy_since.get_or_insert_with(Instant::now);
@@ -84,7 +122,10 @@ impl Sink {
     fn run(&self) {
         loop {
             let chunk = self.next_chunk();
-            let _ = self.write_lines(&chunk.bytes);
+            let result = self.write_lines(&chunk.bytes);
+            if let Some(written) = chunk.written {
+                let _ = written.send(result);
+            }
             let mut queue = self.lock();
             queue.bytes -= chunk.bytes.len();
             if queue.dropped_lines > 0 && queue.bytes < LOG_BYTES / 2 {

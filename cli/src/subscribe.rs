@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use flota_core::driver::{Overflow, Published};
+use flota_core::driver::{Listener, Overflow, Published};
 use serde::Serialize;
 
 use crate::args::SubscribeArgs;
-use crate::each::each;
-use crate::error::{End, Failure, Outcome};
+use crate::each::{Printed, Source, each};
+use crate::error::{Failure, Outcome};
 use crate::fleet::{Addresses, CLOSE, Fleet};
 use crate::output;
+use crate::printer::Printer;
 use crate::signal::Signals;
 
 pub(crate) async fn run(args: &SubscribeArgs) -> Outcome {
@@ -17,34 +18,54 @@ pub(crate) async fn run(args: &SubscribeArgs) -> Outcome {
     let fleet = Fleet::connect(&args.fleet).await?;
     let end = tokio::select! {
         end = signals.next() => Ok(end),
-        heard = listen(&fleet, args) => heard.map(|()| End::Done),
+        listener = subscribe(&fleet, args) => listen(&fleet, args, listener?, &mut signals).await,
     };
     let _ = fleet.client.close(CLOSE).await;
     end
 }
 
-async fn listen(fleet: &Fleet, args: &SubscribeArgs) -> Result<(), Failure> {
+async fn subscribe(fleet: &Fleet, args: &SubscribeArgs) -> Result<Listener, Failure> {
     // Of brokers that are there nothing comes that was published before.
     fleet.gathered().await?;
     let overflow = if args.drop_oldest { Overflow::DropOldest } else { Overflow::Block };
     let subscribed = fleet.client.broadcast(&args.channel).overflow(overflow).subscribe().await;
-    let mut listener =
-        subscribed.map_err(|why| Failure::new("subscribe", format!("cannot listen to {}: {why}", args.channel)))?;
+    subscribed.map_err(|why| Failure::new("subscribe", format!("cannot listen to {}: {why}", args.channel)))
+}
+
+async fn listen(fleet: &Fleet, args: &SubscribeArgs, listener: Listener, signals: &mut Signals) -> Outcome {
     tracing::info!("listening to {}", args.channel);
-    let mut addresses = Addresses::of(&fleet.client);
-    let print = |message: Published| {
-        if args.json {
-            output::json(&Line::new(&message, &addresses.of_broker(message.broker())))
-        } else {
-            output::write(&[message.body(), b"\n"].concat())
-        }
-    };
-    let heard = each(fleet, args.max, args.idle, async || listener.next().await, print).await;
-    if listener.dropped() > 0 {
-        let count = output::count(listener.dropped(), "message");
+    let mut channel = Channel { listener, addresses: Addresses::of(&fleet.client), json: args.json };
+    let heard = each(fleet, args.max, args.idle, signals, &mut Printer::default(), &mut channel).await;
+    if channel.listener.dropped() > 0 {
+        let count = output::count(channel.listener.dropped(), "message");
         tracing::warn!("{count} of {} dropped: they came faster than they were printed", args.channel);
     }
     heard
+}
+
+struct Channel {
+    listener: Listener,
+    addresses: Addresses,
+    json: bool,
+}
+
+impl Source for Channel {
+    type Message = Published;
+
+    async fn next(&mut self) -> Option<Published> {
+        self.listener.next().await
+    }
+
+    fn line(&mut self, message: &Published) -> Option<Vec<u8>> {
+        Some(if self.json {
+            output::to_json(&Line::new(message, &self.addresses.of_broker(message.broker()))).into_bytes()
+        } else {
+            [message.body(), b"\n"].concat()
+        })
+    }
+
+    /// Broadcasts are not acknowledged.
+    fn settle(&mut self, _: Published, _: Printed) {}
 }
 
 /// A message, as programs read it: fields have the names that `flota consume` gives them.

@@ -63,10 +63,15 @@ pub(crate) enum From {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
---exec runs CMD by `sh -c` with the body on standard input and these in its environment: FLOTA_ID, FLOTA_ENTRY,
-FLOTA_TOPIC, FLOTA_GROUP, FLOTA_BROKER, FLOTA_PARTITION, FLOTA_ATTEMPT, FLOTA_DELIVERIES, FLOTA_KEY,
-FLOTA_FENCE (with --partitioned) and FLOTA_HEADER_<NAME>. Exit status 0 means done; anything else is a retry, later. What it prints goes where this
-command prints.")]
+Without --exec, a message is acknowledged once it is written to standard output. To take only some
+messages, use --max instead of `| head`.
+
+--exec runs CMD by `sh -c` with the body on standard input and these in its environment: FLOTA_ID,
+FLOTA_ENTRY, FLOTA_TOPIC, FLOTA_GROUP, FLOTA_BROKER, FLOTA_PARTITION, FLOTA_ATTEMPT,
+FLOTA_DELIVERIES, FLOTA_KEY, FLOTA_FENCE (with --partitioned) and FLOTA_HEADER_<NAME>. Exit status 0
+acknowledges the message; any other schedules a retry. The output of CMD is forwarded, and the
+worker stops if its standard output is closed. Processes that CMD starts are killed when CMD or the
+worker ends.")]
 pub(crate) struct ConsumeArgs {
     /// Which topic
     #[arg(value_parser = name)]
@@ -83,9 +88,10 @@ pub(crate) struct ConsumeArgs {
     /// A message that is tried again holds up its key or partition instead of letting others pass
     #[arg(long, requires = "order")]
     pub(crate) block_retries: bool,
-    /// The most messages in hand at once
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) in_flight: u32,
+    /// The most messages fetched and not yet settled [default: 64; with --exec, --concurrency, but at least 64 if --order
+    /// is combined with --concurrency or --block-retries]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) in_flight: Option<u32>,
     /// Where a new group starts; an existing one goes on where it is
     #[arg(long, value_enum, default_value_t = From::Start)]
     pub(crate) from: From,
@@ -101,7 +107,7 @@ pub(crate) struct ConsumeArgs {
     /// End after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// End after this many seconds without a message
+    /// Exit after SECONDS without a message; the status is 1 if a broker cannot be read
     #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
     /// Run this command for each message
@@ -131,7 +137,7 @@ pub(crate) struct TailArgs {
     /// End after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// End after this many seconds without a message
+    /// Exit after SECONDS without a message; the status is 1 if a broker cannot be read
     #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
     #[command(flatten)]

@@ -1,0 +1,160 @@
+//! `flota consume --exec`: runs a command for each message.
+
+use std::sync::Arc;
+
+use flota_core::driver::{Job, Receipt};
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, sleep_until};
+
+use super::{Consumer, Line};
+use crate::args::ConsumeArgs;
+use crate::error::{End, Failure, Outcome};
+use crate::exec::{Exec, Exit, output_failure};
+use crate::fleet::Fleet;
+use crate::receipts::{Receipts, SETTLE};
+use crate::signal::Signals;
+use crate::sink::STDOUT;
+use crate::{idle, output, printer};
+
+/// The running commands of one consumer.
+pub(super) struct Worker<'a> {
+    args: &'a ConsumeArgs,
+    handler: Arc<Handler>,
+    tasks: JoinSet<Handled>,
+}
+
+impl<'a> Worker<'a> {
+    pub(super) fn new(args: &'a ConsumeArgs, exec: Exec) -> Self {
+        let handler =
+            Handler { exec, max_deliveries: args.max_deliveries, json: args.json, kill: watch::Sender::new(false) };
+        Self { args, handler: Arc::new(handler), tasks: JoinSet::new() }
+    }
+
+    pub(super) async fn run(mut self, fleet: &Fleet, mut consumer: Consumer, signals: &mut Signals) -> Outcome {
+        let outcome = self.work(fleet, &mut consumer, signals).await;
+        let closed = self.close(fleet, consumer, signals).await;
+        if outcome? == End::Interrupted { Ok(End::Interrupted) } else { closed }
+    }
+
+    async fn work(&mut self, fleet: &Fleet, consumer: &mut Consumer, signals: &mut Signals) -> Outcome {
+        let mut wanted = self.args.max.unwrap_or(u64::MAX);
+        let closed = printer::closed();
+        tokio::pin!(closed);
+        while wanted > 0 || !self.tasks.is_empty() {
+            let room = wanted > 0 && self.tasks.len() < self.args.concurrency as usize;
+            tokio::select! {
+                biased;
+                end = signals.next() => return Ok(end),
+                Some(handled) = self.tasks.join_next() => record(handled, &mut consumer.receipts)?,
+                // A reader may leave once it has the output of the last message.
+                error = &mut closed => return if wanted > 0 { Err(output_failure(&error)) } else { Ok(End::Done) },
+                job = consumer.jobs.next(), if room => {
+                    let job = job.ok_or(flota_tokio::Stopped)?;
+                    if STDOUT.is_closed() {
+                        drop(job.release());
+                        return Err(output_failure(&std::io::ErrorKind::BrokenPipe.into()));
+                    }
+                    wanted -= 1;
+                    let broker = consumer.addresses.of_broker(job.broker());
+                    self.tasks.spawn(Arc::clone(&self.handler).handle(job, broker));
+                }
+                result = idle::elapsed(fleet, self.args.idle), if self.tasks.is_empty() => return result.map(|()| End::Done),
+            }
+        }
+        Ok(End::Done)
+    }
+
+    /// Releases prefetched messages and lets running commands finish. A further signal kills them.
+    async fn close(mut self, fleet: &Fleet, consumer: Consumer, signals: &mut Signals) -> Outcome {
+        let Consumer { jobs, mut receipts, .. } = consumer;
+        // Only a command that waits for a stalled reader lasts this long.
+        let grace = self.args.handler_timeout + SETTLE;
+        let deadline = Instant::now() + grace;
+        let left_group = tokio::spawn(jobs.close(grace + SETTLE));
+        let (mut end, mut result) = (End::Done, Ok(()));
+        while !self.tasks.is_empty() {
+            let killed = *self.handler.kill.borrow();
+            tokio::select! {
+                Some(handled) = self.tasks.join_next() => result = result.and(record(handled, &mut receipts)),
+                _ = signals.next() => {
+                    end = End::Interrupted;
+                    self.handler.kill.send_replace(true);
+                }
+                () = sleep_until(deadline), if !killed => {
+                    self.handler.kill.send_replace(true);
+                }
+            }
+        }
+        if end == End::Done {
+            end = crate::receipts::settled(left_group, signals).await;
+        }
+        receipts.close(fleet).await;
+        result.map(|()| end)
+    }
+}
+
+fn record(handled: Result<Handled, JoinError>, receipts: &mut Receipts) -> Result<(), Failure> {
+    let Handled { broker, id, receipt, result } =
+        handled.map_err(|error| Failure::new("internal", error.to_string()))?;
+    receipts.track(broker, id, receipt);
+    result
+}
+
+struct Handler {
+    exec: Exec,
+    max_deliveries: u32,
+    json: bool,
+    /// Set to kill the running commands.
+    kill: watch::Sender<bool>,
+}
+
+/// A settled message.
+struct Handled {
+    broker: String,
+    id: String,
+    receipt: Receipt,
+    /// An error stops the worker.
+    result: Result<(), Failure>,
+}
+
+impl Handler {
+    async fn handle(self: Arc<Self>, job: Job, broker: String) -> Handled {
+        let mut exit = None;
+        let run = async {
+            let code = exit.insert(self.exec.run(&job, &broker).await?).code();
+            if self.json {
+                // Printed before the message is settled: a repeated line is better than a missing one.
+                let line = output::to_json(&Line { exit: code, ..Line::new(&job, &broker) });
+                STDOUT.write(line.into_bytes()).await.map_err(|error| output_failure(&error))?;
+            }
+            Ok(())
+        };
+        let mut kill = self.kill.subscribe();
+        let result = tokio::select! {
+            result = run => result,
+            _ = kill.wait_for(|kill| *kill) => Ok(()),
+        };
+        let id = output::one_line(job.id());
+        let receipt = match exit {
+            Some(Exit::Done) => job.done(),
+            Some(Exit::Failed { reason, .. }) => {
+                let (topic, limit) = (job.topic(), self.max_deliveries);
+                if job.attempt() < limit {
+                    tracing::warn!("{id} will be tried again: {reason}");
+                } else {
+                    tracing::warn!(
+                        "{id} is a dead letter after {limit} deliveries: {reason}; see flota dlq show {topic} {id}"
+                    );
+                }
+                job.retry(reason)
+            }
+            // The message is not at fault, so this delivery does not count.
+            None => {
+                tracing::warn!("{id} is unfinished and will be delivered again: the worker is stopping");
+                job.release()
+            }
+        };
+        Handled { broker, id, receipt, result }
+    }
+}

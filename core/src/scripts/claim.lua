@@ -6,10 +6,13 @@ local list = from == '' and redis.call('XPENDING', KEYS[1], g, ARGV[7], '+', pag
   or redis.call('XPENDING', KEYS[1], g, ARGV[7], '+', page, from)
 local cursor = #list == page and '(' .. list[page][1] or ''
 local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] == '1'
-for _, p in ipairs(list) do
+local bytes = 0
+for i, p in ipairs(list) do
+  if bytes > 8388608 then cursor = '(' .. list[i - 1][1]; break end    -- keeps the reply within the client's limits
   local id, n = p[1], p[4]
   if not hand[id] and p[3] >= tonumber(ARGV[6]) then
     local e = redis.call('XRANGE', KEYS[1], id, id)[1]
+    for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end
     local before = 0                                                   -- deliveries of the message before this entry was made
     for k = 1, e and #e[2] or 0, 2 do if e[2][k] == 'attempt' then before = (tonumber(e[2][k + 1]) or 1) - 1 end end
     local had = p[2] == me and n - 1 or n                              -- one's own that is not in hand did not arrive the last time
@@ -20,6 +23,7 @@ for _, p in ipairs(list) do
         if e[2][k] == 'origin' then origin = e[2][k + 1]
         elseif e[2][k] ~= 'attempt' and string.sub(e[2][k], 1, 5) ~= 'dead-' then d[#d + 1] = e[2][k]; d[#d + 1] = e[2][k + 1] end
       end
+      d = fold(d)
       for _, v in ipairs({ 'dead-group', g, 'dead-partition', ARGV[3], 'dead-origin', origin, 'dead-reason', 'deliveries', 'dead-attempts', string.format('%.0f', had + before), 'dead-deliveries', tostring(n) }) do d[#d + 1] = v end
       redis.pcall('XDEL', KEYS[2], '0-0')             -- memory pressure refuses only a first write: this one moves
       if type(redis.pcall('XADD', KEYS[2], '*', unpack(d))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id
@@ -29,7 +33,7 @@ for _, p in ipairs(list) do
     else
       if had >= tonumber(ARGV[10]) then room = room - 1 end
       redis.call('XCLAIM', KEYS[1], g, me, 0, id, 'RETRYCOUNT', from == me and n or n + 1, 'JUSTID')
-      got[#got + 1] = { id, had + 1, e[2] }
+      got[#got + 1] = { id, had + 1, #e[2] > 500000 and fold(e[2]) or e[2] }
     end
   end
 end

@@ -15,6 +15,7 @@ for i = 1, tonumber(ARGV[5]) do
       for k = 1, #f, 2 do
         if f[k] == 'origin' then origin = f[k + 1] elseif f[k] ~= 'attempt' and string.sub(f[k], 1, 5) ~= 'dead-' then d[#d + 1] = f[k]; d[#d + 1] = f[k + 1] end
       end
+      d = fold(d)
       for _, v in ipairs({ 'dead-group', ARGV[1], 'dead-partition', ARGV[3], 'dead-origin', origin, 'dead-reason', ARGV[a + 1], 'dead-attempts', ARGV[a + 2], 'dead-deliveries', ARGV[a + 3] }) do d[#d + 1] = v end
       local r = redis.pcall('XADD', KEYS[2], '*', unpack(d))
       if type(r) == 'table' then return string.find(r.err, 'OOM ') and { 'oom' } or r end

@@ -1,10 +1,10 @@
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
-local out, there = {}, {}
+local out, there, full = {}, {}, is_full()
 for k = 1, 2 do
   local nx = redis.call('ZRANGE', KEYS[k], 0, 0, 'WITHSCORES')
   out[k] = { nx[2] and math.max(0, nx[2] - now) or -1,
-    redis.call('ZRANGEBYSCORE', KEYS[k], '-inf', string.format('%.0f', now), 'LIMIT', 0, tonumber(ARGV[2])) }
+    redis.call('ZRANGEBYSCORE', KEYS[k], '-inf', string.format('(%.0f', now + 1), 'LIMIT', 0, tonumber(ARGV[2])) }
 end
 for k = 4, #KEYS do
   local known = redis.call('TYPE', KEYS[k]).ok ~= 'stream'
@@ -19,4 +19,4 @@ for k = 4, #KEYS do
     there[#there + 1] = k - 4
   end
 end
-return { out[1], out[2], there, redis.call('HGET', KEYS[3], ARGV[1]) or '', now }
+return { out[1], out[2], there, redis.call('HGET', KEYS[3], ARGV[1]) or '', now, full and 1 or 0 }

@@ -3,7 +3,7 @@ local kind = redis.call('TYPE', KEYS[3]).ok
 if kind ~= 'stream' and kind ~= 'none' then return redis.error_reply('WRONGTYPE ' .. KEYS[3] .. ' is not a stream') end
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
-local due = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', string.format('%.0f', now), 'LIMIT', 0, tonumber(ARGV[5]))
+local due = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', string.format('(%.0f', now + 1), 'LIMIT', 0, tonumber(ARGV[5]))
 local moved, bytes, bare = 0, 0, 0
 redis.call('ZREM', KEYS[1], '')                     -- a write that memory pressure does not refuse: a move frees memory in the end
 if #due > 0 and ARGV[1] ~= '' and kind == 'none' then redis.call('XGROUP', 'CREATE', KEYS[3], ARGV[1], '0', 'MKSTREAM') end
@@ -14,7 +14,7 @@ for _, item in ipairs(due) do
   else
     bytes = bytes + #b
     if moved > 0 and bytes > tonumber(ARGV[6]) then break end
-    redis.call('XADD', KEYS[3], '*', unpack(fields))
+    redis.call('XADD', KEYS[3], '*', unpack(fold(fields)))
     moved = moved + 1
   end
   redis.call('HDEL', KEYS[2], item)

@@ -1,4 +1,7 @@
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[5], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
+-- A pending entry blocks trimming, so refusing its copy could keep the server full for ever.
+local full = is_full()
+if not full then reset_overdraft() elseif not open_overdraft('retry', 1048576) then return { 'oom' } end
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
 local out, a = {}, 6
@@ -19,9 +22,11 @@ for i = 1, tonumber(ARGV[5]) do
       end
       for _, v in ipairs({ 'attempt', attempt, 'origin', origin }) do body[#body + 1] = v end
       local item, due = tag .. ':' .. id, string.format('%.0f', now + delay)
-      local r = redis.pcall('HSET', KEYS[3], item, cmsgpack.pack(body))     -- takes memory, and comes first: refused, nothing has happened
-      if type(r) == 'table' then return string.find(r.err, 'OOM ') and { 'oom' } or r end
-      redis.call('ZADD', KEYS[2], due, item)
+      local packed = cmsgpack.pack(fold(body))
+      local r = redis.pcall('HSET', KEYS[3], item, packed)
+      if type(r) == 'table' then return r end
+      if full then charge_overdraft('retry', #packed + 200) end
+      redis.call('ZADD', KEYS[2], next_score(KEYS[2], now + delay), item)
       redis.call('ZADD', KEYS[4], 'LT', due, ARGV[3])
       redis.call('XACK', KEYS[1], ARGV[1], id)
       out[i] = due

@@ -1,5 +1,7 @@
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
+local full = is_full()
+if not full then reset_overdraft() end
 local function rank(r) return { r[1], r[3] < 0 and r[4] < 0 and 1 or 0, 1 - r[2], r[3] < 0 and 2^53 or r[3], r[4] < 0 and 2^53 or r[4] } end
 local function beats(a, b)                            -- the later word, and of equal ones that which loses less
   a, b = rank(a), rank(b)
@@ -40,11 +42,11 @@ local L, len, gone, lost = tonumber(ARGV[4]), redis.call('XLEN', KEYS[1]), 0, 0
 local floor = age >= 0 and string.format('%.0f', now - age) .. '-0'
 local old = floor and len > 0 and first() < key(floor)
 local capped = old or most >= 0 and len > most
-if done and keep then
-  local young, memory = tonumber(ARGV[5]), redis.pcall('INFO', 'memory')
-  if type(memory) == 'string' then
-    local used, max = string.match(memory, 'used_memory:(%d+)'), string.match(memory, '\nmaxmemory:(%d+)')
-    if used and max and tonumber(max) > 0 and tonumber(used) > 0.9 * tonumber(max) then young = 0 end
+if done and keep and len > 0 then
+  local young = full and 0 or tonumber(ARGV[5])
+  if young > 0 then
+    local used, max = memory_use()
+    if max > 0 and used > 0.9 * max then young = 0 end
   end
   local low, oldest = keep, string.format('%.0f', now - young) .. '-0'
   if young > 0 and not capped and key(oldest) < key(keep) then low = oldest end
@@ -68,5 +70,9 @@ if capped and gone * 2 < L then                       -- caps come after everyth
   if old then cut('MINID', '~', floor, 'LIMIT', L) end
   len = redis.call('XLEN', KEYS[1])
   while most >= 0 and len > most and gone * 2 < L do len = len - cut('MAXLEN', math.max(most, len - 100)) end
+end
+if full and gone > 0 then                             -- producers may refill the server before the next script runs
+  local used, max = memory_use()
+  if used < max then reset_overdraft() end
 end
 return { 'ok', gone, lost, lost > 0 and pin or '', word }

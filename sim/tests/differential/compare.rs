@@ -216,7 +216,7 @@ pub(crate) fn times_in(real: &Wire, now_ms: std::ops::RangeInclusive<u64>) -> BT
 /// Whether two of the scores are times that are next to each other.
 fn has_times_together(real: &Wire) -> bool {
     let texts = real.items().into_iter().flatten().filter_map(Wire::bytes);
-    let numbers = texts.filter_map(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
+    let numbers = texts.filter_map(|text| whole(std::str::from_utf8(text).ok()?));
     let times: Vec<u64> = numbers.filter(|ms| GENERATED_MS.contains(ms)).collect();
     times.windows(2).any(|pair| pair[0].abs_diff(pair[1]) < TOLERANCE_MS.unsigned_abs())
 }
@@ -225,13 +225,18 @@ fn has_times_together(real: &Wire) -> bool {
 fn same_stamps(real: &[u8], model: &[u8]) -> bool {
     let (Ok(real), Ok(model)) = (std::str::from_utf8(real), std::str::from_utf8(model)) else { return false };
     let near = |(a, b): (&str, &str)| {
-        let (Ok(real), Ok(model)) = (a.parse::<u64>(), b.parse::<u64>()) else { return a == b };
+        let (Some(real), Some(model)) = (whole(a), whole(b)) else { return a == b };
         let apart = |unit: u64| {
             GENERATED_MS.contains(&(real / unit)) && real.abs_diff(model) / unit < TOLERANCE_MS.unsigned_abs()
         };
         a == b || apart(1) || apart(1_000)
     };
     real.split(' ').count() == model.split(' ').count() && real.split(' ').zip(model.split(' ')).all(near)
+}
+
+/// The integer part of a time. A due time has a fraction if another message is due in the same millisecond.
+fn whole(text: &str) -> Option<u64> {
+    text.split('.').next()?.parse().ok()
 }
 
 /// A part of a text.

@@ -120,3 +120,53 @@ async fn a_hundred_thousand_that_are_due_at_once_hold_nobody_up() {
     assert!(calls.count >= COUNT as u64 / 100, "{calls:?}");
     support::assert_all_short(&server, &calls, slow_us);
 }
+
+#[tokio::test]
+async fn messages_of_one_key_with_the_same_delay_or_due_time_keep_their_order() {
+    if !redis_is_there() {
+        return;
+    }
+    let (_server, client) = fleet().await;
+    let now = SystemTime::now();
+    // One millisecond has 4,096 distinct scores.
+    for (name, count) in [("delay", 500), ("at", 4_200)] {
+        let messages = (0..count).map(|n| Message::new(n.to_string()).key("k"));
+        let timed = messages.map(|it| if name == "at" { it.at(now) } else { it.delay(Duration::from_millis(50)) });
+        assert!(within(client.topic(name).send_all(timed)).await.iter().all(Result::is_ok));
+        let mut jobs = within(client.topic(name).group("g").subscribe()).await.unwrap();
+        for n in 0..count {
+            let job = within(jobs.next()).await.unwrap();
+            assert_eq!(job.body(), n.to_string().as_bytes(), "{name}");
+            job.done();
+        }
+    }
+}
+
+#[cfg(feature = "lists")]
+#[tokio::test]
+async fn list_messages_with_the_same_delay_keep_their_order() {
+    if !redis_is_there() {
+        return;
+    }
+    let (_server, client) = fleet().await;
+    let when = flota_tokio::topic::When::After(Duration::from_millis(50));
+    assert!(within(client.list("Q").push_all(0..300, when)).await.iter().all(Result::is_ok));
+    let mut mails = within(client.list("Q").subscribe()).await.unwrap();
+    for n in 0..300 {
+        let mail = within(mails.next()).await.unwrap();
+        assert_eq!(mail.json::<u32>().unwrap(), n);
+        mail.done();
+    }
+}
+
+#[tokio::test]
+async fn scheduling_an_id_again_warns_the_sender() {
+    if !redis_is_there() {
+        return;
+    }
+    let (_server, client) = fleet().await;
+    let (topic, mut diagnostics) = (client.topic("t"), client.diagnostics());
+    let first = within(topic.send(Message::new("old").delay(Duration::from_secs(3_600)))).await.unwrap();
+    within(topic.send(Message::new("new").id(first.id).delay(Duration::from_secs(1)))).await.unwrap();
+    while within(diagnostics.next()).await.unwrap().code() != "already_scheduled" {}
+}

@@ -248,7 +248,11 @@ impl Message {
     }
 
     /// Delivers it so long after it was sent. Until then it waits on its broker, and can be cancelled by its id. Sent
-    /// twice with one id and one key, it waits once.
+    /// twice with one id and one key, it waits once: the first body and due time stay, and the second send reports the
+    /// diagnostic `already_scheduled`.
+    ///
+    /// With a key, the delay starts when the broker stores the message, so messages of one key with the same delay keep
+    /// their order.
     #[must_use]
     pub fn delay(self, delay: Duration) -> Self {
         self.with(|attributes| attributes.when = When::After(delay))

@@ -147,7 +147,10 @@ enum To {
 enum Due {
     /// On this process's clock: however long the message waits for a broker, it waits that much less there.
     After(Mono),
-    /// On its broker's.
+    /// This many milliseconds after the broker stores the message. Deducting each message's own wait for the broker
+    /// would reorder messages that have the same delay.
+    AfterStoring(i64),
+    /// On its broker's clock.
     At(Wall),
 }
 
@@ -194,7 +197,7 @@ impl Producer {
                 expires = cx.now.mono + after;
                 deadline = deadline.min(expires);
             }
-            (id, due) = (attributes.id, Due::of(attributes.when, cx.now.mono));
+            (id, due) = (attributes.id, Due::of(attributes.when, attributes.key.is_some(), cx.now.mono));
             key_hash = attributes.key.as_deref().map(fnv1a);
             extra = extra_fields(*attributes);
         }
@@ -467,9 +470,10 @@ impl Producer {
 }
 
 impl Due {
-    fn of(when: When, now: Mono) -> Option<Self> {
+    fn of(when: When, ordered: bool, now: Mono) -> Option<Self> {
         match when {
             When::Now => None,
+            When::After(delay) if ordered => Some(Self::AfterStoring(delay_ms(delay))),
             When::After(delay) => Some(Self::After(now + delay)),
             When::At(wall) => Some(Self::At(wall)),
         }
@@ -479,9 +483,14 @@ impl Due {
     fn to_arg(self, now: Mono) -> Arg {
         match self {
             Self::At(wall) => Arg::Text(format!("@{}", wall.0.clamp(0, LATEST_MS)).into()),
-            Self::After(at) => Arg::Int(i64::try_from(at.since(now).as_millis()).unwrap_or(LATEST_MS).min(LATEST_MS)),
+            Self::After(at) => Arg::Int(delay_ms(at.since(now))),
+            Self::AfterStoring(ms) => Arg::Int(ms),
         }
     }
+}
+
+fn delay_ms(delay: Duration) -> i64 {
+    i64::try_from(delay.as_millis()).unwrap_or(LATEST_MS).min(LATEST_MS)
 }
 
 /// The fields of an entry that most do not have.

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 
 use super::{Pending, Producer, Sending};
 use crate::config::Endpoint;
+use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect};
 use crate::id::{BrokerId, OpId};
 use crate::mutant::Mutant;
@@ -11,6 +12,7 @@ use crate::op::{NotSent, OpError, Outcome, Policy, Refused, Stored};
 use crate::output::Event;
 use crate::reply::{ErrorClass, ErrorReply, Reply, StreamId};
 use crate::time::Wall;
+use crate::topic::MessageId;
 
 impl Producer {
     /// The answer to a send or a call. Whether a message was stored.
@@ -30,6 +32,10 @@ impl Producer {
             (Some(Pending::Send(sending)), reply) => match placed(&reply) {
                 Some((entry, due)) => {
                     cx.stats.stored += 1;
+                    // After a lost reply, the broker may know the id from this very send.
+                    if due.is_some() && sending.ambiguous.is_none() && status(&reply) == Some("known") {
+                        cx.report(already_scheduled(sending.id).with_broker(self.at(broker)));
+                    }
                     let (id, partition) = (sending.id, sending.partition);
                     Ok(Outcome::Stored(Stored { id, broker, partition, entry, due }))
                 }
@@ -219,7 +225,21 @@ pub(super) fn placed(reply: &Reply) -> Option<(StreamId, Option<Wall>)> {
 }
 
 pub(super) fn is_oom(reply: &Reply) -> bool {
-    reply.view().items().and_then(|mut items| items.next()).and_then(|word| word.as_str()) == Some("oom")
+    status(reply) == Some("oom")
+}
+
+/// The first word of a script's reply.
+fn status(reply: &Reply) -> Option<&str> {
+    reply.view().items()?.next()?.as_str()
+}
+
+#[cold]
+fn already_scheduled(id: MessageId) -> Diagnostic {
+    let message = alloc::format!(
+        "message {id} is already scheduled: it keeps its first body and due time, and this send is ignored"
+    );
+    Diagnostic::warning("already_scheduled", message)
+        .with_remedy("use another id or unique name, or cancel the message first (`Admin::cancel`)")
 }
 
 /// For a broker that answered although it was never in contact: cannot happen, and must not panic.

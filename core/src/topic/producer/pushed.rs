@@ -32,7 +32,7 @@ impl Producer {
             body,
             extra: None,
             key_hash: None,
-            due: Due::of(when, cx.now.mono),
+            due: Due::of(when, true, cx.now.mono),
             policy,
             deadline: cx.now.mono + wait.unwrap_or(cx.config.timing.send_init),
             expires: Mono::NEVER,

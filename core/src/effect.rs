@@ -154,6 +154,8 @@ pub(crate) enum Route {
     Register(TopicId),
     /// A partition that the producer trims, by its topic and its number.
     Trim(TopicId, u32),
+    /// A step of the producer's trimming pass on a full broker.
+    Reclaim,
     /// Whether a broker is still being emptied.
     Draining,
     /// A consumer's.

@@ -59,6 +59,8 @@ async fn full_memory_makes_sends_wait_and_room_lets_them_go_on() {
         async move { topic.send(large(next)).await }
     });
 
+    assert!(!waiting.is_finished(), "there is no room yet");
+
     // Consuming needs no memory. What has been handled makes room.
     let mut handled = BTreeSet::new();
     let half = stored.len() / 2;
@@ -71,7 +73,6 @@ async fn full_memory_makes_sends_wait_and_room_lets_them_go_on() {
         }
         job = within(jobs.next()).await.unwrap();
     }
-    assert!(!waiting.is_finished(), "there is no room yet");
     let half_done = Instant::now();
     // What is done with is removed by the consumer itself, within fifteen seconds.
     tokio::time::timeout(Duration::from_secs(18), waiting).await.expect("no room was made").unwrap().unwrap();

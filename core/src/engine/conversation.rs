@@ -178,6 +178,7 @@ conversations! {
     memory_full_and_back
     memory_full_while_refusing
     memory_probe_lost
+    memory_reclaimed
     misshapen
     new_guid
     new_guid_without_info
@@ -208,12 +209,14 @@ conversations! {
     registry
     renewal
     retention
+    retention_quiet
     retention_sender
     retry
     retry_elsewhere
     retry_last
     retry_memory_full
     retry_memory_full_elsewhere
+    retry_memory_full_due
     retry_orphan
     retry_stream_gone
     risks

@@ -7,7 +7,7 @@ use crate::effect::{Answered, Effect, Route};
 use crate::id::{BrokerId, SubId};
 use crate::mutant::Mutant;
 use crate::output::Unready;
-use crate::reply::Reply;
+use crate::reply::{ErrorClass, Reply};
 use crate::session::{Contact, Identity};
 
 /// Effects that one input may cause at most. Each settles something, so there is an end; a loop is a bug of ours.
@@ -100,6 +100,7 @@ impl Engine {
                 if full {
                     let (producer, mut cx) = self.lend_producer();
                     producer.unpark(broker, &mut cx);
+                    producer.reclaim(broker, &mut cx);
                 }
                 // One that is being emptied gets no sends either way.
                 if news && !self.draining.is_marked(broker) {
@@ -312,6 +313,14 @@ impl Engine {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_trimmed(topic, partition, broker, &reply, &mut cx);
             }
+            Route::Reclaim => {
+                let (producer, mut cx) = self.lend_producer();
+                producer.on_reclaim_reply(broker, Some(&reply), &mut cx);
+            }
+            Route::Memory if matches!(&reply, Reply::Error(error) if error.class() == ErrorClass::Oom) => {
+                let (producer, mut cx) = self.lend_producer();
+                producer.reclaim(broker, &mut cx);
+            }
             Route::Draining => {
                 let (draining, mut cx) = self.lend_draining();
                 draining.on_answer(broker, &reply, &mut cx);
@@ -384,6 +393,10 @@ impl Engine {
             Route::Register(topic) => {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_unregistered(topic, broker, &mut cx);
+            }
+            Route::Reclaim => {
+                let (producer, mut cx) = self.lend_producer();
+                producer.on_reclaim_reply(broker, None, &mut cx);
             }
             // The announcer counts the silence; the next thousand messages trim again, and the next timer asks again.
             Route::Trim(..) | Route::Draining | Route::Announcer | Route::Own(_) | Route::Memory | Route::Discard => {}

@@ -12,6 +12,7 @@ mod audit;
 mod keyed;
 mod outcome;
 mod pushed;
+mod reclaim;
 mod registration;
 mod topics;
 mod trim;
@@ -28,6 +29,7 @@ use bytes::Bytes;
 
 use self::keyed::{Lines, Turn};
 pub(crate) use self::outcome::is_passing;
+use self::reclaim::Reclaim;
 use self::registration::{PARKED, Registration, Standing};
 use super::partitions::Count;
 use super::registry::Registry;
@@ -99,6 +101,7 @@ struct Contact {
     /// As many messages as may wait for its word on one of them.
     crowded: bool,
     next_partition: u32,
+    reclaim: Reclaim,
 }
 
 #[derive(Debug)]

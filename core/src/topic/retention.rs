@@ -9,8 +9,13 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use crate::command::Arg;
+use crate::command::{Arg, Eval};
+use crate::config::Endpoint;
+use crate::effect::Cx;
+use crate::key::{self, Key};
+use crate::output::{Event, Warning};
 use crate::reply::View;
+use crate::script::Script;
 
 /// What is kept of a topic's messages, on each partition of each broker.
 ///
@@ -148,6 +153,24 @@ impl Ruling {
         }
     }
 
+    /// The script call that trims a partition and keeps acknowledged entries younger than `young_ms`.
+    pub(crate) fn trim_partition(&self, topic: &str, stream: Key, young_ms: u32) -> Eval {
+        let keys = alloc::vec![stream, key::groups(topic), key::meta(topic)];
+        Eval { script: Script::Trim, keys, args: self.args(LIMIT, young_ms) }
+    }
+
+    /// The script call that trims a retry stream. It belongs to one group, so the topic's retention does not apply.
+    pub(crate) fn trim_retry_stream(stream: Key) -> Eval {
+        let keys = alloc::vec![stream, key::nothing(), key::nothing()];
+        Eval { script: Script::Trim, keys, args: Self::default().args(LIMIT, 0) }
+    }
+
+    /// The script call that only stores this retention on a broker, if it keeps acknowledged messages: until it is stored,
+    /// other clients trim the topic by the default.
+    pub(crate) fn store(&self, topic: &str) -> Option<Eval> {
+        (!self.retention.acked).then(|| self.trim_partition(topic, key::nothing(), YOUNG_MS))
+    }
+
     /// The arguments of `trim`: the rule, entries removed by one call at most, how young an entry stays whoever has done
     /// with it, in milliseconds, and the version.
     pub(crate) fn args(&self, limit: u32, young_ms: u32) -> Vec<Arg> {
@@ -194,6 +217,17 @@ impl<'a> Trimmed<'a> {
         let group = parts.next().and_then(View::as_str).unwrap_or_default();
         ruling.learn(parts.next());
         if what == Some("ok") { Self::Removed { entries, dropped, group } } else { Self::Nothing }
+    }
+
+    /// Counts the removed entries, and warns if a cap removed unhandled ones.
+    pub(crate) fn report(self, topic: &str, broker: &Endpoint, cx: &mut Cx<'_>) {
+        let Self::Removed { entries, dropped, group } = self else { return };
+        cx.stats.trimmed = cx.stats.trimmed.saturating_add(entries);
+        if dropped > 0 {
+            cx.stats.dropped = cx.stats.dropped.saturating_add(dropped);
+            let (topic, broker) = (topic.into(), broker.clone());
+            cx.event(Event::Warning(Warning::Dropped { topic, broker, group: group.into(), count: dropped }.into()));
+        }
     }
 
     /// Whether there may be more to remove.

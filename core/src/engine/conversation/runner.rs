@@ -41,6 +41,8 @@ pub(super) struct Runner {
     topics: BTreeMap<String, Arc<TopicSpec>>,
     /// Questions after what is due are shown, and answered by the conversation.
     due_shown: bool,
+    /// Scans for streams to trim on a full broker are shown, and answered by the conversation.
+    reclaim_shown: bool,
 }
 
 impl Runner {
@@ -57,9 +59,7 @@ impl Runner {
         }
         let mut lines = self.begin();
         let mut outputs = self.input(verb, rest.trim(), &mut lines);
-        if !self.due_shown {
-            self.nothing_is_due(&mut outputs);
-        }
+        self.answer_routine(&mut outputs);
         for output in outputs {
             let shown = self.show(&output);
             lines.push(shown);
@@ -67,14 +67,18 @@ impl Runner {
         lines
     }
 
-    /// Answers what is asked at every contact and with every survey, where a conversation is about something else.
-    fn nothing_is_due(&mut self, outputs: &mut Vec<Output>) {
-        loop {
-            let asked = |(_, wire): &(&ConnId, &Wire)| wire.unanswered.front().is_some_and(is_due);
-            let Some(conn) = self.watched().wires.iter().find(asked).map(|(conn, _)| *conn) else { break };
-            outputs.extend(self.watched().reply(conn, literal::reply("[[:-1 []] [:-1 []] [] \"1 live 0\"]")));
+    /// Answers and hides the routine commands that a conversation is not about.
+    fn answer_routine(&mut self, outputs: &mut Vec<Output>) {
+        let (due_shown, reclaim_shown) = (self.due_shown, self.reclaim_shown);
+        let answer = |command: &Command| {
+            let due = (!due_shown && is_due(command)).then_some("[[:-1 []] [:-1 []] [] \"1 live 0\"]");
+            due.or((!reclaim_shown && is_stream_scan(command)).then_some("[\"0\" []]"))
+        };
+        let asked = |(conn, wire): (&ConnId, &Wire)| Some((*conn, answer(wire.unanswered.front()?)?));
+        while let Some((conn, reply)) = self.watched().wires.iter().find_map(asked) {
+            outputs.extend(self.watched().reply(conn, literal::reply(reply)));
         }
-        outputs.retain(|output| !matches!(output, Output::Send { command, .. } if is_due(command)));
+        outputs.retain(|output| !matches!(output, Output::Send { command, .. } if answer(command).is_some()));
     }
 
     fn begin(&mut self) -> Vec<String> {
@@ -200,6 +204,7 @@ impl Runner {
                 }
                 "strict" => config.placement = Placement::Strict,
                 "due" => self.due_shown = value == "shown",
+                "reclaim" => self.reclaim_shown = value == "shown",
                 "seed" => self.seed = value.parse().expect("a number"),
                 "login" => {
                     let (user, password) = value.split_once(':').expect("USER:PASSWORD");
@@ -497,6 +502,11 @@ fn note_stale(result: Result<(), crate::op::Stale>, lines: &mut Vec<String>) {
 
 fn is_due(command: &Command) -> bool {
     matches!(command, Command::Eval(eval, _) if eval.script == Script::Due)
+}
+
+fn is_stream_scan(command: &Command) -> bool {
+    let is_pattern = |word: &bytes::Bytes| *word == crate::key::partition_pattern(None);
+    matches!(command, Command::Raw(words) if words.get(3).is_some_and(is_pattern))
 }
 
 fn is_handshake(command: &Command) -> bool {

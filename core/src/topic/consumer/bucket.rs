@@ -130,7 +130,7 @@ impl Consumer {
     }
 
     /// `{{ms to the next retry, {partitions…}}, {the same of scheduled messages}, {places of streams that exist…}, the
-    /// group's entry in the registry, the server's clock}`
+    /// group's entry in the registry, the server's clock, 1 if its memory is full}`
     pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(asked) = reader.buckets.asked.pop_front() else { return };
@@ -138,8 +138,8 @@ impl Consumer {
             return self.bucket_refused(at, "looking for what is due (EVAL)", error, cx);
         }
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
-        let [retries, scheduled, there, entry, clock @ ..] = parts.as_slice() else { return };
-        reader.session.set_clock(clock.first().and_then(|ms| ms.as_int()), cx.now.mono);
+        let [retries, scheduled, there, entry, server @ ..] = parts.as_slice() else { return };
+        reader.session.set_clock(server.first().and_then(|ms| ms.as_int()), cx.now.mono);
         for place in there.items().into_iter().flatten().filter_map(|place| usize::try_from(place.as_int()?).ok()) {
             if let Some(stream) = asked.get(place) {
                 self.open_retry_stream(at, *stream, cx);
@@ -147,6 +147,9 @@ impl Consumer {
         }
         self.on_due_of(at, *scheduled, false, cx);
         self.on_due_of(at, *retries, true, cx);
+        if let Some(full) = server.get(1).and_then(|full| full.as_int()) {
+            self.trim_if_due(at, full == 1, cx);
+        }
         self.on_entry(at, entry.as_str(), cx);
     }
 

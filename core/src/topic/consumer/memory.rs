@@ -1,7 +1,13 @@
-//! What full memory does to messages that failed: their copies cannot be made, so they stay in the broker's hands. A consumer
-//! all of whose messages fail stops there instead of collecting them. Other brokers go on: what fails there can be put away.
+//! Retries that a full broker cannot copy.
+//!
+//! The retry script writes past `maxmemory` up to a limit (`scripts/lib/memory.lua`). Beyond it, a failed message stays
+//! pending and reduces the credit for that broker. When its delay is over it is released and claimed again, which needs no
+//! copy. Waiting for memory instead would deadlock, because a pending entry blocks the trim that frees it.
 
 use super::reader::Reader;
+use crate::effect::Cx;
+use crate::op::Settled;
+use crate::output::Event;
 
 /// Whether a broker has memory for the copies of retries, or of dead letters, as the last batch has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +29,17 @@ impl Memory {
 }
 
 impl Reader {
+    /// Releases the queued retries whose delay is over, so that the original entries are delivered again.
+    pub(super) fn release_due_retries(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        for retry in self.retries.extract_if(.., |retry| retry.due <= now) {
+            self.releases.push(retry.stream, retry.id, retry.delivered);
+            if let Some(delivery) = retry.tell {
+                cx.event(Event::Settled { delivery, result: Settled::Ok });
+            }
+        }
+    }
+
     /// How much more of this broker may be asked for, when so much may be in hand.
     pub(super) fn note_stalled(&mut self, in_flight: u32) {
         self.room = in_flight.saturating_sub(u32::try_from(self.stalled()).unwrap_or(u32::MAX));

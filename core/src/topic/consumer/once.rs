@@ -19,6 +19,7 @@ use core::time::Duration;
 use super::reader::partition_of;
 use super::{Answer, Consumer, Held};
 use crate::command::{Arg, By, Command, Eval};
+use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, Route};
 use crate::id::{DeliveryId, Slab};
 use crate::key;
@@ -27,11 +28,16 @@ use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::reply::Reply;
 use crate::script::Script;
+use crate::time::Mono;
 use crate::topic::expires::has_expired;
 use crate::topic::{MessageId, fnv1a};
 
 /// Message ids in one script.
 const IDS: usize = 500;
+/// The script's answer for an id that a full broker could not record.
+const NOT_RECORDED: i64 = -2;
+/// The shortest time between two warnings about unrecorded ids.
+const WARNING_PAUSE: Duration = Duration::from_secs(300);
 
 /// What one subscription asks and tells about copies.
 #[derive(Debug, Default)]
@@ -48,6 +54,8 @@ pub(super) struct Once {
     handed_out: BTreeMap<DeliveryId, Copy>,
     /// What is to be said to the keepers: of which copy, for how long, and whether the message is done with.
     to_tell: Vec<(Copy, Duration, bool)>,
+    /// The earliest time for another `dedupe_degraded` warning.
+    next_warning: Mono,
 }
 
 /// Reader, stream, and a number that counts up.
@@ -233,6 +241,9 @@ impl Consumer {
         let mut answers = reply.and_then(|reply| reply.view().items()).into_iter().flatten();
         for place in places {
             let answer = answers.next().and_then(|answer| answer.as_int());
+            if answer == Some(NOT_RECORDED) {
+                self.warn_not_recorded(at, cx);
+            }
             let Some(check) = self.check(place) else { continue };
             check.awaited = check.awaited.saturating_sub(1);
             check.done |= answer == Some(-1);
@@ -245,6 +256,16 @@ impl Consumer {
                 self.let_through(place, hand, cx);
             }
         }
+    }
+
+    fn warn_not_recorded(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(once) = self.once.as_mut().filter(|once| cx.now.mono >= once.next_warning) else { return };
+        once.next_warning = cx.now.mono + WARNING_PAUSE;
+        let (topic, group) = (self.spec.topic.name(), &self.spec.group);
+        let message = format!("no memory to record message ids: group {group} of {topic} may handle duplicates");
+        let broker = self.readers.get(at as usize).map(|reader| reader.session.endpoint().clone());
+        let remedy = "raise maxmemory or shorten the deduplication window";
+        cx.report(Diagnostic::warning("dedupe_degraded", message).with_broker(broker).with_remedy(remedy));
     }
 
     /// Hands out what was decided, in the order in which it was read from its stream.

@@ -108,6 +108,7 @@ pub(super) struct Reader {
     pub(super) done: u64,
     pub(super) trim_planned: bool,
     pub(super) trimming: u32,
+    pub(super) trims: super::trim::Trims,
     /// A refusal was told once.
     pub(super) trim_refused: bool,
     pub(super) left: bool,
@@ -193,6 +194,7 @@ impl Reader {
             done: 0,
             trim_planned: false,
             trimming: 0,
+            trims: super::trim::Trims::default(),
             trim_refused: false,
             left: false,
             leaving: false,

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::memory::Memory;
 use super::reader::{is_retry_stream, partition_of};
-use super::{Answer, Consumer, Held, Task};
+use super::{Answer, Consumer, Held, Place, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::Cx;
 use crate::id::{DeliveryId, Slab};
@@ -19,6 +19,7 @@ use crate::op::{Settled, Verdict};
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorClass, Reply, StreamId};
 use crate::script::Script;
+use crate::time::Mono;
 
 /// Ids in one renewal.
 const IDS: usize = 1_000;
@@ -34,13 +35,17 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// An entry to put away until its retry is due.
 #[derive(Clone, Debug)]
 pub(super) struct Again {
-    stream: u16,
-    id: StreamId,
+    pub(super) stream: u16,
+    pub(super) id: StreamId,
     delay_ms: u64,
+    /// When the delay ends, counted from the verdict.
+    pub(super) due: Mono,
+    /// Whether a handler received the message; a postponed duplicate reached none.
+    pub(super) delivered: bool,
     /// Which attempt the retry will be.
     attempt: u32,
     bytes: u32,
-    tell: Option<DeliveryId>,
+    pub(super) tell: Option<DeliveryId>,
     /// Its partition was lost meanwhile: it is not said again.
     void: bool,
 }
@@ -240,7 +245,9 @@ impl Consumer {
                 let delay_ms = delay_ms >> u32::from(cx.mutant(Mutant::BackoffHalved));
                 let delay_ms = if cx.mutant(Mutant::RetryNotDue) { 0 } else { delay_ms };
                 let attempt = if cx.mutant(Mutant::AttemptForgotten) { 1 } else { attempt + 1 };
-                reader.retries.push(Again { stream, id: entry, delay_ms, attempt, bytes, tell, void: false });
+                let (due, delivered) = (cx.now.mono + Duration::from_millis(delay_ms), held.place != Place::Asked);
+                let again = Again { stream, id: entry, delay_ms, due, delivered, attempt, bytes, tell, void: false };
+                reader.retries.push(again);
             }
             Verdict::Retry { reason, .. } | Verdict::Reject { reason } => {
                 let attempts = attempt;
@@ -349,6 +356,9 @@ impl Consumer {
             // Never acknowledged before the copy exists: it stays pending, and is tried again.
             reader.retry_again(sent);
             reader.retry_memory = Memory::Full;
+            if is_oom(reply) {
+                reader.release_due_retries(cx);
+            }
             return self.plan(cx.now.mono + AGAIN, Task::Again(at), cx);
         }
         reader.retry_memory = Memory::Enough;
@@ -547,7 +557,11 @@ impl Consumer {
                 cx.stats.released = cx
                     .stats
                     .released
-                    .saturating_add(other.view().as_int().and_then(|n| u64::try_from(n).ok()).unwrap_or(0))
+                    .saturating_add(other.view().as_int().and_then(|n| u64::try_from(n).ok()).unwrap_or(0));
+                if reader.retry_memory != Memory::Enough {
+                    // These may be retries that are due: claim them without waiting for the next claim scan.
+                    self.survey_stream(at, stream, cx);
+                }
             }
         }
     }

@@ -1,29 +1,44 @@
 //! Retention: entries that every registered group has done with are removed, or a stream grows for ever; so is what is
 //! beyond the topic's caps.
 //!
-//! Whoever acknowledges sees to it, some seconds later, so that a busy stream is trimmed and an idle one costs nothing.
+//! A trim is planned by each acknowledgement and each poll for due messages, so quiet topics are trimmed too. While the
+//! broker is full, both trim immediately.
 //! The script decides by the registry of groups: one whose consumers are away keeps what it has not read. What is done
 //! with stays for a minute, so that a group that is made a moment later still finds it, unless memory is nearly full.
 //! A retry stream is one group's: nobody else waits for what is in it, and it is trimmed whatever is kept of the messages.
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use super::reader::{Reader, is_retry_stream};
 use super::{Answer, Consumer, Task};
-use crate::command::{By, Command, Eval};
-use crate::effect::Cx;
-use crate::key;
+use crate::command::{By, Command};
+use crate::effect::{Cx, Effect, Route};
 use crate::mutant::Mutant;
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
-use crate::script::Script;
+use crate::time::Mono;
 use crate::topic::fnv1a;
-use crate::topic::retention::{LIMIT, Ruling, Trimmed, YOUNG_MS};
+use crate::topic::retention::{Ruling, Trimmed, YOUNG_MS};
 
 /// Between an acknowledgement and the trim it brings about, on average.
 const PERIOD: Duration = Duration::from_secs(10);
 /// So many acknowledgements do not wait for the period.
 const SOON: u64 = 10_000;
+/// For this long after the broker was found full, every acknowledgement is followed by a trim.
+const URGENT_FOR: Duration = Duration::from_secs(10);
+/// The shortest time between two trims of all streams on a full broker.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// A reader's state for trimming outside the regular period.
+#[derive(Debug, Default)]
+pub(super) struct Trims {
+    /// When the broker was last found full.
+    full_at: Option<Mono>,
+    /// Streams to trim as soon as no trim is in flight.
+    urgent: BTreeSet<u16>,
+    retention_stored: bool,
+}
 
 impl Consumer {
     /// Entries of this reader are done with: the stream may be trimmed.
@@ -35,7 +50,42 @@ impl Consumer {
         reader.done += entries;
         if reader.done >= SOON && reader.trimming == 0 {
             self.trim(at, cx);
-        } else if !core::mem::replace(&mut reader.trim_planned, true) {
+        } else if reader.trims.full_at.is_some_and(|full_at| cx.now.mono < full_at + URGENT_FOR) {
+            reader.trims.urgent.insert(stream);
+            self.trim_urgent(at, cx);
+        } else if !reader.trim_planned {
+            self.plan_trim(at, cx);
+        }
+    }
+
+    /// Trims now if the broker reported that it is `full`, and otherwise makes sure that a trim is planned.
+    pub(super) fn trim_if_due(&mut self, at: u32, full: bool, cx: &mut Cx<'_>) {
+        self.plan_trim(at, cx);
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        if !core::mem::replace(&mut reader.trims.retention_stored, true)
+            && let (Some(broker), Some(eval)) = (reader.broker, self.retention.store(self.spec.topic.name()))
+        {
+            cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route: Route::Discard });
+        }
+        if full && reader.trims.full_at.is_none_or(|full_at| cx.now.mono >= full_at + FULL_PAUSE) {
+            reader.trims.full_at = Some(cx.now.mono);
+            self.trim(at, cx);
+        }
+    }
+
+    /// Trims the streams with new acknowledgements, once no trim is in flight.
+    fn trim_urgent(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        if reader.is_live() && reader.trimming == 0 {
+            for stream in core::mem::take(&mut reader.trims.urgent) {
+                self.trim_stream(at, stream, cx);
+            }
+        }
+    }
+
+    fn plan_trim(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        if !core::mem::replace(&mut reader.trim_planned, true) {
             // Half to one and a half periods, by the consumer's name: the consumers of a group take turns.
             let share = u32::try_from(fnv1a(self.name.as_bytes()) % 100).unwrap_or(0);
             self.plan(cx.now.mono + PERIOD / 2 + PERIOD * share / 100, Task::Trim(at), cx);
@@ -64,18 +114,15 @@ impl Consumer {
     }
 
     fn trim_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let topic = self.spec.topic.name();
-        // A retry stream is its group's alone, and no rule is for it.
-        let (keys, args) = if is_retry_stream(stream) {
-            ([key::nothing(), key::nothing()], Ruling::default().args(LIMIT, 0))
-        } else {
-            ([key::groups(topic), key::meta(topic)], self.ruling(cx).args(LIMIT, YOUNG_MS))
-        };
+        let ruling = self.ruling(cx);
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(source) = reader.key(stream).cloned() else { return };
         reader.trimming += 1;
-        let keys = core::iter::once(source).chain(keys).collect();
-        let eval = Eval { script: Script::Trim, keys, args };
+        let eval = if is_retry_stream(stream) {
+            Ruling::trim_retry_stream(source)
+        } else {
+            ruling.trim_partition(self.spec.topic.name(), source, YOUNG_MS)
+        };
         self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Trim(stream), cx);
     }
 
@@ -106,25 +153,14 @@ impl Consumer {
         }
         let mut own = Ruling::default();
         let trimmed = Trimmed::read(reply.view(), if is_retry_stream(stream) { &mut own } else { &mut self.retention });
+        if let Some(reader) = self.readers.get(at as usize) {
+            trimmed.report(self.spec.topic.name(), reader.session.endpoint(), cx);
+        }
         match trimmed {
-            Trimmed::Removed { entries, dropped, group } => {
-                cx.stats.trimmed = cx.stats.trimmed.saturating_add(entries);
-                if dropped > 0
-                    && let Some(reader) = self.readers.get(at as usize)
-                {
-                    cx.stats.dropped = cx.stats.dropped.saturating_add(dropped);
-                    let (topic, broker) = (self.spec.topic.name().into(), reader.session.endpoint().clone());
-                    let warning = Warning::Dropped { topic, broker, group: group.into(), count: dropped };
-                    cx.event(Event::Warning(warning.into()));
-                }
-                if trimmed.is_unfinished() {
-                    self.trim_stream(at, stream, cx);
-                }
-            }
+            Trimmed::Removed { .. } if trimmed.is_unfinished() => self.trim_stream(at, stream, cx),
             // It must be created first.
             Trimmed::Missing if self.readers.get(at as usize).is_some_and(Reader::is_live) => self.ensure(at, cx),
-            // No stream, or not now: the next acknowledgement tries again.
-            Trimmed::Missing | Trimmed::Nothing => {}
+            Trimmed::Removed { .. } | Trimmed::Missing | Trimmed::Nothing => self.trim_urgent(at, cx),
         }
     }
 

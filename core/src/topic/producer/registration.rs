@@ -8,7 +8,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Contact, Producer, Topic, is_passing};
+use super::{Contact, Producer, Reclaim, Topic, is_passing};
 use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
 use crate::draining;
@@ -84,7 +84,8 @@ impl Producer {
     pub(crate) fn on_ready(&mut self, broker: BrokerId, at: Endpoint, cx: &mut Cx<'_>) {
         self.forget(broker, cx);
         let queues = Registration::default();
-        let contact = Contact { at, registered: BTreeMap::new(), queues, crowded: false, next_partition: 0 };
+        let (registered, reclaim) = (BTreeMap::new(), Reclaim::default());
+        let contact = Contact { at, registered, queues, reclaim, crowded: false, next_partition: 0 };
         self.brokers.insert(broker, contact);
     }
 
@@ -257,6 +258,9 @@ impl Producer {
             let eval = Eval { script: Script::Ensure, keys, args };
             let command = Command::Eval(eval.into(), By::Sha1);
             cx.effect(Effect::Command { broker, command, route: Route::Register(id) });
+        }
+        if let Some(eval) = topic.retention.store(name) {
+            cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route: Route::Discard });
         }
         self.trim_aged(id, broker, cx);
         standing

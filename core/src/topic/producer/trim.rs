@@ -5,14 +5,11 @@
 //! only where there is a cap, also when the topic is registered again, for messages that grow too old one by one.
 
 use super::Producer;
-use crate::command::{By, Command, Eval};
+use crate::command::{By, Command};
 use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, TopicId};
-use crate::key;
-use crate::output::{Event, Warning};
 use crate::reply::Reply;
-use crate::script::Script;
-use crate::topic::retention::{LIMIT, Trimmed, YOUNG_MS};
+use crate::topic::retention::{Trimmed, YOUNG_MS};
 
 /// So many messages to one partition, and it is trimmed.
 const EACH: u32 = 1_000;
@@ -50,9 +47,7 @@ impl Producer {
         *placed = 0;
         let Some(topic) = self.topics.get(id) else { return };
         let Some(stream) = topic.keys.get(partition as usize).cloned() else { return };
-        let name = topic.spec.name();
-        let keys = alloc::vec![stream, key::groups(name), key::meta(name)];
-        let eval = Eval { script: Script::Trim, keys, args: topic.retention.args(LIMIT, YOUNG_MS) };
+        let eval = topic.retention.trim_partition(topic.spec.name(), stream, YOUNG_MS);
         let command = Command::Eval(eval.into(), By::Sha1);
         cx.effect(Effect::Command { broker, command, route: Route::Trim(id, partition) });
     }
@@ -62,14 +57,7 @@ impl Producer {
         let Some(at) = self.at(broker) else { return };
         let Some(topic) = self.topics.get_mut(id) else { return };
         let trimmed = Trimmed::read(reply.view(), &mut topic.retention);
-        let Trimmed::Removed { entries, dropped, group } = trimmed else { return };
-        cx.stats.trimmed = cx.stats.trimmed.saturating_add(entries);
-        if dropped > 0 {
-            cx.stats.dropped = cx.stats.dropped.saturating_add(dropped);
-            let topic = topic.spec.name().into();
-            let warning = Warning::Dropped { topic, broker: at, group: group.into(), count: dropped };
-            cx.event(Event::Warning(warning.into()));
-        }
+        trimmed.report(topic.spec.name(), &at, cx);
         if trimmed.is_unfinished() {
             self.trim(id, broker, partition, cx);
         }

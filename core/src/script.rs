@@ -200,13 +200,13 @@ impl Script {
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
             Self::Retry => "cb2c6fab0cbdb9beec8a293a6404d04ded48c0fd",
             Self::Schedule => "56672be246a1692428ccee97a42e7697dd1ac93e",
-            Self::Skip => "f4b3e9b93351b9ffd94236f075b8d59e5d06741e",
+            Self::Skip => "a379d221b34738a382ecb59a5ee736ca6707a491",
             Self::Start => "02cded2478bd60c4f1b17f1d7d315182c304e7e1",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
-            Self::Take => "350e0b59c50b99f260def7798b4c309c0b759af9",
+            Self::Take => "1406a83f5c06d0aba61af4993f62f005346b80e0",
             Self::Tick => "7fed29bc5f04f088e3922fde0b776de497e2c8db",
             Self::Trim => "b9a1c8e29523cd70ff45db46364302507dd99ac1",
-            Self::Waits => "69f5a8f373a252cf03826cca1e9db384a1e5ba56",
+            Self::Waits => "7eb5a3710af8d4fc31f5419e35e5f0d83a909666",
         }
     }
 

@@ -1,60 +1,84 @@
-//! Looking at topics and at dead letters, and letting topics grow, over every broker that is ready.
+//! Administration of topics, groups, dead letters and brokers.
 //!
-//! Nothing here is on a hot path: one command after the other, each answer read as it comes.
+//! Every call gets its brokers from `scope`. Brokers are queried concurrently, each with one command at a time.
 
+mod coverage;
 mod dead;
 mod drain;
 mod groups;
 mod grow;
 mod letters;
+mod paging;
 mod parse;
 mod queues;
 mod remove;
 mod retain;
 mod scheduled;
+mod scope;
 mod tail;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use self::scope::{Access, Scope};
 use super::client::{BrokerInfo, Client, Error};
-use crate::command::Command;
+use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::key::{self, Key};
 use crate::op::OpError;
-use crate::reply::{Entries, ErrorClass, Reply, StreamId};
+use crate::reply::{ErrorClass, Reply, StreamId};
+use crate::script::Script;
+use crate::sync::{Arc, Mutex};
 use crate::topic::{BadName, is_name};
 
+pub use coverage::Coverage;
 pub use dead::{DeadLetter, DeadLetterPages, Sweep, Swept};
 pub use drain::{Drain, Drained, Left, LeftKind};
 pub use groups::{ConsumerStatus, GroupChange, GroupState, GroupStatus, Position};
 pub use grow::Grown;
 pub use letters::{Letters, Moment};
 pub use retain::Retained;
+pub(super) use scope::Shared;
 pub use tail::{Seen, Tail};
 
-/// Where a server does not say how much a group has still to read, at most this many entries are counted.
-const COUNTED: u64 = 1_000;
 /// Entries read at a time.
 const PAGE: usize = 100;
+/// Bytes read at a time. A page may exceed this by one entry.
+const PAGE_BYTES: usize = 1 << 20;
+/// The most field names and values of one entry that a script is asked to write. Lua's `unpack` fails near 8,000.
+const SCRIPT_VALUES: usize = 7_900;
 
-/// Administration of a fleet: made by [`Client::admin`]. It looks at the brokers that are ready at the call and says
-/// nothing of the others; [`Client::fleet`] knows which those are.
+/// Administration of a fleet, created by [`Client::admin`].
+///
+/// # Unavailable brokers
+///
+/// If no broker is ready, a call waits for `timing.send_init` and then fails with
+/// [`NotSent::NoBroker`](crate::op::NotSent::NoBroker). Otherwise it runs on the available brokers, including those whose
+/// memory is full. A broker that stops responding delays the result by `timing.response`. Missed brokers are listed by
+/// [`take_coverage`](Self::take_coverage) and reported as a diagnostic:
+///
+/// | calls | result if a broker was missed | diagnostic |
+/// | --- | --- | --- |
+/// | reads | `Ok`, without that broker | `partial_result`, once per outage |
+/// | group changes, `grow`, `retain` | `Ok`; services apply the change to the broker when it returns | `partial_change` |
+/// | `delete_topic`, `cancel`, `replay`, `drop` | [`Error::NoSuchBroker`] after the others were changed, unless every requested id was found | `partial_change` |
 #[derive(Clone, Debug)]
 pub struct Admin {
     client: Client,
+    coverage: Arc<Mutex<Coverage>>,
+    allows_partial: bool,
 }
 
 impl Client {
     /// Topics and dead letters, for operators.
     #[must_use]
     pub fn admin(&self) -> Admin {
-        Admin { client: self.clone() }
+        Admin { client: self.clone(), coverage: Arc::new(Mutex::new(Coverage::default())), allows_partial: false }
     }
 }
 
@@ -67,7 +91,7 @@ pub struct TopicReport {
     pub length: u64,
     /// Delivered and not settled, summed over the groups.
     pub pending: u64,
-    /// Not yet delivered, summed over the groups.
+    /// Not yet delivered, summed over the groups. See [`Coverage::lag_is_lower_bound`].
     pub lag: u64,
     /// Dead letters.
     pub dead: u64,
@@ -112,7 +136,7 @@ pub struct GroupReport {
     pub pending: u64,
     /// Retries whose time has not come.
     pub retrying: u64,
-    /// Not yet delivered, retries included. Where the server does not say, as Redis before 7.0, it is counted, up to 1,000.
+    /// Not yet delivered, retries included. A lower bound if [`Coverage::lag_is_capped`].
     pub lag: u64,
     /// The member that owns the partition, where partitions have owners.
     pub owner: Option<String>,
@@ -127,40 +151,36 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// When the name is none, or a broker does not answer, or not what its answer should be.
+    /// When the name is invalid, [no broker is available](Admin#unavailable-brokers), or a broker refuses a command.
     pub async fn topics(&self, topic: Option<&str>) -> Result<Vec<TopicReport>, Error> {
         topic.map_or(Ok(()), check)?;
-        let mut reports: BTreeMap<String, TopicReport> = BTreeMap::new();
-        for broker in self.brokers() {
-            let now_ms = broker.read(Command::Time, parse::time).await?;
-            let draining = broker.is_draining().await?;
-            for (name, partitions) in self.partitions(&broker, topic).await? {
-                let report = reports
-                    .entry(name)
-                    .or_insert_with_key(|name| TopicReport { topic: name.clone(), ..TopicReport::default() });
-                let dead = broker.length(&key::dead_letters(&report.topic)).await?;
-                let scheduled = broker.scheduled(&report.topic).await?;
-                report.dead = report.dead.saturating_add(dead);
-                report.scheduled = report.scheduled.saturating_add(scheduled);
-                let mut found = Vec::new();
-                let mut owners: BTreeMap<String, BTreeMap<u32, String>> = BTreeMap::new();
-                for partition in partitions {
-                    let mut partition = broker.partition(&report.topic, partition, now_ms).await?;
-                    for its in &mut partition.groups {
-                        if !owners.contains_key(&its.group) {
-                            let all = broker.owners(&report.topic, &its.group).await?;
-                            owners.insert(its.group.clone(), all);
-                        }
-                        its.owner = owners.get(&its.group).and_then(|all| all.get(&partition.partition)).cloned();
+        let mut scope = self.scope(Access::Read).await?;
+        Ok(TopicReport::merge(scope.each(|broker| self.topics_on(broker, topic)).await?))
+    }
+
+    async fn topics_on(&self, broker: Broker, topic: Option<&str>) -> Result<Vec<(String, TopicOnBroker)>, Error> {
+        let now_ms = broker.read(Command::Time, parse::time).await?;
+        let draining = broker.is_draining().await?;
+        let mut topics = Vec::new();
+        for (name, numbers) in self.partitions(&broker, topic).await? {
+            let dead = broker.length(&key::dead_letters(&name)).await?;
+            let scheduled = broker.scheduled(&name).await?;
+            let mut partitions = Vec::new();
+            let mut owners: BTreeMap<String, BTreeMap<u32, String>> = BTreeMap::new();
+            for number in numbers {
+                let mut partition = broker.partition(&name, number, now_ms).await?;
+                for its in &mut partition.groups {
+                    if !owners.contains_key(&its.group) {
+                        owners.insert(its.group.clone(), broker.owners(&name, &its.group).await?);
                     }
-                    report.add(&partition);
-                    found.push(partition);
+                    its.owner = owners.get(&its.group).and_then(|all| all.get(&number)).cloned();
                 }
-                let address = broker.info.address.clone();
-                report.brokers.push(TopicOnBroker { address, draining, dead, scheduled, partitions: found });
+                partitions.push(partition);
             }
+            let address = broker.info.address.clone();
+            topics.push((name, TopicOnBroker { address, draining, dead, scheduled, partitions }));
         }
-        Ok(reports.into_values().collect())
+        Ok(topics)
     }
 
     async fn partitions(&self, broker: &Broker, topic: Option<&str>) -> Result<BTreeMap<String, BTreeSet<u32>>, Error> {
@@ -175,16 +195,22 @@ impl Admin {
         }
         Ok(found)
     }
-
-    /// The brokers that can be asked.
-    fn brokers(&self) -> Vec<Broker> {
-        let fleet = self.client.fleet();
-        let ready = fleet.iter().filter(|broker| broker.ready);
-        ready.map(|info| Broker { client: self.client.clone(), info: info.clone() }).collect()
-    }
 }
 
 impl TopicReport {
+    /// Combines the brokers' reports into one per topic, sorted by name.
+    fn merge(brokers: Vec<Vec<(String, TopicOnBroker)>>) -> Vec<Self> {
+        let mut reports = BTreeMap::new();
+        for (name, part) in brokers.into_iter().flatten() {
+            let report = reports.entry(name).or_insert_with_key(|name| Self { topic: name.clone(), ..Self::default() });
+            report.dead = report.dead.saturating_add(part.dead);
+            report.scheduled = report.scheduled.saturating_add(part.scheduled);
+            part.partitions.iter().for_each(|partition| report.add(partition));
+            report.brokers.push(part);
+        }
+        reports.into_values().collect()
+    }
+
     fn add(&mut self, partition: &PartitionReport) {
         self.length = self.length.saturating_add(partition.length);
         for group in &partition.groups {
@@ -201,26 +227,46 @@ fn check(topic: &str) -> Result<(), Error> {
 /// One broker to ask.
 #[derive(Clone, Debug)]
 struct Broker {
-    client: Client,
+    admin: Admin,
     info: BrokerInfo,
 }
 
 impl Broker {
     /// Runs a command whose answer must have that shape.
     async fn read<T>(&self, command: Command, parse: impl FnOnce(&Reply) -> Option<T>) -> Result<T, Error> {
-        let reply = self.client.command(self.info.id, command).await?;
-        parse(&reply).ok_or_else(|| Error::Op(OpError::Unanswered(self.info.address.clone())))
+        let reply = self.admin.client.command(self.info.id, command).await?;
+        parse(&reply).ok_or_else(|| self.unexpected())
+    }
+
+    async fn eval<T>(
+        &self,
+        script: Script,
+        keys: &[Key],
+        args: Vec<Arg>,
+        parse: impl FnOnce(&Reply) -> Option<T>,
+    ) -> Result<T, Error> {
+        self.read(Command::Eval(Eval { script, keys: keys.into(), args }.into(), By::Sha1), parse).await
+    }
+
+    fn unexpected(&self) -> Error {
+        Error::Op(OpError::Unanswered(self.info.address.clone()))
     }
 
     /// The keys of a type whose names match.
     async fn keys(&self, pattern: &str, kind: &str) -> Result<BTreeSet<String>, Error> {
-        let (mut found, mut cursor) = (BTreeSet::new(), String::from("0"));
+        Ok(self.scan(pattern, kind).await?.0)
+    }
+
+    /// The matching keys of a type, and the number of `SCAN` calls needed to find them.
+    async fn scan(&self, pattern: &str, kind: &str) -> Result<(BTreeSet<String>, u64), Error> {
+        let (mut found, mut cursor, mut calls) = (BTreeSet::new(), String::from("0"), 0);
         loop {
+            calls += 1;
             let scan = ["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000", "TYPE", kind];
             let (next, keys) = self.read(words(scan), parse::scan).await?;
             found.extend(keys);
             if next == "0" {
-                return Ok(found);
+                return Ok((found, calls));
             }
             cursor = next;
         }
@@ -239,17 +285,18 @@ impl Broker {
         let length = self.length(&stream).await?;
         let mut groups = Vec::new();
         for group in self.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await? {
-            let next = self.range(&stream, Some(group.last), StreamId::MAX, 1).await?;
-            let next = (!next.is_empty()).then(|| next.id(0));
-            let lag = self.lag(&stream, length, &group, next.is_some()).await?;
+            let lag = self.lag(&stream, length, &group).await?;
             let oldest = if group.pending > 0 { self.oldest_pending(&stream, &group.name).await? } else { None };
             let again = self.retries(topic, partition, &group.name).await?;
-            let oldest = oldest.into_iter().chain(next).chain(again.oldest).min();
+            if lag.capped || again.lag.capped {
+                self.admin.coverage.lock().add_capped(topic, &group.name, &self.info.address, partition);
+            }
+            let oldest = oldest.into_iter().chain(lag.first).chain(again.oldest).min();
             let oldest_ms = oldest.map(|id| now_ms.saturating_sub(id.ms));
             groups.push(GroupReport {
                 pending: group.pending.saturating_add(again.pending),
                 retrying: again.waiting,
-                lag: lag.saturating_add(again.lag),
+                lag: lag.entries.saturating_add(again.lag.entries),
                 group: group.name,
                 owner: None,
                 oldest_ms,
@@ -262,44 +309,28 @@ impl Broker {
         self.read(words(["XPENDING", stream.as_str(), group]), parse::oldest_pending).await
     }
 
-    /// How many entries a group has not been given, of a stream that has so many, and some after its place or none.
-    async fn lag(&self, stream: &Key, length: u64, group: &parse::Group, more: bool) -> Result<u64, Error> {
-        match group.lag {
-            _ if !more => Ok(0),
-            // The server counts what was removed unread, too, and for ever.
-            Some(lag) => Ok(lag.min(length)),
-            None if group.last == StreamId::MIN => Ok(length),
-            None => self.count_after(stream, group.last).await,
-        }
-    }
-
-    async fn count_after(&self, stream: &Key, last: StreamId) -> Result<u64, Error> {
-        let (mut count, mut after) = (0, last);
-        while count < COUNTED {
-            let page = self.range(stream, Some(after), StreamId::MAX, PAGE).await?;
-            count += page.len() as u64;
-            if page.len() < PAGE {
-                break;
-            }
-            after = page.id(page.len() - 1);
-        }
-        Ok(count)
-    }
-
-    /// Entries after one, up to and with another.
-    async fn range(
-        &self,
-        stream: &Key,
-        after: Option<StreamId>,
-        until: StreamId,
-        count: usize,
-    ) -> Result<Entries, Error> {
-        let from = after.map_or_else(|| "-".into(), |id| alloc::format!("({id}"));
-        let (until, count) = (alloc::format!("{until}"), alloc::format!("{count}"));
-        self.read(words(["XRANGE", stream.as_str(), &from, &until, "COUNT", &count]), parse::range).await
+    /// Appends an entry with a plain `XADD`, which takes any number of fields. A new stream gets `group`, unless that is empty.
+    async fn append_oversized(&self, stream: &Key, group: &str, fields: Vec<Bytes>) -> Result<(), Error> {
+        self.eval(Script::Put, core::slice::from_ref(stream), [Arg::Text(group.into())].into(), parse::any).await?;
+        self.read(on("XADD", stream, [word("*")].into_iter().chain(fields)), parse::any).await
     }
 }
 
-pub(super) fn words<'a>(words: impl IntoIterator<Item = &'a str>) -> Command {
+/// `EVAL` of a script that only admin calls use. They are short and not on a hot path, so the text is sent each time.
+fn lua(text: &'static str, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> Command {
+    let head = [word("EVAL"), Bytes::from_static(text.as_bytes()), word(keys.len())];
+    Command::Raw(head.into_iter().chain(keys.iter().map(|key| word(key.as_str()))).chain(args).collect())
+}
+
+/// A command on one key, with binary arguments.
+fn on(command: &str, key: &Key, args: impl IntoIterator<Item = Bytes>) -> Command {
+    Command::Raw([command, key.as_str()].map(word).into_iter().chain(args).collect())
+}
+
+fn word(value: impl ToString) -> Bytes {
+    value.to_string().into()
+}
+
+fn words<'a>(words: impl IntoIterator<Item = &'a str>) -> Command {
     Command::Raw(words.into_iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
 }

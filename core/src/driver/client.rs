@@ -11,6 +11,7 @@ use core::time::Duration;
 
 use futures_core::Stream;
 
+use super::admin;
 use super::inbox::{Credits, Handle, Inbox, Receipt, Submit, Ticket};
 #[cfg(feature = "lists")]
 use super::list::Sender;
@@ -42,6 +43,7 @@ pub(super) const BACKGROUND_GRACE: Duration = Duration::from_secs(5);
 pub struct Client {
     handle: Handle<Message, Completion>,
     fleet: Arc<FleetView>,
+    admin: Arc<admin::Shared>,
     #[cfg(feature = "lists")]
     sender: Arc<Sender>,
 }
@@ -56,6 +58,7 @@ impl Client {
         Self {
             handle: Handle::new(&Inbox::new(credits)),
             fleet: Arc::new(FleetView::new()),
+            admin: Arc::new(admin::Shared::new(config)),
             #[cfg(feature = "lists")]
             sender: Arc::new(Sender::new(config, seed)),
         }
@@ -156,6 +159,10 @@ impl Client {
     #[cfg(feature = "lists")]
     pub(super) fn sender(&self) -> &Sender {
         &self.sender
+    }
+
+    pub(super) fn admin_shared(&self) -> &admin::Shared {
+        &self.admin
     }
 
     pub(super) fn view(&self) -> &Arc<FleetView> {
@@ -353,7 +360,7 @@ pub enum Error {
         /// Its name.
         group: String,
     },
-    /// No broker of that address is there and ready.
+    /// A broker that the call needs is not a member or not ready. A change of the whole fleet was applied to the others.
     NoSuchBroker(Endpoint),
     /// Every other broker is away or being emptied as well: messages would have nowhere to go.
     LastBroker(Endpoint),
@@ -381,7 +388,7 @@ impl fmt::Display for Error {
             }
             Self::InUse(why) => why.fmt(f),
             Self::NoGroup { topic, group } => write!(f, "no broker that is ready knows a group {group} of {topic}"),
-            Self::NoSuchBroker(broker) => write!(f, "no broker {broker} is there and ready"),
+            Self::NoSuchBroker(broker) => write!(f, "broker {broker} is unavailable or not a member of the fleet"),
             Self::LastBroker(broker) => {
                 write!(f, "{broker} is the last broker: messages would have nowhere to go; add another one first")
             }

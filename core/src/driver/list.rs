@@ -16,7 +16,6 @@ use futures_core::Stream;
 use serde::Serialize;
 
 pub use self::mail::Mail;
-use super::admin::words;
 use super::client::{Client, Error, Feed, Stopped, stored};
 use super::group::Plan;
 use super::job::{Job, Origin};
@@ -27,7 +26,6 @@ use crate::config::Config;
 use crate::key::Key;
 use crate::list::{BadListName, ListSpec, ListSub, PREFIX, Push};
 use crate::op::{Op, Policy, Stored};
-use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::sync::{Arc, Mutex};
 use crate::topic::{MessageId, When};
@@ -268,20 +266,20 @@ impl List {
     ///
     /// # Errors
     ///
-    /// The first broker's that does not say.
+    /// When [no broker is available](super::Admin#unavailable-brokers), or a broker refuses the command.
     pub async fn length(&self) -> Result<u64, Error> {
-        let queue = self.spec()?.queue().clone();
-        self.ask_all(&["LLEN", queue.as_str()]).await
+        let list = self.spec()?;
+        self.client.admin().queue_length(&list).await
     }
 
     /// Removes what lies in it and what waits for its time, on all brokers that are ready. What is in hand stays.
     ///
     /// # Errors
     ///
-    /// The first broker's that refuses.
+    /// [`Error::NoSuchBroker`] if a broker was unavailable, after clearing the others, and as [`length`](Self::length).
     pub async fn clear(&self) -> Result<(), Error> {
         let list = self.spec()?;
-        self.ask_all(&["DEL", list.queue().as_str(), list.delayed().as_str()]).await.map(drop)
+        self.client.admin().clear_queue(&list).await
     }
 
     /// The key of the list where each broker has messages that were rejected: whoever wants to see them asks for it.
@@ -291,16 +289,6 @@ impl List {
     /// When the queue has no valid name.
     pub fn rejected(&self) -> Result<Key, Error> {
         Ok(self.spec()?.rejected())
-    }
-
-    /// The sum of what all brokers answer.
-    async fn ask_all(&self, command: &[&str]) -> Result<u64, Error> {
-        let mut sum: u64 = 0;
-        for broker in self.client.fleet().iter().filter(|broker| broker.ready) {
-            let reply: Reply = self.client.command(broker.id, words(command.iter().copied())).await?;
-            sum = sum.saturating_add(reply.view().as_int().and_then(|n| u64::try_from(n).ok()).unwrap_or(0));
-        }
-        Ok(sum)
     }
 
     fn spec(&self) -> Result<Arc<ListSpec>, Error> {

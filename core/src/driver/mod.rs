@@ -48,7 +48,7 @@ mod verdict;
 struct Embedding;
 
 pub use admin::{
-    Admin, ConsumerStatus, DeadLetter, DeadLetterPages, Drain, Drained, GroupChange, GroupReport, GroupState,
+    Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Drain, Drained, GroupChange, GroupReport, GroupState,
     GroupStatus, Grown, Left, LeftKind, Letters, Moment, PartitionReport, Position, Retained, Seen, Sweep, Swept, Tail,
     TopicOnBroker, TopicReport,
 };
@@ -77,11 +77,11 @@ pub mod app {
     pub use super::Typed;
     pub use super::{
         Admin, Answering, Batch, Batches, Broadcast, BrokerInfo, Client, CloseReport, ConnectError, ConsumerStatus,
-        DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents, Group,
-        GroupChange, GroupReport, GroupState, GroupStatus, Grown, InUse, Inspection, IntoAnswer, IntoVerdict, Job,
-        Left, LeftKind, Letters, Listener, Moment, Overflow, PartitionReport, Position, Published, Receipt, Reject,
-        Request, Retained, Run, Seen, Service, SocketInfo, Spawned, Stopped, Stopper, Subscription, Sweep, Swept, Tail,
-        Topic, TopicOnBroker, TopicReport,
+        Coverage, DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents,
+        Group, GroupChange, GroupReport, GroupState, GroupStatus, Grown, InUse, Inspection, IntoAnswer, IntoVerdict,
+        Job, Left, LeftKind, Letters, Listener, Moment, Overflow, PartitionReport, Position, Published, Receipt,
+        Reject, Request, Retained, Run, Seen, Service, SocketInfo, Spawned, Stopped, Stopper, Subscription, Sweep,
+        Swept, Tail, Topic, TopicOnBroker, TopicReport,
     };
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};

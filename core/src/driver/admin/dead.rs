@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::letters::{Search, entry_id};
-use super::{Admin, Broker, Letters, PAGE, parse, words};
+use super::scope::is_outage;
+use super::{Access, Admin, Broker, Letters, PAGE, SCRIPT_VALUES, parse, words};
 use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
-use crate::key;
+use crate::key::{self, Key};
 use crate::output::header;
 use crate::reply::{Entries, StreamId};
 use crate::script::Script;
@@ -69,7 +70,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// When the name is none, or a broker does not answer, or not what its answer should be.
+    /// When the name is invalid, [no broker is available](Admin#unavailable-brokers), or a broker refuses a command.
     pub async fn dead_letters(&self, topic: &str, letters: Letters) -> Result<Vec<DeadLetter>, Error> {
         let mut pages = self.dead_letter_pages(topic, letters)?;
         let mut found = Vec::new();
@@ -85,7 +86,7 @@ impl Admin {
     ///
     /// When the name is none.
     pub fn dead_letter_pages(&self, topic: &str, letters: Letters) -> Result<DeadLetterPages, Error> {
-        Ok(DeadLetterPages(Search::new(self, topic, letters)?))
+        Ok(DeadLetterPages(Search::new(self, topic, letters, Access::Read)?))
     }
 
     /// Sends dead letters back to the partition they were in and to the group that had given them up, and to no other,
@@ -93,9 +94,12 @@ impl Admin {
     /// once, one brings it back, and one that is interrupted can be run again. A message that several groups have given
     /// up is as many dead letters.
     ///
+    /// An entry with more than 3,950 fields is copied and deleted in two steps, so an interruption can duplicate it.
+    ///
     /// # Errors
     ///
-    /// As [`dead_letters`](Self::dead_letters). Those that were sent back before the error are.
+    /// [`Error::NoSuchBroker`] if selected dead letters may remain on an unavailable broker, and as
+    /// [`dead_letters`](Self::dead_letters). Those replayed before the error stay replayed.
     pub async fn replay(&self, topic: &str, letters: Letters) -> Result<Swept, Error> {
         self.replaying(topic, letters).await?.finish().await
     }
@@ -113,7 +117,8 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// As [`dead_letters`](Self::dead_letters). Those that were deleted before the error are.
+    /// [`Error::NoSuchBroker`] if selected dead letters may remain on an unavailable broker, and as
+    /// [`dead_letters`](Self::dead_letters). Those deleted before the error stay deleted.
     pub async fn drop(&self, topic: &str, letters: Letters) -> Result<Swept, Error> {
         self.dropping(topic, letters).await?.finish().await
     }
@@ -133,11 +138,12 @@ impl Admin {
 pub struct DeadLetterPages(Search);
 
 impl DeadLetterPages {
-    /// The next ones, at most a hundred; there may be none on a page. None when every broker has been gone through.
+    /// The next page: at most 100 dead letters, and at most 1 MiB plus one dead letter. A page may be empty. Returns `None`
+    /// after the last available broker.
     ///
     /// # Errors
     ///
-    /// When a broker does not answer, or not what its answer should be.
+    /// When no broker is available, or a broker refuses a command.
     pub async fn next(&mut self) -> Result<Option<Vec<DeadLetter>>, Error> {
         let Some(page) = self.0.next().await? else { return Ok(None) };
         let Some(broker) = self.0.broker() else { return Ok(None) };
@@ -161,6 +167,8 @@ pub struct Sweep {
     /// Found and not yet touched, all on one broker.
     found: VecDeque<Found>,
     so_far: Swept,
+    /// The refusal of an oversized dead letter, returned after all others have been replayed.
+    refused: Option<Error>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,41 +182,63 @@ struct Found {
     entry: StreamId,
     partition: u32,
     group: String,
+    /// Whether the entry has too many fields for the replay script.
+    is_wide: bool,
 }
 
 impl Sweep {
     async fn begin(admin: &Admin, topic: &str, letters: Letters, action: Action) -> Result<Self, Error> {
-        let search = Search::new(admin, topic, letters)?;
+        let mut search = Search::new(admin, topic, letters, Access::Change)?;
         let so_far = Swept { of: search.count().await?, ..Swept::default() };
-        Ok(Self { search, action, found: VecDeque::new(), so_far })
+        Ok(Self { search, action, found: VecDeque::new(), so_far, refused: None })
     }
 
     /// Takes the next step: at most so many of them, and at most a hundred. Whether there may be more.
     ///
     /// # Errors
     ///
-    /// When a broker does not answer, or not what its answer should be. What was done before stays done.
+    /// When a broker refuses a command. The last step fails with [`Error::NoSuchBroker`] if selected dead letters may remain
+    /// on an unavailable broker. [`so_far`](Self::so_far) stays valid after an error.
     pub async fn step(&mut self, most: usize) -> Result<bool, Error> {
         if self.found.is_empty() {
             let Some(page) = self.search.next().await? else {
                 self.so_far.unknown = self.search.unknown();
-                return Ok(false);
+                self.search.require_all()?;
+                return self.refused.clone().map_or(Ok(false), Err);
             };
             self.so_far.seen = self.search.seen;
             let found = |at: &usize| Found {
                 entry: page.entries.id(*at),
                 partition: partition(&page.entries, *at),
                 group: text(&page.entries, *at, b"dead-group"),
+                is_wide: 2 * page.entries.fields(*at).count() > SCRIPT_VALUES,
             };
             self.found.extend(page.places.iter().map(found));
         }
+        if let Err(error) = self.apply(most).await {
+            self.search.skip_broker(error)?;
+            self.found.clear();
+        }
+        Ok(true)
+    }
+
+    async fn apply(&mut self, most: usize) -> Result<(), Error> {
         let most = most.clamp(1, PAGE).min(self.found.len());
-        let Some(broker) = self.search.broker().filter(|_| most > 0) else { return Ok(true) };
+        let Some(broker) = self.search.broker().filter(|_| most > 0) else { return Ok(()) };
         let topic = self.search.topic();
-        match self.action {
-            Action::Replay => {
+        match (self.action, self.found.front()) {
+            (Action::Replay, Some(letter)) if letter.is_wide => {
+                match broker.replay_wide(topic, letter).await {
+                    Ok(true) => self.so_far.done += 1,
+                    Ok(false) => self.so_far.gone += 1,
+                    Err(error) if is_outage(&error) => return Err(error),
+                    Err(error) => self.refused = Some(error),
+                }
+                self.found.pop_front();
+            }
+            (Action::Replay, _) => {
                 let mut by_target: BTreeMap<(u32, String), Vec<StreamId>> = BTreeMap::new();
-                for letter in self.found.iter().take(most) {
+                for letter in self.found.iter().take(most).take_while(|letter| !letter.is_wide) {
                     by_target.entry((letter.partition, letter.group.clone())).or_default().push(letter.entry);
                 }
                 for ((partition, group), entries) in by_target {
@@ -220,7 +250,7 @@ impl Sweep {
                     self.found.retain(|letter| !entries.contains(&letter.entry));
                 }
             }
-            Action::Drop => {
+            (Action::Drop, _) => {
                 let entries: Vec<StreamId> = self.found.iter().take(most).map(|letter| letter.entry).collect();
                 let dropped = broker.delete(topic, &entries).await?;
                 self.found.drain(..most);
@@ -228,7 +258,7 @@ impl Sweep {
                 self.so_far.gone += (entries.len() as u64).saturating_sub(dropped);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// What has come of it.
@@ -257,17 +287,24 @@ impl Broker {
         group: &str,
         entries: &[StreamId],
     ) -> Result<Vec<String>, Error> {
-        // What says of no group that it is its, or of none that can be, goes to the partition, for all of them.
-        let group = if is_name(group) { group } else { "" };
-        let target = match group {
-            "" => key::partition(topic, partition),
-            group => key::retry_stream(topic, partition, group),
-        };
+        let (target, group) = destination(topic, partition, group);
         let mut args = alloc::vec![Arg::Text(group.into()), Arg::from(partition)];
         args.extend(entries.iter().map(|id| Arg::Id(*id)));
         let keys = alloc::vec![key::dead_letters(topic), target];
         let eval = Eval { script: Script::Replay, keys, args };
         self.read(Command::Eval(eval.into(), By::Sha1), parse::replayed).await
+    }
+
+    /// Does the work of the replay script with plain commands. Returns false if the dead letter is gone.
+    async fn replay_wide(&self, topic: &str, letter: &Found) -> Result<bool, Error> {
+        let id = letter.entry.to_string();
+        let found = self.read(words(["XRANGE", key::dead_letters(topic).as_str(), &id, &id]), parse::range).await?;
+        if found.is_empty() {
+            return Ok(false);
+        }
+        let (target, group) = destination(topic, letter.partition, &letter.group);
+        self.append_oversized(&target, group, replayed_fields(&found)).await?;
+        self.delete(topic, &[letter.entry]).await.map(|_| true)
     }
 
     async fn delete(&self, topic: &str, entries: &[StreamId]) -> Result<u64, Error> {
@@ -276,6 +313,24 @@ impl Broker {
         let command = ["XDEL", stream.as_str()].into_iter().chain(ids.iter().map(String::as_str));
         self.read(words(command), parse::number).await
     }
+}
+
+/// The stream and group that a dead letter returns to. Without a valid group it goes to the partition, for all groups.
+fn destination<'a>(topic: &str, partition: u32, group: &'a str) -> (Key, &'a str) {
+    if is_name(group) {
+        (key::retry_stream(topic, partition, group), group)
+    } else {
+        (key::partition(topic, partition), "")
+    }
+}
+
+/// The fields of the first entry as `scripts/replay.lua` writes them.
+fn replayed_fields(entries: &Entries) -> Vec<Bytes> {
+    let kept =
+        entries.fields(0).filter(|(name, _)| !matches!(*name, b"attempt" | b"expires") && !name.starts_with(b"dead-"));
+    let origin = entries.field(0, b"dead-origin").map(|origin| (&b"origin"[..], origin));
+    let fields = [(&b"attempt"[..], &b"1"[..])].into_iter().chain(kept).chain(origin);
+    fields.flat_map(|(name, value)| [name, value]).map(Bytes::copy_from_slice).collect()
 }
 
 impl DeadLetter {

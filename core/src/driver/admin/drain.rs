@@ -6,20 +6,27 @@
 //! What is moved is copied first, and removed when another broker has it. A process that dies in between leaves both:
 //! the next one copies it again. So a moved message may be there twice, with one message id, as one that was sent again.
 
+mod container;
+mod inventory;
 mod moving;
 mod queues;
+mod targets;
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Admin, Broker, GroupReport, PartitionReport, parse, words};
+use self::inventory::{Inventory, Topic};
+use self::targets::{History, Targets};
+use super::{Access, Admin, Broker, GroupReport, PartitionReport, lua, parse, words};
 use crate::config::Endpoint;
+use crate::diagnostic::Diagnostic;
 use crate::driver::client::Error;
 use crate::key;
+use crate::list::PREFIX;
 use crate::reply::{Reply, View};
+use crate::sync::Mutex;
 
 /// By then everybody who sends has heard of the mark, and what they had sent before has arrived: they ask at least every
 /// twelve seconds, and wait for an answer for five. Only a message that is so large, or a link so slow, that it is under way
@@ -52,6 +59,12 @@ const SOON_MS: u64 = 60_000;
 pub struct Drain {
     admin: Admin,
     address: Endpoint,
+    /// Prefixes under which every list is a queue.
+    prefixes: Vec<String>,
+    history: Mutex<History>,
+    unrecognized: Mutex<Vec<String>>,
+    /// The warnings reported so far.
+    warned: Mutex<BTreeSet<String>>,
 }
 
 /// What there is on a broker that is being emptied.
@@ -82,13 +95,13 @@ impl Drained {
 /// Something that is left on a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
-    /// The topic.
+    /// The topic or list queue. A queue under a prefix other than `imq` is named `PREFIX:QUEUE`.
     pub topic: String,
     /// The group it waits for; none where it waits for all or for nobody.
     pub group: Option<String>,
     /// What it is.
     pub kind: LeftKind,
-    /// How many.
+    /// The number of messages. For a large backlog it can be a lower bound: see [`Admin::take_coverage`].
     pub messages: u64,
     /// Whether it will go by itself soon: somebody consumes it.
     pub consumed: bool,
@@ -133,18 +146,16 @@ impl Admin {
     /// [`Error::NoSuchBroker`] if it is not there or not ready, [`Error::LastBroker`] if messages would have nowhere to go,
     /// and when it does not answer.
     pub async fn drain(&self, broker: &Endpoint) -> Result<Drain, Error> {
-        let drain = Drain { admin: self.clone(), address: broker.clone() };
-        let source = drain.source()?;
-        if drain.targets().await?.is_empty() {
-            return Err(Error::LastBroker(broker.clone()));
-        }
-        let now_ms = format!("{}", source.now_ms().await?);
-        let marks = |reply: &Reply| Some(!reply.view().is_nil());
-        let marks = source.read(words(["SET", key::DRAINING, &now_ms, "NX"]), marks).await?;
-        // Somebody else may have begun with the last of the others at the same moment.
-        if marks && drain.targets().await?.is_empty() {
+        let drain = Drain::new(self, broker);
+        let source = drain.source().await?;
+        Targets::find(&drain, &source).await?;
+        let mark = lua(include_str!("scripts/mark.lua"), &[key::DRAINING.into()], []);
+        // Another operator may have started draining the last other broker at the same moment.
+        if source.read(mark, parse::number).await? == 1
+            && let Err(error) = Targets::find(&drain, &source).await
+        {
             self.cancel_drain(broker).await?;
-            return Err(Error::LastBroker(broker.clone()));
+            return Err(error);
         }
         Ok(drain)
     }
@@ -155,8 +166,8 @@ impl Admin {
     ///
     /// [`Error::NoSuchBroker`] if it is not there or not ready, and when it does not answer.
     pub async fn cancel_drain(&self, broker: &Endpoint) -> Result<bool, Error> {
-        let drain = Drain { admin: self.clone(), address: broker.clone() };
-        let deleted = drain.source()?.read(words(["DEL", key::DRAINING]), parse::number).await?;
+        let source = Drain::new(self, broker).source().await?;
+        let deleted = source.read(words(["DEL", key::DRAINING]), parse::number).await?;
         Ok(deleted > 0)
     }
 
@@ -164,26 +175,53 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// When a broker does not answer.
+    /// When no broker is available.
     pub async fn draining(&self) -> Result<Vec<Endpoint>, Error> {
-        let mut found = Vec::new();
-        for broker in self.brokers() {
-            if broker.is_draining().await? {
-                found.push(broker.info.address.clone());
-            }
-        }
-        Ok(found)
+        let check = |broker: Broker| async move { Ok(broker.is_draining().await?.then_some(broker.info.address)) };
+        Ok(self.scope(Access::Read).await?.each(check).await?.into_iter().flatten().collect())
     }
 }
 
 impl Drain {
+    fn new(admin: &Admin, address: &Endpoint) -> Self {
+        Self {
+            admin: admin.clone(),
+            address: address.clone(),
+            prefixes: [PREFIX.into()].into(),
+            history: Mutex::new(History::default()),
+            unrecognized: Mutex::new(Vec::new()),
+            warned: Mutex::new(BTreeSet::new()),
+        }
+    }
+
+    /// Treats every list under `prefix` as a list queue. Only needed for queues whose messages lack the usual JSON envelope:
+    /// other queues are found under any prefix.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.prefixes.push(prefix.into());
+        self
+    }
+
+    /// The lists and delayed sets that the last [`look`](Self::look) could not read or did not recognize as list queues.
+    /// They are assumed to belong to other applications, and are neither counted nor moved.
+    #[must_use]
+    pub fn unrecognized_keys(&self) -> Vec<String> {
+        self.unrecognized.lock().clone()
+    }
+
     /// What is left. Ask again after a moment until [`Drained::is_empty`].
     ///
     /// # Errors
     ///
     /// [`Error::NotDraining`] if the broker is in use again, and when it is gone or does not answer.
     pub async fn look(&self) -> Result<Drained, Error> {
-        let broker = self.source()?;
+        let now = self.look_once().await?;
+        // Keys are examined one after the other, so one pass can miss a message that a consumer moves between two of them.
+        if now.is_empty() { self.look_once().await } else { Ok(now) }
+    }
+
+    async fn look_once(&self) -> Result<Drained, Error> {
+        let broker = self.source().await?;
         let now_ms = broker.now_ms().await?;
         let marked = |reply: &Reply| Some(reply.view().as_str().and_then(|text| text.parse::<u64>().ok()));
         let Some(since) = broker.read(words(["GET", key::DRAINING]), marked).await? else {
@@ -191,10 +229,12 @@ impl Drain {
         };
         let known_for = Duration::from_millis(now_ms.saturating_sub(since));
         let mut now = Drained { unheard: HEARD.saturating_sub(known_for), ..Drained::default() };
-        for (topic, partitions) in self.topics(&broker).await? {
-            self.look_at(&broker, &topic, &partitions, now_ms, &mut now).await?;
+        let inventory = Inventory::take(&broker, &self.prefixes, now_ms).await?;
+        for (name, topic) in &inventory.topics {
+            self.look_at(&broker, name, topic, now_ms, &mut now).await?;
         }
-        broker.look_at_queues(now_ms, &mut now).await?;
+        now.left.extend(inventory.queues.left(&broker, now_ms).await?);
+        *self.unrecognized.lock() = inventory.queues.unrecognized;
         Ok(now)
     }
 
@@ -202,19 +242,16 @@ impl Drain {
         &self,
         broker: &Broker,
         topic: &str,
-        partitions: &BTreeSet<u32>,
+        found: &Topic,
         now_ms: u64,
         now: &mut Drained,
     ) -> Result<(), Error> {
-        let partitions = broker.reports(topic, partitions, now_ms).await?;
-        let live = broker.live_groups(topic, &partitions).await?;
+        let partitions = broker.reports(topic, &found.unfinished, now_ms).await?;
+        let live = broker.live_groups(topic, found, &partitions).await?;
+        let first = now.left.len();
         let mut add = |group: Option<&str>, kind, messages, consumed| {
             let topic = String::from(topic);
-            match now
-                .left
-                .iter_mut()
-                .find(|left| left.topic == topic && left.group.as_deref() == group && left.kind == kind)
-            {
+            match now.left.iter_mut().skip(first).find(|left| left.group.as_deref() == group && left.kind == kind) {
                 _ if messages == 0 => {}
                 Some(left) => left.messages = left.messages.saturating_add(messages),
                 None => now.left.push(Left { topic, group: group.map(Into::into), kind, messages, consumed }),
@@ -234,53 +271,42 @@ impl Drain {
                 }
             }
         }
-        let is_read = broker.is_read(topic).await?;
-        for partition in broker.partitions_with_scheduled(topic).await? {
-            let items = key::delay_bucket(topic, partition).items;
-            let waiting = broker.read(words(["ZCARD", items.as_str()]), parse::number).await?;
-            let soon = broker.last_due(&items).await? < now_ms.saturating_add(SOON_MS);
-            add(None, LeftKind::Scheduled, waiting, is_read && soon);
+        if found.has_scheduled {
+            let is_read = broker.is_read(topic, found).await?;
+            for partition in broker.partitions_with_scheduled(topic).await? {
+                let items = key::delay_bucket(topic, partition).items;
+                let waiting = broker.read(words(["ZCARD", items.as_str()]), parse::number).await?;
+                let soon = broker.last_due(&items).await? < now_ms.saturating_add(SOON_MS);
+                add(None, LeftKind::Scheduled, waiting, is_read && soon);
+            }
         }
-        add(None, LeftKind::Dead, broker.length(&key::dead_letters(topic)).await?, false);
-        if !broker.ruling(topic).await?.retention.is_acked() {
-            let handled = partitions.iter().filter(|partition| !partition.groups.is_empty());
-            now.kept = handled.fold(now.kept, |sum, partition| sum.saturating_add(handled_of(partition)));
+        add(None, LeftKind::Dead, found.dead, false);
+        for (partition, length) in &found.retained {
+            let report = partitions.iter().find(|report| report.partition == *partition);
+            now.kept = now.kept.saturating_add(report.map_or(*length, handled_of));
         }
         Ok(())
     }
 
-    /// Every topic there is, with its partitions.
-    async fn topics(&self, broker: &Broker) -> Result<BTreeMap<String, BTreeSet<u32>>, Error> {
-        let mut topics = self.admin.partitions(broker, None).await?;
-        // Dead letters may have outlived everything else of their topic.
-        let keys = broker.keys(key::dead_letters("*").as_str(), "stream").await?;
-        for topic in keys.iter().filter_map(|key| key::parse_dead_letters(key)) {
-            topics.entry(topic.into()).or_default();
-        }
-        Ok(topics)
-    }
-
-    fn source(&self) -> Result<Broker, Error> {
-        let found = self.admin.brokers().into_iter().find(|broker| broker.info.address == self.address);
+    async fn source(&self) -> Result<Broker, Error> {
+        self.admin.wait_for_fleet().await?;
+        let ready = self.admin.ready_in(&self.admin.client.fleet());
+        let found = ready.into_iter().find(|broker| broker.info.address == self.address);
         found.ok_or_else(|| Error::NoSuchBroker(self.address.clone()))
     }
 
-    /// The brokers that take what is moved.
-    async fn targets(&self) -> Result<Vec<Broker>, Error> {
-        let mut targets = Vec::new();
-        for broker in self.admin.brokers() {
-            if broker.info.address != self.address && !broker.info.leaving && !broker.is_draining().await? {
-                targets.push(broker);
-            }
+    /// Reports a warning once per drain.
+    fn warn(&self, diagnostic: Diagnostic) {
+        if self.warned.lock().insert(diagnostic.message().into()) {
+            self.admin.client.report(diagnostic);
         }
-        Ok(targets)
     }
 }
 
 /// What lies there without being anybody's backlog.
 fn handled_of(partition: &PartitionReport) -> u64 {
     let open = |group: &GroupReport| group.pending.saturating_add(group.lag);
-    partition.length.saturating_sub(partition.groups.iter().map(open).max().unwrap_or(0))
+    partition.length.saturating_sub(partition.groups.iter().map(open).max().unwrap_or(partition.length))
 }
 
 impl Broker {
@@ -306,8 +332,13 @@ impl Broker {
     }
 
     /// The groups of which some consumer was heard of lately, on any partition: each may have its own.
-    async fn live_groups(&self, topic: &str, partitions: &[PartitionReport]) -> Result<BTreeSet<String>, Error> {
-        let mut live = self.asking(topic).await?;
+    async fn live_groups(
+        &self,
+        topic: &str,
+        found: &Topic,
+        partitions: &[PartitionReport],
+    ) -> Result<BTreeSet<String>, Error> {
+        let mut live = found.connected.clone();
         for partition in partitions {
             let has_some = |group: &&GroupReport| [group.pending, group.lag, group.retrying].iter().any(|n| *n > 0);
             for group in partition.groups.iter().filter(has_some) {
@@ -321,13 +352,6 @@ impl Broker {
             }
         }
         Ok(live)
-    }
-
-    /// The groups that somebody asks for messages: before Redis 7.2 a read that brings nothing is no sign of life of its
-    /// consumer. None where the server does not say who is connected.
-    async fn asking(&self, topic: &str) -> Result<BTreeSet<String>, Error> {
-        let readers = self.readers(topic, SILENT_MS / 1_000).await?;
-        Ok(readers.into_iter().flatten().map(|(group, _)| group).collect())
     }
 
     /// Whether somebody was heard of lately who consumes a stream.

@@ -10,13 +10,13 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::parse::{self, Group, pairs};
-use super::{Admin, Broker, Moment, PAGE, PartitionReport, check, words};
+use super::{Access, Admin, Broker, Moment, PAGE, PartitionReport, Scope, check, words};
 use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::{Error, InUse};
 use crate::key::{self, Key};
 use crate::link::parse_reader_name;
-use crate::reply::StreamId;
+use crate::reply::{Reply, StreamId};
 use crate::script::Script;
 use crate::topic::partitions::{Count, registrations};
 use crate::topic::registry::Registry;
@@ -33,7 +33,7 @@ pub struct GroupStatus {
     pub start: String,
     /// Delivered and not settled, retries included.
     pub pending: u64,
-    /// Not yet delivered, retries included.
+    /// Not yet delivered, retries included. See [`Coverage::lag_is_lower_bound`](super::Coverage::lag_is_lower_bound).
     pub lag: u64,
     /// Retries whose time has not come.
     pub retrying: u64,
@@ -96,31 +96,27 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// When the name is none, or a broker does not answer, or not what its answer should be.
+    /// When the name is invalid, [no broker is available](Admin#unavailable-brokers), or a broker refuses a command.
     pub async fn groups(&self, topic: &str) -> Result<Vec<GroupStatus>, Error> {
         check(topic)?;
-        let mut registry = Registry::default();
+        let mut scope = self.scope(Access::Read).await?;
+        let registry = scope.registry(topic).await?;
         let mut found: BTreeMap<String, GroupStatus> = BTreeMap::new();
         let mut consumers: BTreeMap<(String, String), ConsumerStatus> = BTreeMap::new();
-        for broker in self.brokers() {
-            broker.registry(topic, &mut registry).await?;
-            for (group, name) in broker.readers(topic, u32::MAX).await?.unwrap_or_default() {
-                let name_too = name.clone();
-                let consumer = consumers.entry((group, name));
-                consumer.or_insert_with(|| ConsumerStatus { name: name_too, ..ConsumerStatus::default() }).connected +=
-                    1;
+        for (reports, sightings) in scope.each(|broker| self.groups_on(broker, topic)).await? {
+            for (group, part) in sightings {
+                let consumer = consumers.entry((group, part.name.clone())).or_default();
+                consumer.name = part.name;
+                consumer.connected += part.connected;
+                consumer.pending = consumer.pending.saturating_add(part.pending);
+                consumer.idle_ms = consumer.idle_ms.into_iter().chain(part.idle_ms).min();
             }
-            let now_ms = broker.read(Command::Time, parse::time).await?;
-            for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
-                let report = broker.partition(topic, partition, now_ms).await?;
-                broker.holders(topic, &report, &mut consumers).await?;
-                for its in report.groups {
-                    let status = found.entry(its.group.clone()).or_insert_with(|| GroupStatus::new(&its.group));
-                    status.pending = status.pending.saturating_add(its.pending);
-                    status.lag = status.lag.saturating_add(its.lag);
-                    status.retrying = status.retrying.saturating_add(its.retrying);
-                    status.oldest_ms = status.oldest_ms.max(its.oldest_ms);
-                }
+            for its in reports.into_iter().flat_map(|report| report.groups) {
+                let status = found.entry(its.group.clone()).or_insert_with(|| GroupStatus::new(&its.group));
+                status.pending = status.pending.saturating_add(its.pending);
+                status.lag = status.lag.saturating_add(its.lag);
+                status.retrying = status.retrying.saturating_add(its.retrying);
+                status.oldest_ms = status.oldest_ms.max(its.oldest_ms);
             }
         }
         for (group, live, paused, start) in registry.groups(topic) {
@@ -136,6 +132,25 @@ impl Admin {
             }
         }
         Ok(found.into_values().collect())
+    }
+
+    /// One broker's partitions, and its consumers by group: one item per connection and per stream.
+    async fn groups_on(
+        &self,
+        broker: Broker,
+        topic: &str,
+    ) -> Result<(Vec<PartitionReport>, Vec<(String, ConsumerStatus)>), Error> {
+        let (mut reports, mut consumers) = (Vec::new(), Vec::new());
+        for (group, name) in broker.readers(topic).await?.unwrap_or_default() {
+            consumers.push((group, ConsumerStatus { name, connected: 1, ..ConsumerStatus::default() }));
+        }
+        let now_ms = broker.read(Command::Time, parse::time).await?;
+        for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
+            let report = broker.partition(topic, partition, now_ms).await?;
+            broker.holders(topic, &report, &mut consumers).await?;
+            reports.push(report);
+        }
+        Ok((reports, consumers))
     }
 
     /// Pauses a group: its consumers hear of it within a claim period, read and claim nothing from then on, and settle what
@@ -158,14 +173,13 @@ impl Admin {
     }
 
     async fn turn(&self, topic: &str, group: &str, paused: bool) -> Result<bool, Error> {
-        let (brokers, mut registry) = self.known_group(topic, group, false).await?;
+        let (mut scope, mut registry) = self.known_group(topic, group, false).await?;
         // Where somebody else made it.
         registry.claim(topic, group, "0");
         let turned = registry.pause(topic, group, paused);
         // Also where it is so already: a broker may not have heard of it.
-        for broker in &brokers {
-            broker.register(topic, &[], registry.args_of(topic, group, None)).await?;
-        }
+        let args = &registry.args_of(topic, group, None);
+        scope.each(|broker| async move { broker.register(topic, &[], args.clone()).await }).await?;
         Ok(turned)
     }
 
@@ -188,40 +202,38 @@ impl Admin {
         to: Position,
         force: bool,
     ) -> Result<Vec<GroupChange>, Error> {
-        let (brokers, mut registry) = self.known_group(topic, group, false).await?;
-        self.unused(&brokers, topic, Some(group), force).await?;
-        let mut starts = Vec::new();
-        for broker in &brokers {
+        let (mut scope, mut registry) = self.known_group(topic, group, false).await?;
+        self.unused(&mut scope, topic, Some(group), force).await?;
+        let prepare = |broker: Broker| async move {
             // On every broker before anything comes again: what it has handled would be taken for another copy.
             broker.forget_handled(topic, group).await?;
             let now_ms = broker.read(Command::Time, parse::time).await?;
-            starts.push(to.start(now_ms));
-        }
+            Ok(to.start(now_ms))
+        };
+        let starts = scope.each(prepare).await?;
         // A broker lets begin anew only what it knows.
         registry.claim(topic, group, "0");
-        let before = registry.args_of(topic, group, None);
+        let before = &registry.args_of(topic, group, None);
         let told = starts.first().map_or_else(|| "0".into(), text_of);
         registry.begin_anew(topic, group, &told);
-        let mut changes = Vec::new();
-        for (broker, start) in brokers.iter().zip(starts) {
-            let partitions = self.partitions(broker, Some(topic)).await?.remove(topic).unwrap_or_default();
+        let registry = &registry;
+        let reset = |broker: Broker, start: StreamId| async move {
+            let partitions = self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default();
             let pending = broker.pending(topic, &partitions, group).await?;
             let streams: Vec<Key> = partitions.iter().map(|partition| key::partition(topic, *partition)).collect();
             // Before anything is dropped: when this ends in the middle, nothing is missing.
             broker.register(topic, &[], before.clone()).await?;
             broker.register(topic, &streams, registry.args_of(topic, group, Some(&text_of(&start)))).await?;
             let mut retries = 0u64;
-            for partition in partitions.iter().filter(|_| start > StreamId::MIN) {
-                retries = retries.saturating_add(broker.skip_retries(topic, *partition, group, start).await?);
+            if start > StreamId::MIN {
+                for partition in &partitions {
+                    retries = retries.saturating_add(broker.skip_retries(topic, *partition, group, start).await?);
+                }
             }
-            changes.push(GroupChange {
-                address: broker.info.address.clone(),
-                partitions: partitions.len(),
-                pending,
-                retries,
-            });
-        }
-        Ok(changes)
+            Ok(GroupChange { address: broker.info.address, partitions: partitions.len(), pending, retries })
+        };
+        let mut starts = starts.into_iter();
+        scope.each(|broker| reset(broker, starts.next().unwrap_or(StreamId::MIN))).await
     }
 
     /// Deletes a group with everything that is only its own: its place, what it had in hand, its retries, its leases. Its
@@ -234,12 +246,12 @@ impl Admin {
     ///
     /// As [`reset_group`](Self::reset_group). Consumers that are there would make it anew.
     pub async fn delete_group(&self, topic: &str, group: &str, force: bool) -> Result<Vec<GroupChange>, Error> {
-        let (brokers, mut registry) = self.known_group(topic, group, true).await?;
-        self.unused(&brokers, topic, Some(group), force).await?;
+        let (mut scope, mut registry) = self.known_group(topic, group, true).await?;
+        self.unused(&mut scope, topic, Some(group), force).await?;
         registry.delete(topic, group);
-        let mut changes = Vec::new();
-        for broker in &brokers {
-            let partitions = self.partitions(broker, Some(topic)).await?.remove(topic).unwrap_or_default();
+        let registry = &registry;
+        let delete = |broker: Broker| async move {
+            let partitions = self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default();
             let pending = broker.pending(topic, &partitions, group).await?;
             let streams: Vec<Key> = partitions.iter().map(|partition| key::partition(topic, *partition)).collect();
             broker.register(topic, &streams, registry.args_of(topic, group, None)).await?;
@@ -260,37 +272,32 @@ impl Admin {
             }
             broker.unlink(keys.iter().map(Key::as_str)).await?;
             broker.forget_handled(topic, group).await?;
-            changes.push(GroupChange {
-                address: broker.info.address.clone(),
-                partitions: partitions.len(),
-                pending,
-                retries,
-            });
-        }
-        Ok(changes)
+            Ok(GroupChange { address: broker.info.address, partitions: partitions.len(), pending, retries })
+        };
+        scope.each(delete).await
     }
 
     /// The brokers, and what they know of a topic's groups, this one among them. A deleted one may have left something on a
     /// broker that was away.
-    async fn known_group(&self, topic: &str, group: &str, deleted: bool) -> Result<(Vec<Broker>, Registry), Error> {
+    async fn known_group(&self, topic: &str, group: &str, deleted: bool) -> Result<(Scope, Registry), Error> {
         check(topic)?;
         if !is_name(group) {
             return Err(Error::Name(BadName(group.into())));
         }
-        let (brokers, mut registry) = (self.brokers(), Registry::default());
-        let mut known = false;
-        for broker in &brokers {
-            broker.registry(topic, &mut registry).await?;
-            if !known {
-                // Somebody else may have made it.
-                let partitions = self.partitions(broker, Some(topic)).await?.remove(topic).unwrap_or_default();
-                for partition in partitions {
-                    known |= broker.groups(topic, partition).await?.iter().any(|its| its.name == group);
+        let mut scope = self.scope(Access::Change).await?;
+        let registry = scope.registry(topic).await?;
+        let is_registered = registry.groups(topic).any(|(name, live, ..)| name == group && (live || deleted));
+        // Another program may have created the group directly on the streams.
+        let is_on_streams = |broker: Broker| async move {
+            for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
+                if broker.groups(topic, partition).await?.iter().any(|its| its.name == group) {
+                    return Ok(true);
                 }
             }
-        }
-        if known || registry.groups(topic).any(|(name, live, ..)| name == group && (live || deleted)) {
-            return Ok((brokers, registry));
+            Ok(false)
+        };
+        if is_registered || scope.each(is_on_streams).await?.contains(&true) {
+            return Ok((scope, registry));
         }
         Err(Error::NoGroup { topic: topic.into(), group: group.into() })
     }
@@ -298,19 +305,22 @@ impl Admin {
     /// Fails if a topic, or one group of it, has consumers.
     pub(super) async fn unused(
         &self,
-        brokers: &[Broker],
+        scope: &mut Scope,
         topic: &str,
         group: Option<&str>,
         force: bool,
     ) -> Result<(), Error> {
-        let mut consumers = BTreeSet::new();
-        for broker in brokers.iter().filter(|_| !force) {
-            let readers = match broker.readers(topic, u32::MAX).await? {
-                Some(readers) => readers,
-                None => self.lately_there(broker, topic).await?,
-            };
-            consumers.extend(readers.into_iter().filter(|(of, _)| group.is_none_or(|group| group == of)));
+        if force {
+            return Ok(());
         }
+        let readers = |broker: Broker| async move {
+            match broker.readers(topic).await? {
+                Some(readers) => Ok(readers),
+                None => self.lately_there(&broker, topic).await,
+            }
+        };
+        let readers = scope.each(readers).await?.into_iter().flatten();
+        let consumers: BTreeSet<_> = readers.filter(|(of, _)| group.is_none_or(|group| group == of)).collect();
         if consumers.is_empty() {
             return Ok(());
         }
@@ -366,17 +376,21 @@ impl GroupStatus {
     }
 }
 
-impl Broker {
-    /// Learns what it knows of a topic's groups.
-    async fn registry(&self, topic: &str, registry: &mut Registry) -> Result<(), Error> {
-        let groups = key::groups(topic);
-        let learn = |reply: &crate::reply::Reply| {
-            registry.learn(topic, Some(reply.view()));
-            Some(())
+impl Scope {
+    /// Merges the brokers' registries of a topic's groups.
+    async fn registry(&mut self, topic: &str) -> Result<Registry, Error> {
+        let read = |broker: Broker| async move {
+            broker.read(words(["HGETALL", key::groups(topic).as_str()]), |reply| Some(reply.clone())).await
         };
-        self.read(words(["HGETALL", groups.as_str()]), learn).await
+        let mut registry = Registry::default();
+        for reply in self.each(read).await? {
+            registry.learn(topic, Some(reply.view()));
+        }
+        Ok(registry)
     }
+}
 
+impl Broker {
     /// Tells it of groups, and has them on these streams.
     async fn register(&self, topic: &str, streams: &[Key], groups: Vec<Arg>) -> Result<(), Error> {
         let mut args = Count::default().args();
@@ -407,20 +421,26 @@ impl Broker {
         Ok(pending)
     }
 
-    /// Who reads a topic and has asked for something within so many seconds, by the names of their connections: group and
-    /// consumer. None where the server does not say.
-    pub(super) async fn readers(&self, topic: &str, lately_s: u32) -> Result<Option<Vec<(String, String)>>, Error> {
-        let reply = match self.client.command(self.info.id, words(["CLIENT", "LIST"])).await {
+    /// The group and name of each consumer connected to a topic. `None` if `CLIENT LIST` is denied.
+    async fn readers(&self, topic: &str) -> Result<Option<Vec<(String, String)>>, Error> {
+        let reader = |(name, _): (String, u32)| {
+            let (consumer, of, group) = parse_reader_name(&name)?;
+            (of == topic).then(|| (group.into(), consumer.into()))
+        };
+        Ok(self.connections().await?.map(|all| all.into_iter().filter_map(reader).collect()))
+    }
+
+    /// The name and idle seconds of each connection. `None` if `CLIENT LIST` is denied, as it is by `-@dangerous`.
+    pub(super) async fn connections(&self) -> Result<Option<Vec<(String, u32)>>, Error> {
+        let reply = match self.admin.client.command(self.info.id, words(["CLIENT", "LIST"])).await {
             Err(Error::Op(crate::op::OpError::Refused(_))) => return Ok(None),
             other => other?,
         };
-        let reader = |line: &str| {
+        let connection = |line: &str| {
             let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
-            let (consumer, of, group) = parse_reader_name(field("name=")?)?;
-            let idle_s: u32 = field("idle=")?.parse().ok()?;
-            (of == topic && idle_s <= lately_s).then(|| (group.into(), consumer.into()))
+            Some((field("name=")?.into(), field("idle=")?.parse().ok()?))
         };
-        Ok(Some(reply.view().as_str().unwrap_or_default().lines().filter_map(reader).collect()))
+        Ok(Some(reply.view().as_str().unwrap_or_default().lines().filter_map(connection).collect()))
     }
 
     /// Adds who holds what of a partition, retries included.
@@ -428,9 +448,10 @@ impl Broker {
         &self,
         topic: &str,
         report: &PartitionReport,
-        consumers: &mut BTreeMap<(String, String), ConsumerStatus>,
+        consumers: &mut Vec<(String, ConsumerStatus)>,
     ) -> Result<(), Error> {
-        for group in report.groups.iter().map(|its| its.group.as_str()) {
+        for its in &report.groups {
+            let group = its.group.as_str();
             let mut holders = self.consumers(&key::partition(topic, report.partition), group).await?;
             if is_name(group) {
                 let retries = key::retry_stream(topic, report.partition, group);
@@ -439,10 +460,7 @@ impl Broker {
                 }
             }
             for (name, pending, idle_ms) in holders {
-                let consumer = consumers.entry((group.into(), name.clone())).or_default();
-                consumer.name = name;
-                consumer.pending = consumer.pending.saturating_add(pending);
-                consumer.idle_ms = Some(consumer.idle_ms.map_or(idle_ms, |known| known.min(idle_ms)));
+                consumers.push((group.into(), ConsumerStatus { name, connected: 0, pending, idle_ms: Some(idle_ms) }));
             }
         }
         Ok(())
@@ -512,7 +530,7 @@ impl Broker {
             // `TOKEN MEMBER`
             Some((partition.parse().ok()?, String::from(owner.split_once(' ')?.1)))
         };
-        let owners = |reply: &crate::reply::Reply| Some(pairs(reply)?.into_iter().filter_map(owner).collect());
+        let owners = |reply: &Reply| Some(pairs(reply)?.into_iter().filter_map(owner).collect());
         self.read(words(["HGETALL", key::owners(topic, group).as_str()]), owners).await
     }
 }

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{Admin, Broker, check, words};
+use super::{Access, Admin, Broker, check, words};
 use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
@@ -35,28 +35,26 @@ impl Admin {
     pub async fn grow(&self, topic: &str, partitions: u32) -> Result<Grown, Error> {
         check(topic)?;
         let partitions = partitions.clamp(1, MAX_PARTITIONS);
-        let brokers = self.brokers();
-        let (mut known, mut counts) = (Count::default(), Vec::new());
-        for broker in &brokers {
-            let count = broker.count(topic).await?;
+        let mut scope = self.scope(Access::Change).await?;
+        let counts = scope.each(|broker| async move { broker.count(topic).await }).await?;
+        let mut known = Count::default();
+        for (broker, &count) in scope.brokers().iter().zip(&counts) {
             if count.partitions > partitions {
                 let (broker, theirs) = (broker.info.address.clone(), count.partitions);
                 let differ = PartitionsDiffer { topic: topic.into(), broker, ours: partitions, theirs };
                 return Err(Error::Shrinks(Box::new(differ)));
             }
             known.learn(count);
-            counts.push(count);
         }
         // Never a first word: of two of those neither counts more, and who states less would contradict it.
         let is_news = |count: &Count| count.version == known.version && count.partitions != partitions;
         let version = known.version.max(1).saturating_add(u64::from(counts.iter().any(is_news)));
         let count = Count { partitions, version };
-        let mut result = Grown { from: known.partitions, brokers: Vec::new() };
-        for broker in &brokers {
+        let grow = |broker: Broker| async move {
             let has = broker.set_count(topic, count).await?;
-            result.brokers.push((broker.info.address.clone(), has.partitions));
-        }
-        Ok(result)
+            Ok((broker.info.address, has.partitions))
+        };
+        Ok(Grown { from: known.partitions, brokers: scope.each(grow).await? })
     }
 }
 

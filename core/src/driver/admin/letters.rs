@@ -1,13 +1,13 @@
 //! Which dead letters are meant, and going through them page by page.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::dead::{id, partition, text};
-use super::{Admin, Broker, PAGE, check, parse, words};
+use super::{Access, Admin, Broker, PAGE, Scope, check, parse, words};
 use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -107,9 +107,15 @@ impl Moment {
 pub(super) struct Search {
     topic: String,
     letters: Letters,
-    /// The first of them is being gone through.
-    brokers: VecDeque<Broker>,
+    admin: Admin,
+    access: Access,
+    /// Set by the first read, which may have to wait for a broker.
+    scope: Option<Scope>,
+    /// The index in `scope` of the broker being read.
+    current: usize,
     walk: Option<Walk>,
+    /// Whether a broker failed partway through its dead letters.
+    interrupted: bool,
     met: BTreeSet<String>,
     /// How many have been looked at.
     pub(super) seen: u64,
@@ -122,10 +128,21 @@ pub(super) struct Page {
 }
 
 impl Search {
-    pub(super) fn new(admin: &Admin, topic: &str, letters: Letters) -> Result<Self, Error> {
+    pub(super) fn new(admin: &Admin, topic: &str, letters: Letters, access: Access) -> Result<Self, Error> {
         check(topic)?;
-        let brokers = admin.brokers().into();
-        Ok(Self { topic: topic.into(), letters, brokers, walk: None, met: BTreeSet::new(), seen: 0 })
+        let (admin, topic) = (admin.clone(), topic.into());
+        Ok(Self {
+            topic,
+            letters,
+            admin,
+            access,
+            scope: None,
+            current: 0,
+            walk: None,
+            interrupted: false,
+            met: BTreeSet::new(),
+            seen: 0,
+        })
     }
 
     pub(super) fn topic(&self) -> &str {
@@ -134,35 +151,63 @@ impl Search {
 
     /// The broker that the last page came from.
     pub(super) fn broker(&self) -> Option<&Broker> {
-        self.brokers.front()
+        self.scope.as_ref()?.brokers().get(self.current)
     }
 
-    /// How many dead letters there are, meant or not.
-    pub(super) async fn count(&self) -> Result<u64, Error> {
-        let mut count = 0u64;
-        for broker in &self.brokers {
-            count = count.saturating_add(broker.length(&key::dead_letters(&self.topic)).await?);
+    async fn scope(&mut self) -> Result<&mut Scope, Error> {
+        match &mut self.scope {
+            Some(scope) => Ok(scope),
+            none => Ok(none.insert(self.admin.scope(self.access).await?)),
         }
-        Ok(count)
     }
 
-    /// The next page; none when every broker has been gone through.
+    /// The number of dead letters, ignoring the filter. Must be called before the first page.
+    pub(super) async fn count(&mut self) -> Result<u64, Error> {
+        let stream = &key::dead_letters(&self.topic);
+        let lengths = self.scope().await?.each(|broker| async move { broker.length(stream).await }).await?;
+        Ok(lengths.into_iter().fold(0, u64::saturating_add))
+    }
+
+    /// The next page, or `None` after the last broker. After an error or a cancellation the next call resumes.
     pub(super) async fn next(&mut self) -> Result<Option<Page>, Error> {
-        while let Some(broker) = self.brokers.front() {
-            // It stays where it is meanwhile: who stops waiting, or is refused, goes on from there.
-            let walk = match &mut self.walk {
-                Some(walk) => walk,
-                none => none.insert(Walk::begin(broker, &self.topic, &self.letters).await?),
-            };
-            if let Some(entries) = walk.next(broker).await? {
-                self.seen += entries.len() as u64;
-                let places = self.meant(&entries);
-                return Ok(Some(Page { entries, places }));
+        if self.scope.is_none() {
+            // Finds all unresponsive brokers within one timeout.
+            self.count().await?;
+        }
+        while let Some(broker) = self.broker().cloned() {
+            match self.read(&broker).await {
+                Ok(Some(entries)) => {
+                    self.seen += entries.len() as u64;
+                    let places = self.meant(&entries);
+                    return Ok(Some(Page { entries, places }));
+                }
+                Ok(None) => (self.walk, self.current) = (None, self.current + 1),
+                Err(error) => self.skip_broker(error)?,
             }
-            self.walk = None;
-            self.brokers.pop_front();
         }
         Ok(None)
+    }
+
+    async fn read(&mut self, broker: &Broker) -> Result<Option<Entries>, Error> {
+        let walk = match &mut self.walk {
+            Some(walk) => walk,
+            none => none.insert(Walk::begin(broker, &self.topic, &self.letters).await?),
+        };
+        walk.next(broker).await
+    }
+
+    /// Continues with the next broker if `error` is an outage of the current one, and returns the error otherwise.
+    pub(super) fn skip_broker(&mut self, error: Error) -> Result<(), Error> {
+        let Some(scope) = &mut self.scope else { return Err(error) };
+        scope.exclude(self.current, error)?;
+        self.interrupted |= self.walk.take().is_some();
+        Ok(())
+    }
+
+    /// Fails if selected dead letters may remain on an unavailable broker.
+    pub(super) fn require_all(&self) -> Result<(), Error> {
+        let found_all = self.letters.ids.is_some() && self.unknown().is_empty() && !self.interrupted;
+        self.scope.as_ref().filter(|_| !found_all).map_or(Ok(()), Scope::require_all)
     }
 
     fn meant(&mut self, page: &Entries) -> Vec<usize> {
@@ -217,15 +262,9 @@ impl Walk {
 
     async fn next(&mut self, broker: &Broker) -> Result<Option<Entries>, Error> {
         let Some(until) = self.until else { return Ok(None) };
-        let page = broker.range(&self.stream, self.after, until, PAGE).await?;
-        if page.len() < PAGE {
-            self.until = None;
-        }
-        if page.is_empty() {
-            return Ok(None);
-        }
-        self.after = Some(page.id(page.len() - 1));
-        Ok(Some(page))
+        let page = broker.range(&self.stream, self.after.unwrap_or(StreamId::MIN), until, PAGE).await?;
+        (self.after, self.until) = (page.last(), page.more.then_some(until));
+        Ok(self.after.map(|_| page.entries))
     }
 }
 

@@ -77,9 +77,9 @@ pub(super) fn range(reply: &Reply) -> Option<Entries> {
     Some(entries.finish())
 }
 
-/// `XREAD`: nothing new is nil.
-pub(super) fn streams(reply: &Reply) -> Option<Entries> {
-    if reply.view().is_nil() { Some(EntriesBuilder::new().finish()) } else { reply.entries().ok() }
+/// Accepts every reply.
+pub(super) fn any(_: &Reply) -> Option<()> {
+    Some(())
 }
 
 /// A list of entry ids.
@@ -102,10 +102,10 @@ fn text(view: View<'_>) -> Option<String> {
     view.as_str().map(Into::into)
 }
 
-fn id(view: View<'_>) -> Option<StreamId> {
+pub(super) fn id(view: View<'_>) -> Option<StreamId> {
     view.as_bytes().and_then(StreamId::parse)
 }
 
-fn unsigned(view: View<'_>) -> Option<u64> {
+pub(super) fn unsigned(view: View<'_>) -> Option<u64> {
     view.as_int().and_then(|n| n.try_into().ok())
 }

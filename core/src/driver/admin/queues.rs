@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Admin, Broker, GroupReport, PartitionReport, TopicOnBroker, TopicReport, check, parse, words};
+use super::{Access, Admin, Broker, GroupReport, PartitionReport, TopicOnBroker, TopicReport, check, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::list::{Holds, ListSpec, parse_list};
@@ -31,8 +31,7 @@ impl Admin {
     /// As [`topics`](Self::topics).
     pub async fn channels(&self, channel: Option<&str>) -> Result<Vec<TopicReport>, Error> {
         channel.map_or(Ok(()), check)?;
-        let mut reports = BTreeMap::new();
-        for broker in self.brokers() {
+        let read = |broker: Broker| async move {
             let mut here = Here::new();
             for stream in broker.keys(key::broadcast(channel.unwrap_or("*")).as_str(), "stream").await? {
                 if let Some(name) = key::parse_broadcast(&stream) {
@@ -40,9 +39,9 @@ impl Admin {
                     here.insert(name.into(), Lies { length, ..Lies::default() });
                 }
             }
-            report(&broker, here, false, &mut reports).await?;
-        }
-        Ok(reports.into_values().collect())
+            report(&broker, here, false).await
+        };
+        Ok(TopicReport::merge(self.scope(Access::Read).await?.each(read).await?))
     }
 
     /// How many messages are in a list queue, or in every one whose keys begin with `prefix`, sorted by name. Each has a
@@ -53,12 +52,26 @@ impl Admin {
     /// [`Error::ListName`] when there can be no such queue, and as [`topics`](Self::topics).
     pub async fn queues(&self, prefix: &str, queue: Option<&str>) -> Result<Vec<TopicReport>, Error> {
         ListSpec::new(prefix, queue.unwrap_or("any")).map_err(Error::ListName)?;
-        let mut reports = BTreeMap::new();
-        for broker in self.brokers() {
-            let here = broker.queues(prefix, queue).await?;
-            report(&broker, here, true, &mut reports).await?;
-        }
-        Ok(reports.into_values().collect())
+        let read = |broker: Broker| async move { report(&broker, broker.queues(prefix, queue).await?, true).await };
+        Ok(TopicReport::merge(self.scope(Access::Read).await?.each(read).await?))
+    }
+}
+
+#[cfg(feature = "lists")]
+impl Admin {
+    /// The number of messages waiting in a list queue on the available brokers.
+    pub(in crate::driver) async fn queue_length(&self, list: &ListSpec) -> Result<u64, Error> {
+        let length =
+            |broker: Broker| async move { broker.read(words(["LLEN", list.queue().as_str()]), parse::number).await };
+        Ok(self.scope(Access::Read).await?.each(length).await?.into_iter().fold(0, u64::saturating_add))
+    }
+
+    /// Deletes the waiting and delayed messages of a list queue.
+    pub(in crate::driver) async fn clear_queue(&self, list: &ListSpec) -> Result<(), Error> {
+        let command = ["DEL", list.queue().as_str(), list.delayed().as_str()];
+        let mut scope = self.scope(Access::Change).await?;
+        scope.each(|broker| async move { broker.read(words(command), parse::any).await }).await?;
+        scope.require_all()
     }
 }
 
@@ -92,16 +105,9 @@ impl Broker {
     }
 }
 
-/// Adds what lies on one broker.
-async fn report(
-    broker: &Broker,
-    here: Here,
-    has_takers: bool,
-    reports: &mut BTreeMap<String, TopicReport>,
-) -> Result<(), Error> {
-    if here.is_empty() {
-        return Ok(());
-    }
+/// Describes one broker's channels or queues as topics.
+async fn report(broker: &Broker, here: Here, has_takers: bool) -> Result<Vec<(String, TopicOnBroker)>, Error> {
+    let mut reports = Vec::new();
     let draining = broker.is_draining().await?;
     for (name, Lies { length, in_hand, scheduled, rejected }) in here {
         let takers = GroupReport {
@@ -115,20 +121,8 @@ async fn report(
         let groups = has_takers.then_some(takers).into_iter().collect();
         // What somebody has in hand is still there, as in a topic.
         let partition = PartitionReport { partition: 0, length: length.saturating_add(in_hand), groups };
-        let report = reports
-            .entry(name)
-            .or_insert_with_key(|name| TopicReport { topic: name.clone(), ..TopicReport::default() });
-        report.dead = report.dead.saturating_add(rejected);
-        report.scheduled = report.scheduled.saturating_add(scheduled);
-        report.add(&partition);
-        let address = broker.info.address.clone();
-        report.brokers.push(TopicOnBroker {
-            address,
-            dead: rejected,
-            scheduled,
-            draining,
-            partitions: [partition].into(),
-        });
+        let (address, partitions) = (broker.info.address.clone(), [partition].into());
+        reports.push((name, TopicOnBroker { address, dead: rejected, scheduled, draining, partitions }));
     }
-    Ok(())
+    Ok(reports)
 }

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Admin, Broker, check, parse, words};
+use super::{Access, Admin, Broker, check, parse, words};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key;
@@ -17,16 +17,18 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] while it has consumers, unless `force` is set, and as [`topics`](Self::topics).
+    /// [`Error::InUse`] while it has consumers, unless `force` is set; [`Error::NoSuchBroker`] if the topic may
+    /// remain on an unavailable broker; and as [`topics`](Self::topics).
     pub async fn delete_topic(&self, topic: &str, force: bool) -> Result<Vec<(Endpoint, u64)>, Error> {
         check(topic)?;
-        let brokers = self.brokers();
-        self.unused(&brokers, topic, None, force).await?;
-        let mut deleted = Vec::new();
-        for broker in &brokers {
+        let mut scope = self.scope(Access::Change).await?;
+        self.unused(&mut scope, topic, None, force).await?;
+        let delete = |broker: Broker| async move {
             let keys = broker.delete_keys(&key::topic_pattern(topic), |name| key::is_of_topic(name, topic)).await?;
-            deleted.push((broker.info.address.clone(), keys));
-        }
+            Ok((broker.info.address, keys))
+        };
+        let deleted = scope.each(delete).await?;
+        scope.require_all()?;
         Ok(deleted)
     }
 }

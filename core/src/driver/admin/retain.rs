@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Admin, Broker, check, words};
+use super::{Access, Admin, Broker, check, words};
 use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
@@ -32,12 +32,11 @@ impl Admin {
     /// As [`topics`](Self::topics).
     pub async fn retention(&self, topic: &str) -> Result<Vec<(Endpoint, Option<Retention>)>, Error> {
         check(topic)?;
-        let mut found = Vec::new();
-        for broker in self.brokers() {
+        let read = |broker: Broker| async move {
             let ruling = broker.ruling(topic).await?;
-            found.push((broker.info.address.clone(), (ruling.version > 0).then_some(ruling.retention)));
-        }
-        Ok(found)
+            Ok((broker.info.address, (ruling.version > 0).then_some(ruling.retention)))
+        };
+        self.scope(Access::Read).await?.each(read).await
     }
 
     /// Says what is kept of a topic's messages, on every broker that is ready, whatever services state; those that trim
@@ -48,19 +47,23 @@ impl Admin {
     /// As [`topics`](Self::topics). Run it again: brokers that were told keep to it.
     pub async fn retain(&self, topic: &str, retention: Retention) -> Result<Retained, Error> {
         check(topic)?;
-        let brokers = self.brokers();
-        let mut version = 1;
-        for broker in &brokers {
-            version = version.max(broker.ruling(topic).await?.version);
-        }
+        let mut scope = self.scope(Access::Change).await?;
+        let rulings = scope.each(|broker| async move { broker.ruling(topic).await }).await?;
+        let version = rulings.iter().fold(1, |version, ruling| ruling.version.max(version));
         // Above what services state.
         let ruling = Ruling { version: version.saturating_add(1), retention };
-        let mut result = Retained::default();
-        for broker in &brokers {
+        let trim = |broker: Broker| async move {
+            let mut part = Retained::default();
             for partition in 0..broker.count(topic).await?.used() {
-                broker.trim(topic, partition, ruling, &mut result).await?;
+                broker.trim(topic, partition, ruling, &mut part).await?;
             }
-            result.brokers.push(broker.info.address.clone());
+            Ok((broker.info.address, part))
+        };
+        let mut result = Retained::default();
+        for (address, part) in scope.each(trim).await? {
+            result.brokers.push(address);
+            result.removed = result.removed.saturating_add(part.removed);
+            result.dropped = result.dropped.saturating_add(part.dropped);
         }
         Ok(result)
     }
@@ -81,7 +84,7 @@ impl Broker {
         let eval =
             alloc::sync::Arc::new(Eval { script: Script::Trim, keys: keys.into(), args: rule.args(LIMIT, YOUNG_MS) });
         loop {
-            let reply = self.client.command(self.info.id, Command::Eval(eval.clone(), By::Sha1)).await?;
+            let reply = self.admin.client.command(self.info.id, Command::Eval(eval.clone(), By::Sha1)).await?;
             let trimmed = Trimmed::read(reply.view(), &mut Ruling::default());
             if let Trimmed::Removed { entries, dropped, .. } = trimmed {
                 result.removed = result.removed.saturating_add(entries);

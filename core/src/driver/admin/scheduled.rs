@@ -3,11 +3,11 @@
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Admin, Broker, check, parse, words};
-use crate::command::{Arg, By, Command, Eval};
+use super::paging::Lag;
+use super::{Access, Admin, Broker, check, parse, words};
+use crate::command::Arg;
 use crate::driver::client::Error;
 use crate::key;
 use crate::reply::{StreamId, View};
@@ -22,7 +22,7 @@ pub(super) struct Retries {
     /// In the retry stream, delivered and not settled.
     pub(super) pending: u64,
     /// … and not yet delivered.
-    pub(super) lag: u64,
+    pub(super) lag: Lag,
     /// The oldest of both.
     pub(super) oldest: Option<StreamId>,
 }
@@ -33,30 +33,35 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// When the name is none, or a broker does not answer, or not what its answer should be. Those that were cancelled
-    /// before the error are.
+    /// [`Error::NoSuchBroker`] if a message was not found and may be on an unavailable broker, and as
+    /// [`topics`](Self::topics). Messages found on the other brokers are cancelled all the same.
     pub async fn cancel(&self, topic: &str, messages: &[MessageId]) -> Result<u64, Error> {
         check(topic)?;
-        let mut cancelled = 0u64;
-        let ids: Vec<Arc<str>> = messages.iter().map(|id| format!("{id}").into()).collect();
-        for broker in self.brokers() {
-            for partition in broker.partitions_with_scheduled(topic).await? {
-                for chunk in ids.chunks(super::PAGE) {
-                    let bucket = key::delay_bucket(topic, partition);
-                    let mut args = alloc::vec![Arg::from(partition)];
-                    args.extend(chunk.iter().map(Arg::from));
-                    let keys = alloc::vec![bucket.items, bucket.bodies, bucket.index];
-                    let eval = Eval { script: Script::Cancel, keys, args };
-                    let taken = broker.read(Command::Eval(eval.into(), By::Sha1), parse::number).await?;
-                    cancelled = cancelled.saturating_add(taken);
-                }
-            }
+        let mut scope = self.scope(Access::Change).await?;
+        let cancelled =
+            scope.each(|broker| broker.cancel(topic, messages)).await?.into_iter().fold(0, u64::saturating_add);
+        if cancelled < messages.len() as u64 {
+            scope.require_all()?;
         }
         Ok(cancelled)
     }
 }
 
 impl Broker {
+    async fn cancel(self, topic: &str, messages: &[MessageId]) -> Result<u64, Error> {
+        let mut cancelled = 0u64;
+        for partition in self.partitions_with_scheduled(topic).await? {
+            let bucket = key::delay_bucket(topic, partition);
+            let keys = [bucket.items, bucket.bodies, bucket.index];
+            for chunk in messages.chunks(super::PAGE) {
+                let mut args = alloc::vec![Arg::from(partition)];
+                args.extend(chunk.iter().map(|id| Arg::Text(format!("{id}").into())));
+                cancelled = cancelled.saturating_add(self.eval(Script::Cancel, &keys, args, parse::number).await?);
+            }
+        }
+        Ok(cancelled)
+    }
+
     /// How many scheduled messages of a topic wait here.
     pub(super) async fn scheduled(&self, topic: &str) -> Result<u64, Error> {
         let mut count = 0u64;
@@ -98,13 +103,11 @@ impl Broker {
         }
         let groups = self.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await?;
         let Some(its) = groups.into_iter().find(|its| its.name == group) else {
-            return Ok(Retries { waiting, lag: length, ..Retries::default() });
+            return Ok(Retries { waiting, lag: Lag { entries: length, ..Lag::default() }, ..Retries::default() });
         };
-        let next = self.range(&stream, Some(its.last), StreamId::MAX, 1).await?;
-        let lag = self.lag(&stream, length, &its, !next.is_empty()).await?;
-        let next = (!next.is_empty()).then(|| next.id(0));
+        let lag = self.lag(&stream, length, &its).await?;
         let pending = if its.pending > 0 { self.oldest_pending(&stream, group).await? } else { None };
-        let oldest = pending.into_iter().chain(next).min();
+        let oldest = pending.into_iter().chain(lag.first).min();
         Ok(Retries { waiting, pending: its.pending, lag, oldest })
     }
 }

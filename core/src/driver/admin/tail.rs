@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::dead::{headers, id};
-use super::{Admin, Broker, PAGE, check, parse, words};
-use crate::command::{By, Command, Eval};
+use super::scope::{cause, is_outage, join_all};
+use super::{Access, Admin, Broker, PAGE, check, parse};
+use crate::command::Command;
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -44,11 +45,18 @@ pub struct Tail {
     admin: Admin,
     topic: String,
     start: Start,
-    /// The last entry seen of each partition, by broker: one that comes back is looked at from where it was left.
-    places: BTreeMap<String, Vec<StreamId>>,
-    /// Brokers that are met from now on came later.
-    begun: bool,
-    /// Not yet handed out: whoever waits may stop in the middle.
+    /// By address, so that a broker that returns is read from where it was left.
+    cursors: BTreeMap<String, Cursor>,
+}
+
+/// The position of a tail on one broker.
+#[derive(Debug, Default)]
+struct Cursor {
+    /// The last entry read from each partition.
+    last: Vec<StreamId>,
+    /// The partition that the next read starts with, so that a busy one cannot use up every page.
+    first: usize,
+    /// Messages read but not yet returned. They survive a cancelled call.
     seen: Vec<Seen>,
 }
 
@@ -57,27 +65,26 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// When the name is none, or a broker does not answer, or not what its answer should be.
+    /// When the name is invalid, [no broker is available](Admin#unavailable-brokers), or a broker refuses a command.
     pub async fn peek(&self, topic: &str, most: usize) -> Result<Vec<Seen>, Error> {
         check(topic)?;
-        let mut seen = Vec::new();
-        for broker in self.brokers() {
+        let peek = |broker: Broker| async move {
+            let mut seen = Vec::new();
             for partition in 0..broker.count(topic).await?.used() {
-                let stream = key::partition(topic, partition);
-                let mut after = None;
-                let mut left = most;
+                let (stream, mut after, mut left) = (key::partition(topic, partition), StreamId::MIN, most);
                 while left > 0 {
                     let page = broker.range(&stream, after, StreamId::MAX, left.min(PAGE)).await?;
-                    seen.extend((0..page.len()).map(|at| Seen::read(&page, at, partition, &broker.info.address)));
-                    if page.len() < left.min(PAGE) {
-                        break;
-                    }
-                    left -= page.len();
-                    after = Some(page.id(page.len() - 1));
+                    seen.extend(
+                        (0..page.entries.len())
+                            .map(|at| Seen::read(&page.entries, at, partition, &broker.info.address)),
+                    );
+                    let Some(last) = page.last().filter(|_| page.more) else { break };
+                    (after, left) = (last, left.saturating_sub(page.entries.len()));
                 }
             }
-        }
-        Ok(seen)
+            Ok(seen)
+        };
+        Ok(self.scope(Access::Read).await?.each(peek).await?.into_iter().flatten().collect())
     }
 
     /// Follows a topic over all brokers without consuming it: from the oldest message still there, or from now on.
@@ -87,84 +94,78 @@ impl Admin {
     /// As [`peek`](Self::peek).
     pub async fn tail(&self, topic: &str, start: Start) -> Result<Tail, Error> {
         check(topic)?;
-        let (admin, places) = (self.clone(), BTreeMap::new());
-        let mut tail = Tail { admin, topic: topic.into(), start, places, begun: false, seen: Vec::new() };
-        for broker in self.brokers() {
-            tail.visit(&broker).await?;
-        }
-        tail.begun = true;
-        Ok(tail)
+        let open = |broker: Broker| async move {
+            let mut cursor = Cursor::default();
+            if start == Start::Now {
+                let partitions = broker.count(topic).await?.used();
+                let keys: Vec<Key> = (0..partitions).map(|i| key::partition(topic, i)).collect();
+                cursor.last = broker.eval(Script::Tail, &keys, Vec::new(), parse::ids).await?;
+            }
+            Ok((broker.info.address.to_string(), cursor))
+        };
+        let cursors = self.scope(Access::Read).await?.each(open).await?.into_iter().collect();
+        Ok(Tail { admin: self.clone(), topic: topic.into(), start, cursors })
     }
 }
 
 impl Tail {
-    /// What has come since the last call, in the order of its entries; nothing if nothing has. It does not wait: ask again
-    /// at once while something comes, and after a moment when nothing did.
+    /// The next stored messages, sorted by entry id: at most 1 MiB plus one message per broker. Does not wait for messages,
+    /// so call it again at once after a non-empty result, and after a pause otherwise.
     ///
-    /// A broker that does not answer is passed over, and asked again with the next call.
+    /// A broker that fails is recorded in [`Admin::take_coverage`] and read again by the next call.
     ///
     /// # Errors
     ///
-    /// When the client was closed.
+    /// When no broker becomes ready within `timing.send_init`, every broker refuses the read, or the client was closed. The
+    /// tail keeps its position after an error.
     pub async fn next(&mut self) -> Result<Vec<Seen>, Error> {
-        for broker in self.admin.brokers() {
-            match self.look(&broker).await {
-                Err(Error::Op(_) | Error::Rejected(_)) => {}
-                other => other?,
+        let mut scope = self.admin.scope(Access::Read).await?;
+        let brokers: BTreeMap<String, Broker> =
+            scope.brokers().iter().map(|broker| (broker.info.address.to_string(), broker.clone())).collect();
+        for address in brokers.keys() {
+            self.cursors.entry(address.clone()).or_default();
+        }
+        let mut reads = Vec::new();
+        for (address, cursor) in &mut self.cursors {
+            if let Some(broker) = brokers.get(address) {
+                reads.push(cursor.read(broker, &self.topic, self.start));
             }
         }
-        let mut seen = core::mem::take(&mut self.seen);
+        let results = join_all(reads).await;
+        let all_refused = results.iter().all(|result| result.as_ref().is_err_and(|error| !is_outage(error)));
+        for (broker, result) in brokers.values().zip(results) {
+            match result {
+                Err(error) if !all_refused => scope.miss(&broker.info, &cause(&error)),
+                Err(error) => return Err(error),
+                Ok(()) => scope.reached(&broker.info),
+            }
+        }
+        let mut seen: Vec<Seen> = self.cursors.values_mut().flat_map(|cursor| cursor.seen.drain(..)).collect();
         seen.sort_by_key(|message| message.entry);
         Ok(seen)
     }
+}
 
-    async fn look(&mut self, broker: &Broker) -> Result<(), Error> {
-        self.visit(broker).await?;
-        let Some(places) = self.places.get_mut(&broker.info.address.to_string()) else { return Ok(()) };
-        let streams: Vec<Key> = (0u32..).zip(&*places).map(|(i, _)| key::partition(&self.topic, i)).collect();
-        let (count, after): (String, Vec<String>) =
-            (PAGE.to_string(), places.iter().map(ToString::to_string).collect());
-        let read = ["XREAD", "COUNT", &count, "STREAMS"].into_iter();
-        let read = read.chain(streams.iter().map(Key::as_str)).chain(after.iter().map(String::as_str));
-        let found = broker.read(words(read), parse::streams).await?;
-        for at in 0..found.len() {
-            let name = found.stream_key(found.stream(at));
-            let partition = streams.iter().position(|stream| stream.as_str().as_bytes() == name);
-            let Some((place, partition)) = partition.and_then(|i| Some((places.get_mut(i)?, u32::try_from(i).ok()?)))
-            else {
-                continue;
-            };
-            *place = found.id(at).max(*place);
-            self.seen.push(Seen::read(&found, at, partition, &broker.info.address));
+impl Cursor {
+    async fn read(&mut self, broker: &Broker, topic: &str, start: Start) -> Result<(), Error> {
+        let partitions = self.last.len().max(broker.count(topic).await?.used() as usize);
+        let mut from = StreamId::MIN;
+        if self.last.is_empty() && start == Start::Now {
+            from.ms = broker.read(Command::Time, parse::time).await?.saturating_sub(MET_WITHIN_MS);
         }
-        Ok(())
-    }
-
-    /// Knows from where each partition of a broker is looked at.
-    async fn visit(&mut self, broker: &Broker) -> Result<(), Error> {
-        let partitions = usize::try_from(broker.count(&self.topic).await?.used()).unwrap_or(1);
-        let address = broker.info.address.to_string();
-        let known = self.places.get(&address).map(Vec::len);
-        if known.is_some_and(|known| known >= partitions) {
-            return Ok(());
+        // Partitions added by a growth contain only new messages.
+        self.last.resize(partitions, from);
+        let mut order: Vec<(u32, &mut StreamId)> = (0..).zip(&mut self.last).collect();
+        order.rotate_left(self.first);
+        let streams: Vec<(Key, StreamId)> = order.iter().map(|(i, last)| (key::partition(topic, *i), **last)).collect();
+        let pages = broker.ranges(&streams, StreamId::MAX, PAGE).await?;
+        self.first = (self.first + pages.len()) % partitions;
+        for ((partition, last), page) in order.into_iter().zip(pages) {
+            *last = page.last().unwrap_or(*last);
+            self.seen.extend(
+                (0..page.entries.len()).map(|at| Seen::read(&page.entries, at, partition, &broker.info.address)),
+            );
         }
-        let mut places = match (known, self.start, self.begun) {
-            // The topic has grown: what lies in its new partitions is new.
-            (Some(_), ..) | (None, Start::Oldest, _) => alloc::vec![StreamId::MIN; partitions],
-            (None, Start::Now, false) => {
-                let keys = (0u32..).take(partitions).map(|i| key::partition(&self.topic, i)).collect();
-                let eval = Eval { script: Script::Tail, keys, args: Vec::new() };
-                broker.read(Command::Eval(eval.into(), By::Sha1), parse::ids).await?
-            }
-            (None, Start::Now, true) => {
-                let now_ms = broker.read(Command::Time, parse::time).await?;
-                alloc::vec![StreamId { ms: now_ms.saturating_sub(MET_WITHIN_MS), seq: 0 }; partitions]
-            }
-        };
-        if let Some(before) = self.places.get(&address) {
-            places.splice(..before.len(), before.iter().copied());
-        }
-        self.places.insert(address, places);
         Ok(())
     }
 }

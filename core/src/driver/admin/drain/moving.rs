@@ -1,245 +1,320 @@
-//! Bringing to other brokers what nobody will consume in time.
+//! Moving the messages that no consumer will handle soon to other brokers.
 //!
-//! What a group has not done with goes to the retry stream of that group, where no other group sees it. What everybody is to
-//! see, or nobody has asked for yet, keeps its kind. Whoever moves takes messages as a consumer does, so that a consumer that
-//! comes back meanwhile handles none of them beside it.
+//! A backlog is taken the way a consumer takes it, so a consumer that returns meanwhile does not handle the same entries.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
+use super::container::{Container, Item, MOVER, Skipped};
+use super::inventory::{Inventory, Topic};
+use super::queues::Queue;
+use super::targets::{Failures, Targets, is_full};
 use super::{Broker, Drain};
-use crate::command::{Arg, By, Command, Eval};
-use crate::driver::admin::{parse, words};
+use crate::command::Arg;
+use crate::diagnostic::Diagnostic;
+use crate::driver::admin::scope::{cause, is_outage};
+use crate::driver::admin::{GroupReport, PAGE, parse, words};
 use crate::driver::client::Error;
-use crate::key::{self, Bucket, Key};
-use crate::reply::{Entries, ErrorClass, Reply, StreamId, View};
+use crate::key::{self, Key};
+use crate::op::OpError;
+use crate::reply::{Reply, View};
 use crate::script::Script;
 use crate::topic::partitions::registrations;
 
-/// Messages and bytes of one step.
-const PAGE: u32 = 100;
-const PAGE_BYTES: u32 = 1 << 20;
-/// Messages that are moved as they are, at a time: no script counts their bytes.
-pub(super) const FEW: usize = 10;
-/// Messages of one call, so that its caller can tell how it goes.
-const MOST: u64 = 2_000;
-/// What is due sooner is left to those who consume: they may be moving it this moment.
-const MARGIN_MS: u32 = 5_000;
-/// The consumer that takes what is moved. Anybody may claim from it when it has died.
-const MOVER: &str = "@drain";
-
-/// Something that waits for its time.
-struct Waiting {
-    item: Bytes,
-    left_ms: i64,
-    fields: Vec<Bytes>,
-}
+/// Messages per call, so that the caller can report progress.
+const BUDGET: u64 = 2_000;
+/// Further messages per unit of [`Inventory::cost`]. Every call takes an inventory, so a fixed budget would make a drain
+/// quadratic in the number of topics.
+const BUDGET_PER_KEY: u64 = 500;
+/// After this many refused oversized messages of one topic or queue, the targets are assumed to be full.
+const REFUSALS: usize = 16;
+/// The interval and number of checks whether a target has recovered from an oversized message.
+const RECOVERY_PAUSE: Duration = Duration::from_millis(250);
+const RECOVERY_CHECKS: u32 = 20;
 
 impl Drain {
-    /// Moves messages to other brokers that nobody here will consume soon: the backlog of groups without living consumers,
-    /// messages of topics without groups, scheduled messages, retries that are not due, and dead letters. At most some
-    /// thousands at a time; 0 when there is nothing to move. The backlog of a group that is none of Flota's stays: whoever reads
-    /// for it knows nothing of the streams where moved messages lie.
+    /// Moves the messages that will not be consumed here soon to other brokers: the backlog of groups and list queues without
+    /// consumers, topics without groups, scheduled messages, retries that are not due, and dead letters. The backlog of a group
+    /// that Flota did not create stays, because its consumers do not read retry streams.
+    ///
+    /// Returns the number of messages moved; call it again until that is 0. One call moves a few thousand messages, or more
+    /// on a broker with many keys. The messages of one key go to one broker, in order.
     ///
     /// # Errors
     ///
-    /// When a broker does not answer, or none of the others has memory left. Nothing is lost: what was not moved is here, and
-    /// what was being moved may be at both places.
+    /// When nothing could be moved because a broker is unavailable, full or refuses a message. A key that is partly moved
+    /// waits for its target; a new [`Drain`] sends the rest elsewhere. No message is lost, but the last page may be duplicated.
     pub async fn move_idle(&self) -> Result<u64, Error> {
-        let source = self.source()?;
-        let mut targets = Targets { brokers: self.targets().await?, next: 0 };
-        if targets.brokers.is_empty() {
-            return Err(Error::LastBroker(self.address.clone()));
-        }
-        let name = |reply: &Reply| Some(String::from(reply.view().as_str().unwrap_or_default()));
-        let store = source.read(Command::ReadStore, name).await?;
-        let (now_ms, mut moved) = (source.now_ms().await?, 0u64);
-        for (topic, partitions) in self.topics(&source).await? {
-            let reports = source.reports(&topic, &partitions, now_ms).await?;
-            let live = source.live_groups(&topic, &reports).await?;
-            let mut step =
-                Step { source: &source, topic: &topic, targets: &mut targets, store: &store, told: Vec::new(), moved };
-            for report in &reports {
-                let partition = report.partition;
-                if report.groups.is_empty() {
-                    step.stream(&key::partition(&topic, partition)).await?;
-                }
-                for group in &report.groups {
-                    let has_backlog = group.pending.saturating_add(group.lag) > 0;
-                    if has_backlog && !live.contains(&group.group) && source.is_registered(&topic, &group.group).await?
-                    {
-                        step.backlog(partition, &group.group, group.pending).await?;
-                    }
-                    if group.retrying > 0 {
-                        let bucket = key::retry_bucket(&topic, partition, &group.group);
-                        step.bucket(&bucket, partition, live.contains(&group.group)).await?;
-                    }
-                }
-            }
-            let is_read = source.is_read(&topic).await?;
-            for partition in source.partitions_with_scheduled(&topic).await? {
-                step.bucket(&key::delay_bucket(&topic, partition), partition, is_read).await?;
-            }
-            step.stream(&key::dead_letters(&topic)).await?;
-            moved = step.moved;
-            if moved >= MOST {
-                return Ok(moved);
+        let source = self.source().await?;
+        let targets = Targets::find(self, &source).await?;
+        let (store, now_ms) = (source.store().await?, source.now_ms().await?);
+        let inventory = Inventory::take(&source, &self.prefixes, now_ms).await?;
+        let mut mover = Mover {
+            drain: self,
+            source: &source,
+            store: &store,
+            now_ms,
+            targets,
+            failed: Failures::new(),
+            current: Current::default(),
+            budget: BUDGET.saturating_add(inventory.cost.saturating_mul(BUDGET_PER_KEY)),
+            moved: 0,
+            error: None,
+        };
+        for (name, topic) in &inventory.topics {
+            mover.current = Current { name, ..Current::default() };
+            let result = mover.topic(topic).await;
+            mover.defer(result);
+            if mover.moved >= mover.budget {
+                return Ok(mover.moved);
             }
         }
-        Ok(moved + source.move_queues(&mut targets).await?)
+        // A queue is moved in one call, so that it stays together on one target.
+        mover.budget = u64::MAX;
+        for (name, queue) in &inventory.queues.found {
+            mover.current = Current { name, ..Current::default() };
+            let result = mover.queue(queue).await;
+            mover.defer(result);
+        }
+        mover.error.filter(|_| mover.moved == 0).map_or(Ok(mover.moved), Err)
     }
 }
 
-/// The other brokers, in turn.
-pub(super) struct Targets {
-    brokers: Vec<Broker>,
-    next: usize,
-}
-
-/// One topic on its way.
-struct Step<'a> {
+/// The state of one call of [`Drain::move_idle`].
+struct Mover<'a> {
+    drain: &'a Drain,
     source: &'a Broker,
-    topic: &'a str,
-    targets: &'a mut Targets,
-    /// The name of the data set that is left.
     store: &'a str,
-    /// Targets that have been told of the topic and its groups.
-    told: Vec<usize>,
+    now_ms: u64,
+    targets: Targets,
+    /// Targets that are full or unavailable.
+    failed: Failures,
+    current: Current<'a>,
+    budget: u64,
     moved: u64,
+    /// The first failure. It does not stop the other topics and queues.
+    error: Option<Error>,
 }
 
-impl Targets {
-    /// Gives something to the next broker that has room for it. `command` is told the broker's clock.
-    pub(super) async fn give(&mut self, queue: &str, command: impl Fn(u64) -> Command) -> Result<(), Error> {
-        for _ in 0..self.brokers.len() {
-            let at = self.next % self.brokers.len();
-            self.next = at + 1;
-            let Some(target) = self.brokers.get(at) else { break };
-            let now_ms = target.now_ms().await?;
-            match target.read(command(now_ms), |_| Some(())).await {
-                Err(Error::Op(crate::op::OpError::Refused(why))) if why.error.class() == ErrorClass::Oom => {}
-                other => return other,
-            }
-        }
-        Err(Error::NoRoom(queue.into()))
+/// The topic or queue being moved.
+#[derive(Default)]
+struct Current<'a> {
+    name: &'a str,
+    /// Targets on which the topic has been registered.
+    registered: BTreeSet<usize>,
+    /// The keys of oversized messages that no target accepted. Later messages of these keys must not overtake them.
+    refused: Vec<Option<u64>>,
+}
+
+impl Mover<'_> {
+    fn defer(&mut self, result: Result<(), Error>) {
+        self.error = self.error.take().or(result.err());
     }
-}
 
-impl Step<'_> {
-    /// What a group has not done with, from the partition and from its retry stream.
-    async fn backlog(&mut self, partition: u32, group: &str, pending: u64) -> Result<(), Error> {
-        let to = key::retry_stream(self.topic, partition, group);
-        let name = Arg::Text(group.into());
-        for from in [key::partition(self.topic, partition), to.clone()] {
-            // What is pending and was removed makes pages without anything.
-            let mut empty = pending / u64::from(PAGE);
-            while self.moved < MOST {
-                let args = [name.clone(), MOVER.into(), PAGE.into(), super::SILENT_MS.into(), PAGE_BYTES.into()];
-                let page = self.source.eval(Script::Take, [from.clone()], args, parse::range).await?;
-                if page.is_empty() {
-                    let Some(left) = empty.checked_sub(1) else { break };
-                    empty = left;
-                    continue;
+    async fn topic(&mut self, topic: &Topic) -> Result<(), Error> {
+        let (source, store, name) = (self.source, self.store, self.current.name);
+        let reports = source.reports(name, &topic.unfinished, self.now_ms).await?;
+        let live = source.live_groups(name, topic, &reports).await?;
+        for report in &reports {
+            let partition = report.partition;
+            if report.groups.is_empty() {
+                self.transfer(Container::Stream(&key::partition(name, partition))).await?;
+            }
+            for group in &report.groups {
+                let has_consumer = live.contains(&group.group);
+                let has_backlog = group.pending.saturating_add(group.lag) > 0;
+                if has_backlog && !has_consumer && source.is_registered(name, &group.group).await? {
+                    let result = self.backlog(partition, group).await;
+                    self.defer(result);
                 }
-                self.put(&to, group, &page).await?;
-                let ids = ids(&page);
-                let command = ["XACK", from.as_str(), group].into_iter().chain(ids.iter().map(String::as_str));
-                self.source.read(words(command), parse::number).await?;
-                self.moved += page.len() as u64;
+                if group.retrying > 0 {
+                    let bucket = &key::retry_bucket(name, partition, &group.group);
+                    self.transfer(Container::Bucket { bucket, partition, has_consumer, store }).await?;
+                }
             }
-            let names = [name.clone(), MOVER.into()];
-            self.source.eval(Script::Leave, [from], names, |_| Some(())).await?;
+        }
+        if topic.has_scheduled {
+            let has_consumer = source.is_read(name, topic).await?;
+            for partition in source.partitions_with_scheduled(name).await? {
+                let bucket = &key::delay_bucket(name, partition);
+                self.transfer(Container::Bucket { bucket, partition, has_consumer, store }).await?;
+            }
+        }
+        if topic.dead > 0 {
+            self.transfer(Container::Stream(&key::dead_letters(name))).await?;
         }
         Ok(())
     }
 
-    /// Everything in a stream that nobody has a claim to, as it is.
-    async fn stream(&mut self, stream: &Key) -> Result<(), Error> {
-        while self.moved < MOST {
-            let page = self.source.range(stream, None, StreamId::MAX, FEW).await?;
+    async fn backlog(&mut self, partition: u32, report: &GroupReport) -> Result<(), Error> {
+        let (topic, group) = (self.current.name, report.group.as_str());
+        let to = &key::retry_stream(topic, partition, group);
+        // The retry stream comes first: its entries are older, and may be the backlog of an earlier drain.
+        let streams = [to.clone(), key::partition(topic, partition)];
+        for from in &streams {
+            self.transfer(Container::Backlog { from, to, group, pending: report.pending }).await?;
+        }
+        self.source.eval(Script::Leave, &streams, [Arg::Text(group.into()), MOVER.into()].into(), parse::any).await
+    }
+
+    async fn queue(&mut self, queue: &Queue) -> Result<(), Error> {
+        let Some(spec) = &queue.spec else { return Ok(()) };
+        self.targets.rotate();
+        if queue.counts.rejected > 0 {
+            self.transfer(Container::List(&spec.rejected())).await?;
+        }
+        if queue.has_consumer {
+            return Ok(());
+        }
+        // Expired leases return to the front of the queue, newest first, which restores their order.
+        let expired: Vec<Key> = queue
+            .leases
+            .iter()
+            .rev()
+            .filter(|(_, until_ms)| *until_ms <= self.now_ms)
+            .map(|(key, _)| key.clone())
+            .collect();
+        for leases in expired.chunks(PAGE) {
+            let keys = [core::slice::from_ref(spec.queue()), leases].concat();
+            self.source.eval(Script::ListBack, &keys, Vec::new(), parse::any).await?;
+        }
+        if queue.counts.length > 0 || !expired.is_empty() {
+            self.transfer(Container::List(spec.queue())).await?;
+        }
+        if queue.counts.scheduled > 0 {
+            self.transfer(Container::Delayed(spec.delayed())).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the messages of a container, oldest first, until it is empty or the budget is spent.
+    async fn transfer(&mut self, container: Container<'_>) -> Result<(), Error> {
+        let mut skipped = Skipped::default();
+        while self.moved < self.budget && self.current.refused.len() < REFUSALS {
+            // Reading a backlog counts as a delivery, so first check that a target is left.
+            self.pick(None, &self.failed)?;
+            let page = container.read(self.source, &skipped).await?;
             if page.is_empty() {
                 break;
             }
-            self.put(stream, "", &page).await?;
-            let ids = ids(&page);
-            let command = ["XDEL", stream.as_str()].into_iter().chain(ids.iter().map(String::as_str));
-            self.source.read(words(command), parse::number).await?;
-            self.moved += page.len() as u64;
-        }
-        Ok(())
-    }
-
-    /// What waits for its time. An item has one name for ever, so that a copy made before is not made again.
-    async fn bucket(&mut self, bucket: &Bucket, partition: u32, others_move: bool) -> Result<(), Error> {
-        let from: Arg = if others_move { MARGIN_MS.into() } else { "-".into() };
-        while self.moved < MOST {
-            let keys = [bucket.items.clone(), bucket.bodies.clone()];
-            let args = [from.clone(), PAGE.into(), PAGE_BYTES.into()];
-            let page = self.source.eval(Script::Waits, keys, args, waiting).await?;
-            if page.is_empty() {
-                break;
+            let mut batch = Vec::new();
+            for item in page {
+                if item.key.is_some() && self.current.refused.contains(&item.key) {
+                    skipped.add(&item);
+                } else if item.is_oversized() {
+                    self.move_batch(container, core::mem::take(&mut batch)).await?;
+                    if !self.move_oversized(container, &item).await? {
+                        skipped.add(&item);
+                    }
+                } else {
+                    batch.push(item);
+                }
             }
-            for waits in page {
-                // An item that is named for an entry is named for its data set, too: others have entries of the same id.
-                let item = match waits.item.iter().position(|byte| *byte == b':') {
-                    Some(1) => Bytes::from([self.store.as_bytes(), b"/", &waits.item].concat()),
-                    _ => waits.item.clone(),
-                };
-                let args = [partition.into(), Arg::Bytes(item), Arg::Int(waits.left_ms)];
-                let args: Vec<Arg> = args.into_iter().chain(waits.fields.into_iter().map(Arg::Bytes)).collect();
-                let keys = [&bucket.items, &bucket.bodies, &bucket.index].map(Key::clone);
-                self.hand_over(Script::Schedule, &keys, &args).await?;
-                let args = [partition.into(), Arg::Bytes(waits.item)];
-                self.source.eval(Script::Cancel, keys, args, parse::number).await?;
-                self.moved += 1;
+            self.move_batch(container, batch).await?;
+            if !container.is_of_queue() {
+                self.targets.rotate();
             }
         }
         Ok(())
     }
 
-    async fn put(&mut self, stream: &Key, group: &str, page: &Entries) -> Result<(), Error> {
-        let mut args = alloc::vec![Arg::Text(group.into())];
-        for at in 0..page.len() {
-            let fields: Vec<Arg> = page
-                .fields(at)
-                .flat_map(|(name, value)| [name, value])
-                .map(|text| Arg::Bytes(Bytes::copy_from_slice(text)))
-                .collect();
-            args.push(Arg::Int(i64::try_from(fields.len()).unwrap_or(0)));
-            args.extend(fields);
-        }
-        self.hand_over(Script::Put, core::slice::from_ref(stream), &args).await
-    }
-
-    /// Gives something to the next broker that has room for it.
-    async fn hand_over(&mut self, script: Script, keys: &[Key], args: &[Arg]) -> Result<(), Error> {
-        let mut refused = None;
-        for _ in 0..self.targets.brokers.len() {
-            let at = self.targets.next % self.targets.brokers.len();
-            self.targets.next = at + 1;
-            let Some(target) = self.targets.brokers.get(at) else { break };
-            if !self.told.contains(&at) {
-                self.source.introduce(self.topic, target).await?;
-                self.told.push(at);
-            }
-            match target.eval(script, keys.iter().cloned(), args.iter().cloned(), |reply| Some(is_oom(reply))).await {
-                Ok(false) => return Ok(()),
-                Ok(true) => {}
-                Err(Error::Op(crate::op::OpError::Refused(why))) if why.error.class() == ErrorClass::Oom => {
-                    refused = Some(Error::Op(crate::op::OpError::Refused(why)));
+    /// Moves messages with one write per target. Each iteration places a message or excludes a target.
+    async fn move_batch(&mut self, container: Container<'_>, mut items: Vec<Item>) -> Result<(), Error> {
+        while let Some(first) = items.first() {
+            let index = self.pick(first.key, &self.failed)?;
+            let batch: Vec<Item>;
+            (batch, items) = items.into_iter().partition(|item| self.pick(item.key, &self.failed) == Ok(index));
+            match self.copy(container, index, &batch).await {
+                Ok(()) => self.remove(container, &batch).await?,
+                Err(error) if is_full(&error) || is_outage(&error) => {
+                    self.exclude(index, error);
+                    items.extend(batch);
                 }
                 Err(error) => return Err(error),
             }
         }
-        Err(refused.unwrap_or_else(|| Error::NoRoom(self.topic.into())))
+        Ok(())
+    }
+
+    /// Returns false if no target accepts the message. The targets remain in use for smaller ones.
+    async fn move_oversized(&mut self, container: Container<'_>, item: &Item) -> Result<bool, Error> {
+        let (items, mut failed) = (core::slice::from_ref(item), self.failed.clone());
+        let error = loop {
+            let index = match self.pick(item.key, &failed) {
+                Ok(index) => index,
+                Err(error) => break error,
+            };
+            let Err(error) = self.copy(container, index, items).await else {
+                return self.remove(container, items).await.map(|()| true);
+            };
+            if !self.targets.at(index).broker.recovers().await? {
+                self.exclude(index, error.clone());
+            }
+            failed.insert(index, error);
+        };
+        let message = format!("cannot move an oversized message of {}: {}", self.current.name, cause(&error));
+        let diagnostic = Diagnostic::warning("drain_message_refused", message).with_broker(self.drain.address.clone());
+        self.drain.warn(
+            diagnostic
+                .with_remedy("consume the message, or raise maxmemory or proto-max-bulk-len on the other brokers"),
+        );
+        self.current.refused.push(item.key);
+        self.defer(Err(error));
+        Ok(false)
+    }
+
+    fn exclude(&mut self, index: usize, error: Error) {
+        let address = &self.targets.at(index).broker.info.address;
+        let message = format!("cannot move messages to {address}: {}", cause(&error));
+        let remedy = "to keep the order of partly moved keys, restore this broker before restarting the drain";
+        self.drain
+            .warn(Diagnostic::warning("drain_target_failed", message).with_broker(address.clone()).with_remedy(remedy));
+        self.failed.insert(index, error);
+    }
+
+    fn pick(&self, key: Option<u64>, failed: &Failures) -> Result<usize, Error> {
+        self.targets.pick(self.current.name, key, &self.drain.history.lock(), failed)
+    }
+
+    async fn copy(&mut self, container: Container<'_>, index: usize, items: &[Item]) -> Result<(), Error> {
+        let (target, name) = (self.targets.at(index), self.current.name);
+        if !container.is_of_queue() && !self.current.registered.contains(&index) {
+            self.source.introduce(name, &target.broker).await?;
+            self.current.registered.insert(index);
+        }
+        let result = container.write(&target.broker, target.offset_ms, items).await;
+        // A write without a reply may have been executed.
+        if matches!(result, Ok(()) | Err(Error::Op(OpError::Ambiguous(_)))) {
+            self.drain.history.lock().pin(name, items.iter().filter_map(|item| item.key), target);
+        }
+        result
+    }
+
+    async fn remove(&mut self, container: Container<'_>, items: &[Item]) -> Result<(), Error> {
+        container.remove(self.source, items).await?;
+        self.moved += items.len() as u64;
+        Ok(())
     }
 }
 
 impl Broker {
-    /// Tells another broker of a topic and its groups, as whoever sends does.
+    /// Waits until the broker accepts writes again after refusing an oversized message. The enlarged query buffer counts
+    /// against `maxmemory` until the server shrinks it, and a value above `proto-max-bulk-len` closes the connection.
+    async fn recovers(&self) -> Result<bool, Error> {
+        for _ in 0..RECOVERY_CHECKS {
+            self.admin.wait(RECOVERY_PAUSE, |_| false).await?;
+            if self.read(words(["SET", key::nothing().as_str(), "", "XX"]), parse::any).await.is_ok() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Registers a topic and its groups on another broker, as a producer does.
     async fn introduce(&self, topic: &str, to: &Self) -> Result<(), Error> {
         let groups = key::groups(topic);
         let count = self.count(topic).await?;
@@ -250,7 +325,7 @@ impl Broker {
         let streams: Vec<Key> = (0..count.used()).map(|i| key::partition(topic, i)).collect();
         let args: Vec<Arg> = count.args().into_iter().chain(registry.into_iter().map(Arg::Bytes)).collect();
         for (keys, args) in registrations(topic, &streams, &args) {
-            to.eval(Script::Ensure, keys, args, |_| Some(())).await?;
+            to.eval(Script::Ensure, &keys, args, parse::any).await?;
         }
         Ok(())
     }
@@ -262,8 +337,8 @@ impl Broker {
     }
 
     /// Whether anybody consumes a topic, and so moves what is due.
-    pub(super) async fn is_read(&self, topic: &str) -> Result<bool, Error> {
-        if !self.asking(topic).await?.is_empty() {
+    pub(super) async fn is_read(&self, topic: &str, found: &Topic) -> Result<bool, Error> {
+        if !found.connected.is_empty() {
             return Ok(true);
         }
         let stream = key::partition(topic, 0);
@@ -277,33 +352,4 @@ impl Broker {
         }
         Ok(false)
     }
-
-    async fn eval<T>(
-        &self,
-        script: Script,
-        keys: impl IntoIterator<Item = Key>,
-        args: impl IntoIterator<Item = Arg>,
-        parse: impl FnOnce(&Reply) -> Option<T>,
-    ) -> Result<T, Error> {
-        let eval = Eval { script, keys: keys.into_iter().collect(), args: args.into_iter().collect() };
-        self.read(Command::Eval(eval.into(), By::Sha1), parse).await
-    }
-}
-
-fn ids(page: &Entries) -> Vec<String> {
-    (0..page.len()).map(|at| format!("{}", page.id(at))).collect()
-}
-
-fn is_oom(reply: &Reply) -> bool {
-    reply.view().items().and_then(|mut items| items.next()).and_then(View::as_str) == Some("oom")
-}
-
-/// `{item, ms left, fields}` for each.
-fn waiting(reply: &Reply) -> Option<Vec<Waiting>> {
-    let one = |view: View<'_>| {
-        let mut parts = view.items()?;
-        let (item, left_ms) = (parts.next()?.slice()?, parts.next()?.as_int()?);
-        Some(Waiting { item, left_ms, fields: parts.next()?.items()?.filter_map(View::slice).collect() })
-    };
-    reply.view().items()?.map(one).collect()
 }

@@ -1,119 +1,183 @@
-//! List queues on a broker that is being emptied, those with the usual prefix: what is left of them, and bringing it to
-//! other brokers.
+//! Recognizing list queues on a draining broker.
+//!
+//! Queues are not registered anywhere, and other applications may keep lists on the same server. A key belongs to a queue if
+//! it is named like one, and either has a known prefix or holds message envelopes.
 
-use alloc::collections::BTreeSet;
-use alloc::format;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
-use super::moving::{FEW, Targets};
-use super::{Broker, Drained, Left, LeftKind, SOON_MS, flat};
-use crate::command::Command;
-use crate::driver::admin::words;
+use super::inventory::Probe;
+use super::{Broker, Left, LeftKind, SOON_MS};
+use crate::driver::admin::PAGE;
+use crate::driver::admin::queues::Lies;
+use crate::driver::admin::scope::refusal;
 use crate::driver::client::Error;
 use crate::key::Key;
-use crate::list::{ListSpec, PREFIX};
-use crate::reply::{Reply, View};
+use crate::list::{Holds, ListSpec, PREFIX, parse_list};
+use crate::reply::ErrorClass;
 
-impl Broker {
-    /// Adds what is left of list queues.
-    pub(super) async fn look_at_queues(&self, now_ms: u64, now: &mut Drained) -> Result<(), Error> {
-        let here = self.queues(PREFIX, None).await?;
-        let takers = self.takers().await?;
-        for (name, lies) in here {
-            let is_taken = takers.contains(&name);
-            let is_soon =
-                self.last_due(&format!("{PREFIX}:{name}:delayed").into()).await? < now_ms.saturating_add(SOON_MS);
+/// The start of the keys that only Flota's list consumers write.
+const PRIVATE: &str = "streaming:mq:list:";
+/// Lists of requests and replies, which expire by themselves.
+const CALLS: [&str; 3] = ["req:", "chan:", "streaming:mq:"];
+
+/// The list queues of a broker.
+#[derive(Default)]
+pub(super) struct Queues {
+    /// By the key of the queue's main list.
+    pub(super) found: BTreeMap<String, Queue>,
+    /// Lists and delayed sets that do not appear to belong to a queue.
+    pub(super) unrecognized: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    /// `None` for a queue of another client under a name that Flota does not accept. It is counted but not moved.
+    pub(super) spec: Option<Arc<ListSpec>>,
+    pub(super) counts: Lies,
+    /// The lists that hold in-flight messages, each with the deadline of its lease.
+    pub(super) leases: Vec<(Key, u64)>,
+    pub(super) has_consumer: bool,
+}
+
+/// A key that is named like part of a queue.
+struct Candidate<'a> {
+    key: &'a str,
+    queue: &'a str,
+    /// `None` for the delayed set.
+    holds: Option<Holds>,
+}
+
+impl<'a> Candidate<'a> {
+    fn of_list(key: &'a str) -> Option<Self> {
+        let public = key.strip_prefix(PRIVATE).unwrap_or(key);
+        let (prefix, _) = public.split_once(':')?;
+        let (name, holds) = parse_list(key, prefix)?;
+        Some(Self { key, queue: public.get(..prefix.len() + 1 + name.len())?, holds: Some(holds) })
+    }
+
+    fn of_set(key: &'a str) -> Option<Self> {
+        Some(Self { key, queue: key.strip_suffix(":delayed").filter(|queue| queue.contains(':'))?, holds: None })
+    }
+
+    fn has_known_prefix(&self, prefixes: &[String]) -> bool {
+        self.key.starts_with(PRIVATE) || prefixes.iter().any(|prefix| name_under(prefix, self.queue).is_some())
+    }
+}
+
+impl Queues {
+    pub(super) async fn find(
+        broker: &Broker,
+        lists: &BTreeSet<String>,
+        sets: &BTreeSet<String>,
+        prefixes: &[String],
+    ) -> Result<Self, Error> {
+        let mut queues = Self::default();
+        let is_eligible = |key: &&String| key.starts_with(PRIVATE) || !CALLS.iter().any(|start| key.starts_with(start));
+        let mut candidates: Vec<_> = sets.iter().filter(is_eligible).filter_map(|key| Candidate::of_set(key)).collect();
+        for key in lists.iter().filter(is_eligible) {
+            match Candidate::of_list(key) {
+                Some(candidate) => candidates.push(candidate),
+                None => queues.unrecognized.push(key.clone()),
+            }
+        }
+        for page in candidates.chunks(PAGE) {
+            match probe(broker, page).await {
+                Ok(probes) => queues.add(page, &probes, prefixes),
+                // SCAN also lists keys that the ACL user may not read, and one of them fails the whole page.
+                Err(error) if is_denied(&error) => {
+                    for candidate in page {
+                        let single = core::slice::from_ref(candidate);
+                        match probe(broker, single).await {
+                            Err(error) if is_denied(&error) && !candidate.has_known_prefix(prefixes) => {
+                                queues.unrecognized.push(candidate.key.into());
+                            }
+                            probes => queues.add(single, &probes?, prefixes),
+                        }
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(queues)
+    }
+
+    fn add(&mut self, candidates: &[Candidate<'_>], probes: &[Probe], prefixes: &[String]) {
+        for (candidate, probe) in candidates.iter().zip(probes).filter(|(_, probe)| probe.length > 0) {
+            if !probe.matches && !candidate.has_known_prefix(prefixes) {
+                self.unrecognized.push(candidate.key.into());
+                continue;
+            }
+            let new = || Queue { spec: spec_of(candidate.queue), ..Queue::default() };
+            let queue = self.found.entry(candidate.queue.into()).or_insert_with(new);
+            let count = match candidate.holds {
+                None => &mut queue.counts.scheduled,
+                Some(Holds::Waiting) => &mut queue.counts.length,
+                Some(Holds::Rejected) => &mut queue.counts.rejected,
+                Some(Holds::InHand) => {
+                    let deadline_ms = candidate.key.rsplit(':').next().and_then(|ms| ms.parse::<u64>().ok());
+                    queue.leases.extend(deadline_ms.map(|ms| (candidate.key.into(), ms)));
+                    &mut queue.counts.in_hand
+                }
+            };
+            *count = count.saturating_add(probe.length);
+        }
+    }
+
+    /// Detects consumers by their connection names or, where `CLIENT LIST` is denied, by their leases.
+    pub(super) fn find_consumers(&mut self, connections: Option<&[(String, u32)]>, now_ms: u64) {
+        let Some(connections) = connections else {
+            for queue in self.found.values_mut() {
+                queue.has_consumer = queue.leases.iter().any(|(_, deadline_ms)| *deadline_ms > now_ms);
+            }
+            return;
+        };
+        for (name, _) in connections {
+            if let Some(queue) = name.rsplit_once(":reader:").and_then(|(key, _)| self.found.get_mut(key)) {
+                queue.has_consumer = true;
+            }
+        }
+    }
+
+    /// The messages that remain in the queues.
+    pub(super) async fn left(&self, broker: &Broker, now_ms: u64) -> Result<Vec<Left>, Error> {
+        let mut left = Vec::new();
+        for (key, Queue { counts, has_consumer, .. }) in &self.found {
+            let delayed = Key::from(alloc::format!("{key}:delayed"));
+            let is_soon = *has_consumer
+                && counts.scheduled > 0
+                && broker.last_due(&delayed).await? < now_ms.saturating_add(SOON_MS);
             for (kind, messages, consumed) in [
-                (LeftKind::Queue, lies.length.saturating_add(lies.in_hand), is_taken),
-                (LeftKind::Scheduled, lies.scheduled, is_taken && is_soon),
-                (LeftKind::Dead, lies.rejected, false),
+                (LeftKind::Queue, counts.length.saturating_add(counts.in_hand), *has_consumer),
+                (LeftKind::Scheduled, counts.scheduled, is_soon),
+                (LeftKind::Dead, counts.rejected, false),
             ] {
                 if messages > 0 {
-                    now.left.push(Left { topic: name.clone(), group: None, kind, messages, consumed });
+                    let topic = name_under(PREFIX, key).unwrap_or(key).into();
+                    left.push(Left { topic, group: None, kind, messages, consumed });
                 }
             }
         }
-        Ok(())
-    }
-
-    /// Moves what nobody takes: what waits in queues and for its time, and what was rejected. What a dead consumer held stays
-    /// until somebody consumes the queue. How many messages that were.
-    pub(super) async fn move_queues(&self, targets: &mut Targets) -> Result<u64, Error> {
-        let takers = self.takers().await?;
-        let mut moved = 0;
-        for name in self.queues(PREFIX, None).await?.into_keys() {
-            let Ok(list) = ListSpec::new(PREFIX, &name) else { continue };
-            moved += self.move_list(&list.rejected(), &name, targets).await?;
-            if !takers.contains(&name) {
-                moved += self.move_list(list.queue(), &name, targets).await?;
-                moved += self.move_scheduled(list.delayed(), &name, targets).await?;
-            }
-        }
-        Ok(moved)
-    }
-
-    /// The queues that somebody takes from, by the names of connections, as every client gives them.
-    async fn takers(&self) -> Result<BTreeSet<String>, Error> {
-        let queue = |word: &str| {
-            let name = word.strip_prefix("name=")?.strip_prefix(PREFIX)?.strip_prefix(':')?;
-            Some(String::from(name.rsplit_once(":reader:")?.0))
-        };
-        let names = |reply: &Reply| Some(reply.view().as_str()?.split_ascii_whitespace().filter_map(queue).collect());
-        self.read(words(["CLIENT", "LIST"]), names).await
-    }
-
-    /// Copies some, the oldest first, and removes them when they are there: whoever takes one meanwhile has it twice.
-    async fn move_list(&self, list: &Key, name: &str, targets: &mut Targets) -> Result<u64, Error> {
-        let mut moved = 0;
-        loop {
-            let oldest = words(["LRANGE", list.as_str(), &format!("-{FEW}"), "-1"]);
-            let mut page: Vec<Bytes> = self.read(oldest, |reply| Some(values(reply))).await?;
-            if page.is_empty() {
-                return Ok(moved);
-            }
-            page.reverse();
-            targets.give(name, |_| on("LPUSH", list, page.iter().cloned())).await?;
-            for message in page {
-                self.read(on("LREM", list, [Bytes::from_static(b"-1"), message]), |_| Some(())).await?;
-                moved += 1;
-            }
-        }
-    }
-
-    async fn move_scheduled(&self, bucket: &Key, name: &str, targets: &mut Targets) -> Result<u64, Error> {
-        let mut moved = 0;
-        loop {
-            let first = words(["ZRANGE", bucket.as_str(), "0", "0", "WITHSCORES"]);
-            let pair: Vec<Bytes> = self.read(first, |reply| Some(values(reply))).await?;
-            let [message, due] = &*pair else { return Ok(moved) };
-            let due_ms = core::str::from_utf8(due).ok().and_then(|due| due.split('.').next()?.parse::<u64>().ok());
-            // Not of the beginning: a move may take minutes.
-            let left_ms = due_ms.unwrap_or(0).saturating_sub(self.now_ms().await?);
-            let put = |its_ms: u64| {
-                on("ZADD", bucket, [Bytes::from(format!("{}", its_ms.saturating_add(left_ms))), message.clone()])
-            };
-            targets.give(name, put).await?;
-            self.read(on("ZREM", bucket, [message.clone()]), |_| Some(())).await?;
-            moved += 1;
-        }
+        Ok(left)
     }
 }
 
-/// A command on a key, with values that may be any bytes.
-fn on(command: &'static str, key: &Key, values: impl IntoIterator<Item = Bytes>) -> Command {
-    let words = [Bytes::from_static(command.as_bytes()), Bytes::copy_from_slice(key.as_str().as_bytes())];
-    Command::Raw(words.into_iter().chain(values).collect())
+async fn probe(broker: &Broker, candidates: &[Candidate<'_>]) -> Result<Vec<Probe>, Error> {
+    let keys: Vec<[Key; 1]> = candidates.iter().map(|candidate| [candidate.key.into()]).collect();
+    broker.probe(include_str!("../scripts/probe_queues.lua"), &keys).await
 }
 
-/// The values of a list, however they nest.
-fn values(reply: &Reply) -> Vec<Bytes> {
-    reply.view().items().into_iter().flatten().flat_map(flat).filter_map(text).collect()
+fn is_denied(error: &Error) -> bool {
+    refusal(error) == Some(ErrorClass::NoPerm)
 }
 
-/// RESP3 gives scores as numbers.
-fn text(view: View<'_>) -> Option<Bytes> {
-    view.slice().or_else(|| view.as_str().map(|text| Bytes::copy_from_slice(text.as_bytes())))
+fn name_under<'a>(prefix: &str, queue: &'a str) -> Option<&'a str> {
+    queue.strip_prefix(prefix)?.strip_prefix(':')
+}
+
+/// Prefix and name may both contain colons. Every valid split gives the same keys.
+fn spec_of(queue: &str) -> Option<Arc<ListSpec>> {
+    queue.match_indices(':').find_map(|(at, _)| ListSpec::new(queue.get(..at)?, queue.get(at + 1..)?).ok())
 }

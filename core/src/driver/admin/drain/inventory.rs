@@ -1,0 +1,137 @@
+//! Finding the topics and list queues that still hold messages, with one round trip per hundred keys.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::queues::Queues;
+use super::{Broker, SILENT_MS};
+use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
+use crate::driver::client::Error;
+use crate::key::{self, Key};
+use crate::link::parse_reader_name;
+use crate::reply::{Reply, View};
+use crate::topic::is_name;
+use crate::topic::retention::Ruling;
+
+/// The contents of a draining broker.
+pub(super) struct Inventory {
+    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) queues: Queues,
+    /// The number of keys examined plus the number of `SCAN` calls: a measure of the cost of taking the inventory.
+    pub(super) cost: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Topic {
+    /// Partitions with unfinished entries or retries.
+    pub(super) unfinished: BTreeSet<u32>,
+    /// The length of each partition, if the topic's retention keeps handled messages.
+    pub(super) retained: BTreeMap<u32, u64>,
+    pub(super) has_scheduled: bool,
+    pub(super) dead: u64,
+    /// Groups with an active read connection. Before Redis 7.2 an empty read does not reset a consumer's idle time.
+    pub(super) connected: BTreeSet<String>,
+}
+
+/// One key's result from a probe script.
+pub(super) struct Probe {
+    pub(super) length: u64,
+    /// Whether the key has the property that the script tests for.
+    pub(super) matches: bool,
+    ruling: Option<Ruling>,
+}
+
+impl Inventory {
+    pub(super) async fn take(broker: &Broker, prefixes: &[String], now_ms: u64) -> Result<Self, Error> {
+        let (sets, scans) = broker.scan("*", "zset").await?;
+        let streams = broker.keys("stream:topic:*", "stream").await?;
+        let mut topics = topics(broker, &streams, &sets).await?;
+        let connections = broker.connections().await?;
+        for (name, _) in connections.iter().flatten().filter(|(_, idle_s)| *idle_s <= SILENT_MS / 1_000) {
+            if let Some((_, topic, group)) = parse_reader_name(name)
+                && let Some(topic) = topics.get_mut(topic)
+            {
+                topic.connected.insert(group.into());
+            }
+        }
+        let lists = broker.keys("*", "list").await?;
+        let mut queues = Queues::find(broker, &lists, &sets, prefixes).await?;
+        queues.find_consumers(connections.as_deref(), now_ms);
+        Ok(Self { topics, queues, cost: scans + (streams.len() + sets.len() + lists.len()) as u64 })
+    }
+}
+
+async fn topics(
+    broker: &Broker,
+    streams: &BTreeSet<String>,
+    sets: &BTreeSet<String>,
+) -> Result<BTreeMap<String, Topic>, Error> {
+    let mut topics: BTreeMap<String, Topic> = BTreeMap::new();
+    let ours: Vec<_> = streams.iter().filter_map(|stream| Some((stream.as_str(), parse_stream(stream)?))).collect();
+    let keys: Vec<[Key; 2]> = ours.iter().map(|(stream, (topic, _))| [Key::from(*stream), key::meta(topic)]).collect();
+    let probes = broker.probe(include_str!("../scripts/probe_streams.lua"), &keys).await?;
+    for ((stream, (name, partition)), probe) in ours.into_iter().zip(probes) {
+        let topic = topics.entry(name.into()).or_default();
+        let Some(partition) = partition else {
+            topic.dead = probe.length;
+            continue;
+        };
+        topic.unfinished.extend(probe.matches.then_some(partition));
+        if key::parse_partition(stream).is_some() && !probe.ruling.unwrap_or_default().retention.is_acked() {
+            topic.retained.insert(partition, probe.length);
+        }
+    }
+    let delay_index = key::delay_index("");
+    for set in sets {
+        if let Some(name) = set.strip_prefix(delay_index.as_str()).filter(|name| is_name(name)) {
+            topics.entry(name.into()).or_default().has_scheduled = true;
+        } else if let Some((name, partition)) = parse_retry_bucket(set) {
+            topics.entry(name.into()).or_default().unfinished.insert(partition);
+        }
+    }
+    // Retries without their partition belong to no group.
+    for (name, topic) in &mut topics {
+        topic.unfinished.retain(|partition| streams.contains(key::partition(name, *partition).as_str()));
+    }
+    Ok(topics)
+}
+
+/// The topic and partition of a stream. A dead-letter stream has no partition.
+fn parse_stream(stream: &str) -> Option<(&str, Option<u32>)> {
+    let retries = || key::parse_retry_stream(stream).map(|(topic, partition, _)| (topic, partition));
+    match key::parse_partition(stream).or_else(retries) {
+        Some((topic, partition)) => Some((topic, Some(partition))),
+        None => Some((key::parse_dead_letters(stream)?, None)),
+    }
+}
+
+fn parse_retry_bucket(set: &str) -> Option<(&str, u32)> {
+    let mut parts = set.rsplit(':');
+    let (partition, group, topic) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
+    (key::retry_bucket(topic, partition, group).items.as_str() == set).then_some((topic, partition))
+}
+
+impl Broker {
+    /// Runs a probe script over `items`, page by page, and returns one result per item.
+    pub(super) async fn probe<const KEYS: usize>(
+        &self,
+        script: &'static str,
+        items: &[[Key; KEYS]],
+    ) -> Result<Vec<Probe>, Error> {
+        let mut probes = Vec::new();
+        while let Some(page) = items.get(probes.len()..).and_then(|rest| rest.chunks(PAGE).next()) {
+            probes.extend(self.read(lua(script, page.as_flattened(), [word(PAGE_BYTES)]), parse_probes).await?);
+        }
+        Ok(probes)
+    }
+}
+
+fn parse_probes(reply: &Reply) -> Option<Vec<Probe>> {
+    let probe = |view: View<'_>| {
+        let mut parts = view.items()?;
+        let (length, matches) = (parse::unsigned(parts.next()?)?, parts.next()?.as_int()? == 1);
+        Some(Probe { length, matches, ruling: parts.next().and_then(View::as_str).and_then(Ruling::parse) })
+    };
+    reply.view().items()?.map(probe).collect::<Option<Vec<_>>>().filter(|probes| !probes.is_empty())
+}

@@ -1,0 +1,219 @@
+//! The brokers that an admin call runs on: waiting for them, querying them concurrently, and reporting those it missed.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::Poll;
+use core::time::Duration;
+
+use super::{Admin, Broker};
+use crate::config::{Config, Endpoint, Placement};
+use crate::diagnostic::Diagnostic;
+use crate::driver::client::{BrokerInfo, Error};
+use crate::driver::message::Message;
+use crate::id::BrokerId;
+use crate::op::{NotSent, OpError, Reject};
+use crate::reply::ErrorClass;
+use crate::sync::Mutex;
+
+/// How long a new client needs to hear every broker, at the default announcement interval of one second.
+const DISCOVERY: Duration = Duration::from_millis(1_200);
+
+/// Settings and state common to all admin handles of a client.
+#[derive(Debug)]
+pub(in crate::driver) struct Shared {
+    send_init: Duration,
+    connect: Duration,
+    pub(super) placement: Placement,
+    /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
+    reported: Mutex<BTreeSet<BrokerId>>,
+}
+
+impl Shared {
+    pub(in crate::driver) fn new(config: &Config) -> Self {
+        let (send_init, connect) = (config.timing.send_init, config.timing.connect);
+        Self { send_init, connect, placement: config.placement, reported: Mutex::new(BTreeSet::new()) }
+    }
+}
+
+/// Whether a call modifies the brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Change,
+}
+
+/// The brokers of one call. A broker that becomes unavailable is left out of the remaining steps.
+#[derive(Debug)]
+pub(super) struct Scope {
+    admin: Admin,
+    access: Access,
+    brokers: Vec<Broker>,
+    missed: Option<Endpoint>,
+}
+
+impl Admin {
+    /// Waits for the fleet and records the members that are not ready.
+    pub(super) async fn scope(&self, access: Access) -> Result<Scope, Error> {
+        self.wait_for_fleet().await?;
+        let fleet = self.client.fleet();
+        let mut scope = Scope { admin: self.clone(), access, brokers: self.ready_in(&fleet), missed: None };
+        if scope.brokers.is_empty() {
+            return Err(NO_BROKER);
+        }
+        self.client.admin_shared().reported.lock().retain(|id| fleet.iter().any(|info| info.id == *id));
+        for info in fleet.iter().filter(|info| !info.ready) {
+            match &info.unready {
+                Some(why) => scope.miss(info, &why.reason.to_string()),
+                None if info.leaving => {}
+                None => scope.miss(info, "still connecting"),
+            }
+        }
+        Ok(scope)
+    }
+
+    /// Waits up to `timing.send_init` for the first broker, then briefly for the others of a client that has just started.
+    pub(super) async fn wait_for_fleet(&self) -> Result<(), Error> {
+        let shared = self.client.admin_shared();
+        if !self.wait(shared.send_init, |fleet| fleet.iter().any(|info| info.ready)).await? {
+            return Err(NO_BROKER);
+        }
+        let first_announced = self.client.fleet().iter().filter(|info| !info.is_static).map(|info| info.joined).min();
+        if let Some(joined) = first_announced {
+            let listened = self.client.inspect().await?.at.since(joined);
+            self.wait(DISCOVERY.min(shared.send_init).saturating_sub(listened), |_| false).await?;
+        }
+        let is_known = |info: &BrokerInfo| info.ready || info.leaving || info.unready.is_some();
+        self.wait(shared.connect.min(shared.send_init), |fleet| fleet.iter().all(is_known)).await.map(drop)
+    }
+
+    /// Waits until the fleet satisfies `wanted`. Returns false on timeout.
+    pub(super) async fn wait(&self, timeout: Duration, wanted: impl Fn(&[BrokerInfo]) -> bool) -> Result<bool, Error> {
+        let satisfied = wanted(&self.client.fleet());
+        if satisfied || timeout.is_zero() {
+            return Ok(satisfied);
+        }
+        let mut changed = pin!(self.client.until(wanted));
+        let mut timer = pin!(self.client.inbox().push_with_ticket(|ticket| Message::WakeAt { after: timeout, ticket }));
+        poll_fn(|cx| match changed.as_mut().poll(cx) {
+            Poll::Ready(result) => Poll::Ready(result.map(|()| true).map_err(Error::from)),
+            Poll::Pending => timer.as_mut().poll(cx).map(|_| Ok(false)),
+        })
+        .await
+    }
+
+    pub(super) fn ready_in(&self, fleet: &[BrokerInfo]) -> Vec<Broker> {
+        fleet.iter().filter(|info| info.ready).map(|info| Broker { admin: self.clone(), info: info.clone() }).collect()
+    }
+}
+
+const NO_BROKER: Error = Error::Op(OpError::NotSent(NotSent::NoBroker));
+
+impl Scope {
+    pub(super) fn brokers(&self) -> &[Broker] {
+        &self.brokers
+    }
+
+    /// Runs `step` on all brokers concurrently and returns the results in the order of [`brokers`](Self::brokers).
+    pub(super) async fn each<T, F>(&mut self, step: impl FnMut(Broker) -> F) -> Result<Vec<T>, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let steps: Vec<F> = self.brokers.iter().cloned().map(step).collect();
+        let mut values = Vec::new();
+        for result in join_all(steps).await {
+            match result {
+                Ok(value) => values.push(value),
+                Err(error) => self.exclude(values.len(), error)?,
+            }
+        }
+        self.brokers.iter().for_each(|broker| self.reached(&broker.info));
+        Ok(values)
+    }
+
+    /// Records that a broker replied, so that its next outage is reported again.
+    pub(super) fn reached(&self, broker: &BrokerInfo) {
+        self.admin.client.admin_shared().reported.lock().remove(&broker.id);
+    }
+
+    /// Removes the broker at `index` after it failed. Returns the error unless it is an outage and another broker remains.
+    pub(super) fn exclude(&mut self, index: usize, error: Error) -> Result<(), Error> {
+        if !is_outage(&error) || self.brokers.len() == 1 {
+            return Err(error);
+        }
+        let broker = self.brokers.remove(index);
+        self.miss(&broker.info, &cause(&error));
+        Ok(())
+    }
+
+    /// Records that the call does not cover a broker.
+    pub(super) fn miss(&mut self, broker: &BrokerInfo, cause: &str) {
+        let (admin, address) = (&self.admin, &broker.address);
+        self.missed.get_or_insert_with(|| address.clone());
+        admin.coverage.lock().add_unavailable(address, cause);
+        let diagnostic = match self.access {
+            _ if admin.allows_partial => return,
+            Access::Read if !admin.client.admin_shared().reported.lock().insert(broker.id) => return,
+            Access::Read => Diagnostic::warning("partial_result", format!("admin results omit {address}: {cause}")),
+            Access::Change => {
+                Diagnostic::warning("partial_change", format!("an admin change missed {address}: {cause}"))
+            }
+        };
+        admin
+            .client
+            .report(diagnostic.with_broker(address.clone()).with_remedy("repeat the call when the broker is back"));
+    }
+
+    /// Fails if a broker was missed. For changes that services do not propagate to a returning broker.
+    pub(super) fn require_all(&self) -> Result<(), Error> {
+        match &self.missed {
+            Some(broker) if !self.admin.allows_partial => Err(Error::NoSuchBroker(broker.clone())),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether an error concerns the whole broker rather than one command.
+pub(super) fn is_outage(error: &Error) -> bool {
+    use ErrorClass::{Busy, Loading, MasterDown, Misconf, NoReplicas, ReadOnly};
+    match error {
+        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(NotSent::NotReady)) | Error::Rejected(Reject::NotReady) => {
+            true
+        }
+        _ => matches!(refusal(error), Some(Busy | Loading | MasterDown | Misconf | NoReplicas | ReadOnly)),
+    }
+}
+
+/// The class of the server's error reply, if the error is one.
+pub(super) fn refusal(error: &Error) -> Option<ErrorClass> {
+    if let Error::Op(OpError::Refused(refused)) = error { Some(refused.error.class()) } else { None }
+}
+
+pub(super) fn cause(error: &Error) -> String {
+    match error {
+        Error::Op(OpError::Refused(refused)) => refused.error.text().into(),
+        _ if is_outage(error) => "the connection was lost or timed out".into(),
+        _ => error.to_string(),
+    }
+}
+
+/// Runs futures concurrently and returns their outputs in order.
+pub(super) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let mut slots: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
+    poll_fn(|cx| {
+        let mut all = Poll::Ready(());
+        for (future, output) in slots.iter_mut().filter(|(_, output)| output.is_none()) {
+            match future.as_mut().poll(cx) {
+                Poll::Ready(value) => *output = Some(value),
+                Poll::Pending => all = Poll::Pending,
+            }
+        }
+        all
+    })
+    .await;
+    slots.into_iter().filter_map(|(_, output)| output).collect()
+}

@@ -1,11 +1,13 @@
 //! `flota clear`: everything out of a list queue.
 
+use flota_core::driver::Error;
 use serde::Serialize;
 
 use crate::args::ClearArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, count};
+use crate::partial::Marked;
 use crate::push::list;
 
 pub(crate) async fn run(args: &ClearArgs) -> Outcome {
@@ -28,16 +30,24 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
     }
     let name = &args.of.list;
     let failed = |why| Failure::new("clear", format!("cannot clear {name}: {why}"));
-    let queues = fleet.client.admin().queues(&args.of.prefix, Some(name)).await.map_err(failed)?;
+    let mut marked = Marked::new(fleet);
+    let queues = marked.admin.queues(&args.of.prefix, Some(name)).await.map_err(failed)?;
     // What somebody has in hand stays there.
     let (length, scheduled) = queues.first().map_or((0, 0), |queue| (queue.lag, queue.scheduled));
     let what = format!("{} and {} put aside for later", count(length, "message"), count(scheduled, "message"));
     if !args.yes {
         return Err(Failure::usage(format!("this would delete {what} from {name}")).hint("add --yes to do it"));
     }
-    list(fleet, &args.of).clear().await.map_err(failed)?;
+    let cleared = match list(fleet, &args.of).clear().await {
+        // The available brokers were cleared.
+        cleared @ (Ok(()) | Err(Error::NoSuchBroker(_))) => cleared,
+        Err(why) => return Err(failed(why)),
+    };
     if args.json {
-        return output::json(&Cleared { list: name, length, scheduled });
+        marked.json(&Cleared { list: name, length, scheduled })?;
+    } else {
+        output::line(&format!("{what} deleted from {name}"))?;
     }
-    output::line(&format!("{what} deleted from {name}"))
+    marked.require_all()?;
+    cleared.map_err(failed)
 }

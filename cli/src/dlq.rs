@@ -12,6 +12,7 @@ use crate::args::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, Dl
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Progress, Style, Table, ago, one_line, wall_ms};
+use crate::partial::Marked;
 
 pub(crate) async fn run(args: &DlqArgs) -> Outcome {
     match &args.command {
@@ -23,11 +24,12 @@ pub(crate) async fn run(args: &DlqArgs) -> Outcome {
         let topic = args.command.topic();
         let fleet = Fleet::connect(&topic.fleet).await?;
         fleet.settled().await?;
+        let mut marked = Marked::new(&fleet);
         let outcome = match &args.command {
-            DlqCommand::List(args) => list(&fleet, args).await,
-            DlqCommand::Show(args) => show(&fleet, args).await,
-            DlqCommand::Replay(args) => replay(&fleet, args).await,
-            DlqCommand::Drop(args) => drop_letters(&fleet, args).await,
+            DlqCommand::List(args) => list(&mut marked, args).await.and_then(|()| marked.end_read(topic.json)),
+            DlqCommand::Show(args) => show(&mut marked, args).await.and_then(|()| marked.end_read(topic.json)),
+            DlqCommand::Replay(args) => replay(&mut marked, args).await,
+            DlqCommand::Drop(args) => drop_letters(&mut marked, args).await,
         };
         fleet.client.close(CLOSE).await?;
         outcome.map(|()| End::Done)
@@ -78,28 +80,28 @@ fn failed(what: &str, topic: &str, why: &Error) -> Failure {
 
 /// Gives each that is meant to `say`, and answers with the ids that nothing has.
 async fn look(
-    fleet: &Fleet,
+    marked: &mut Marked,
     topic: &str,
     letters: Letters,
-    mut say: impl FnMut(&DeadLetter) -> Result<(), Failure>,
+    mut say: impl FnMut(&mut Marked, &DeadLetter) -> Result<(), Failure>,
 ) -> Result<Vec<String>, Failure> {
     let unreadable = |why: Error| failed("read", topic, &why);
-    let mut pages = fleet.client.admin().dead_letter_pages(topic, letters).map_err(unreadable)?;
+    let mut pages = marked.admin.dead_letter_pages(topic, letters).map_err(unreadable)?;
     while let Some(page) = pages.next().await.map_err(unreadable)? {
-        page.iter().try_for_each(&mut say)?;
+        page.iter().try_for_each(|letter| say(marked, letter))?;
     }
     Ok(pages.unknown())
 }
 
-async fn list(fleet: &Fleet, args: &DlqListArgs) -> Result<(), Failure> {
+async fn list(marked: &mut Marked, args: &DlqListArgs) -> Result<(), Failure> {
     let (topic, letters) = (&args.of.topic, args.filter.narrow(Letters::all()));
     if args.of.json {
-        return look(fleet, topic, letters, |letter| output::json(&Letter::of(letter))).await.map(drop);
+        return look(marked, topic, letters, |marked, letter| marked.json(&Letter::of(letter))).await.map(drop);
     }
     let everything = letters == Letters::all();
     let mut table = Table::new(&["ID", "GROUP", "BROKER", "PARTITION", "ATTEMPTS", "DEAD FOR", "REASON"]);
     let mut count = 0u64;
-    let row = |letter: &DeadLetter| {
+    let row = |_: &mut Marked, letter: &DeadLetter| {
         count += 1;
         table.row(vec![
             Cell::text(&letter.id),
@@ -112,7 +114,7 @@ async fn list(fleet: &Fleet, args: &DlqListArgs) -> Result<(), Failure> {
         ]);
         Ok(())
     };
-    look(fleet, topic, letters, row).await?;
+    look(marked, topic, letters, row).await?;
     match count {
         0 if everything => output::line(&format!("{topic} has no dead letters")),
         0 => output::line(&format!("{topic} has no such dead letters")),
@@ -120,11 +122,12 @@ async fn list(fleet: &Fleet, args: &DlqListArgs) -> Result<(), Failure> {
     }
 }
 
-async fn show(fleet: &Fleet, args: &DlqIdArgs) -> Result<(), Failure> {
+async fn show(marked: &mut Marked, args: &DlqIdArgs) -> Result<(), Failure> {
     let json = args.of.json;
-    let one =
-        |letter: &DeadLetter| if json { output::json(&Letter::of(letter)) } else { output::write(&whole(letter)) };
-    let unknown = look(fleet, &args.of.topic, args.letters(), one).await?;
+    let one = |marked: &mut Marked, letter: &DeadLetter| {
+        if json { marked.json(&Letter::of(letter)) } else { output::write(&whole(letter)) }
+    };
+    let unknown = look(marked, &args.of.topic, args.letters(), one).await?;
     all_known(args, &unknown)
 }
 
@@ -161,7 +164,7 @@ fn whole(letter: &DeadLetter) -> Vec<u8> {
     text
 }
 
-async fn replay(fleet: &Fleet, args: &DlqReplayArgs) -> Result<(), Failure> {
+async fn replay(marked: &mut Marked, args: &DlqReplayArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Summary<'a> {
         replayed: u64,
@@ -171,17 +174,17 @@ async fn replay(fleet: &Fleet, args: &DlqReplayArgs) -> Result<(), Failure> {
     let (rate, args) = (args.rate, &args.which);
     let topic = &args.of.topic;
     let why = |why: Error| failed("replay", topic, &why);
-    let sweep = fleet.client.admin().replaying(topic, args.letters()).await.map_err(why)?;
+    let sweep = marked.admin.replaying(topic, args.letters()).await.map_err(why)?;
     let done = sweep_all(sweep, rate, "sent back").await.map_err(why)?;
     if args.of.json {
-        output::json(&Summary { replayed: done.done, gone: done.gone, unknown: &done.unknown })?;
+        marked.json(&Summary { replayed: done.done, gone: done.gone, unknown: &done.unknown })?;
     } else {
         output::line(&format!("{} sent back{}", done.done, taken(done.gone)))?;
     }
-    all_known(args, &done.unknown)
+    all_swept(marked, args, &done)
 }
 
-async fn drop_letters(fleet: &Fleet, args: &DlqIdArgs) -> Result<(), Failure> {
+async fn drop_letters(marked: &mut Marked, args: &DlqIdArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Summary<'a> {
         dropped: u64,
@@ -190,14 +193,14 @@ async fn drop_letters(fleet: &Fleet, args: &DlqIdArgs) -> Result<(), Failure> {
     }
     let topic = &args.of.topic;
     let why = |why: Error| failed("drop", topic, &why);
-    let sweep = fleet.client.admin().dropping(topic, args.letters()).await.map_err(why)?;
+    let sweep = marked.admin.dropping(topic, args.letters()).await.map_err(why)?;
     let done = sweep_all(sweep, None, "deleted").await.map_err(why)?;
     if args.of.json {
-        output::json(&Summary { dropped: done.done, gone: done.gone, unknown: &done.unknown })?;
+        marked.json(&Summary { dropped: done.done, gone: done.gone, unknown: &done.unknown })?;
     } else {
         output::line(&format!("{} deleted{}", done.done, taken(done.gone)))?;
     }
-    all_known(args, &done.unknown)
+    all_swept(marked, args, &done)
 }
 
 /// Until every one is done, at most `rate` a second, and says how far it has come.
@@ -218,6 +221,15 @@ async fn sweep_all(mut sweep: Sweep, rate: Option<u32>, what: &str) -> Result<Sw
 
 fn taken(gone: u64) -> String {
     if gone == 0 { String::new() } else { format!(", {gone} taken by somebody else meanwhile") }
+}
+
+/// Fails if selected dead letters may remain on an unavailable broker, or an id does not exist.
+fn all_swept(marked: &mut Marked, args: &DlqIdArgs, swept: &Swept) -> Result<(), Failure> {
+    if args.ids.is_empty() || !swept.unknown.is_empty() || swept.done + swept.gone < args.ids.len() as u64 {
+        marked.require_all()?;
+    }
+    marked.end_read(args.of.json)?;
+    all_known(args, &swept.unknown)
 }
 
 fn all_known(args: &DlqIdArgs, unknown: &[String]) -> Result<(), Failure> {

@@ -1,18 +1,23 @@
 //! `flota drain`: taking a broker out for good.
 
 use std::io::{self, IsTerminal};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use flota_core::driver::{Drain, Drained, Left};
+use flota_core::driver::{Admin, Drain, Drained, Left};
 use serde::Serialize;
 
 use crate::args::DrainArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, total, wall_ms};
+use crate::partial::at_least;
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_secs(1);
+/// Between two looks while nothing is left and the drain only waits for services to notice it.
+const LOOK_WHEN_EMPTY: Duration = Duration::from_secs(5);
+/// The most unrecognized keys that the output names.
+const NAMED: usize = 10;
 /// So often in a row nothing was going to happen by itself, and it is said so.
 const PATIENCE: u32 = 3;
 
@@ -35,7 +40,8 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
             return Ok(End::Done);
         }
         let drain = admin.drain(address).await.map_err(fail)?;
-        let outcome = wait(args, &drain).await;
+        let drain = args.prefixes.iter().fold(drain, Drain::with_prefix);
+        let outcome = wait(args, &admin, &drain).await;
         fleet.client.close(CLOSE).await?;
         outcome
     })
@@ -56,10 +62,14 @@ struct Look<'a> {
     event: &'static str,
     address: String,
     messages: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    messages_is_lower_bound: bool,
     moved: u64,
     unheard_ms: u64,
     kept: u64,
     left: Vec<Row<'a>>,
+    /// The number of lists that are not recognized as queues.
+    unrecognized: usize,
 }
 
 #[derive(Serialize)]
@@ -72,38 +82,67 @@ struct Row<'a> {
     consumed: bool,
 }
 
-async fn wait(args: &DrainArgs, drain: &Drain) -> Outcome {
+async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain) -> Outcome {
     let fail = |why| Failure::new("drain", format!("cannot go on draining {}: {why}", args.address));
-    let (mut moved, mut idle, mut said) = (0, 0, String::new());
+    let (mut moved, mut idle, mut before, mut said) = (0, 0, 0, String::new());
     loop {
+        let begun = Instant::now();
         let now = drain.look().await.map_err(fail)?;
+        let (took, coverage, unrecognized) = (begun.elapsed(), admin.take_coverage(), drain.unrecognized_keys());
+        let is_capped = now.left.iter().any(|left| coverage.lag_is_lower_bound(&left.topic, left.group.as_deref()));
         let step = if args.moves && !now.left.is_empty() { drain.move_idle().await.map_err(fail)? } else { 0 };
         moved = total([moved, step]);
-        idle = if step == 0 && !now.is_moving() { idle + 1 } else { 0 };
+        // Without CLIENT LIST, a falling count may be the only sign of a consumer.
+        let is_falling = messages(&now) < std::mem::replace(&mut before, messages(&now));
+        idle = if step == 0 && !is_falling && !now.is_moving() { idle + 1 } else { 0 };
         let event = match () {
             () if now.is_empty() => "empty",
             () if idle >= PATIENCE => "stuck",
             () => "draining",
         };
         if args.json {
-            output::json(&look(args, event, &now, moved))?;
+            output::json(&look(args, event, &now, moved, is_capped, unrecognized.len()))?;
         } else {
-            let line = progress(&now, moved);
+            let line = progress(&now, moved, is_capped);
             if line != said && event == "draining" {
                 output::line(&line)?;
                 said = line;
             }
         }
+        if event != "draining" {
+            warn_unrecognized(args, &unrecognized);
+        }
         match event {
             "empty" => return finished(args, &now, moved),
-            "stuck" => return Err(stuck(args, &now)),
-            _ if step == 0 => tokio::time::sleep(LOOK).await,
+            "stuck" => return Err(stuck(args, &now, is_capped)),
+            _ if step == 0 => tokio::time::sleep(pause(&now, took)).await,
             _ => {}
         }
     }
 }
 
-fn look<'a>(args: &DrainArgs, event: &'static str, now: &'a Drained, moved: u64) -> Look<'a> {
+/// The time until the next look. On a broker with many topics, looks take at most a fifth of the time.
+fn pause(now: &Drained, took: Duration) -> Duration {
+    if now.left.is_empty() { now.unheard.min(LOOK_WHEN_EMPTY) } else { LOOK.max(4 * took) }
+}
+
+fn warn_unrecognized(args: &DrainArgs, keys: &[String]) {
+    let Some(named) = keys.chunks(NAMED).next() else { return };
+    let (address, count) = (&args.address, output::count(keys.len() as u64, "key"));
+    let named = output::one_line(&named.join(", ")) + if keys.len() > NAMED { ", ..." } else { "" };
+    tracing::warn!(
+        "left {count} on {address}, not recognized as list queues: {named}; use --prefix to include a queue"
+    );
+}
+
+fn look<'a>(
+    args: &DrainArgs,
+    event: &'static str,
+    now: &'a Drained,
+    moved: u64,
+    is_capped: bool,
+    unrecognized: usize,
+) -> Look<'a> {
     let row = |left: &'a Left| {
         let &Left { messages, consumed, kind, .. } = left;
         Row { topic: &left.topic, group: left.group.as_deref(), kind: kind.to_string(), messages, consumed }
@@ -113,6 +152,8 @@ fn look<'a>(args: &DrainArgs, event: &'static str, now: &'a Drained, moved: u64)
         event,
         address: args.address.to_string(),
         messages: messages(now),
+        messages_is_lower_bound: is_capped,
+        unrecognized,
         moved,
         unheard_ms: u64::try_from(now.unheard.as_millis()).unwrap_or(u64::MAX),
         kept: now.kept,
@@ -124,11 +165,11 @@ fn messages(now: &Drained) -> u64 {
     total(now.left.iter().map(|left| left.messages))
 }
 
-fn progress(now: &Drained, moved: u64) -> String {
+fn progress(now: &Drained, moved: u64, is_capped: bool) -> String {
     let moved = if moved > 0 { format!(", {moved} moved") } else { String::new() };
     match (messages(now), now.unheard.as_secs()) {
         (0, 1..) => format!("nothing is left{moved}; services may not have heard of it yet"),
-        (left, _) => format!("{left} messages are left{moved}"),
+        (left, _) => format!("{} messages are left{moved}", at_least(left, is_capped)),
     }
 }
 
@@ -143,7 +184,7 @@ fn finished(args: &DrainArgs, now: &Drained, moved: u64) -> Outcome {
     Ok(End::Done)
 }
 
-fn stuck(args: &DrainArgs, now: &Drained) -> Failure {
+fn stuck(args: &DrainArgs, now: &Drained, is_capped: bool) -> Failure {
     if !args.json {
         let style = Style::for_stream(io::stdout().is_terminal());
         let mut table = Table::new(&["TOPIC", "GROUP", "WHAT", "MESSAGES", "WHY"]);
@@ -159,7 +200,10 @@ fn stuck(args: &DrainArgs, now: &Drained) -> Failure {
         // A failure is told on standard error whatever becomes of this.
         let _ = output::write(table.render(style).as_bytes());
     }
-    let failure = Failure::new("not_empty", format!("{} messages are left on {}", messages(now), args.address));
+    let failure = Failure::new(
+        "not_empty",
+        format!("{} messages are left on {}", at_least(messages(now), is_capped), args.address),
+    );
     failure.hint("start consumers of these groups, or run it again with --move; --cancel puts the broker back into use")
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use anstyle::AnsiColor;
-use flota_core::driver::{ConsumerStatus, Error, GroupChange, GroupState, GroupStatus, Position};
+use flota_core::driver::{ConsumerStatus, Coverage, Error, GroupChange, GroupState, GroupStatus, Position};
 use flota_core::reply::StreamId;
 use serde::Serialize;
 
@@ -13,14 +13,20 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::moment::utc;
 use crate::output::{self, Cell, Style, Table, ago};
+use crate::partial::{Marked, lag_cell};
 
 pub(crate) async fn run(args: &GroupsArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(args.command.as_ref().map_or(&args.fleet, |command| &command.group().fleet)).await?;
         fleet.settled().await?;
+        let mut marked = Marked::new(&fleet);
         let outcome = match (&args.command, &args.topic) {
-            (Some(command), _) => change(&fleet, command).await,
-            (None, topic) => show(&fleet, topic.as_deref().unwrap_or_default(), args.json).await,
+            (Some(command), _) => {
+                change(&mut marked, command).await.and_then(|()| marked.end_propagated(command.group().json))
+            }
+            (None, topic) => show(&mut marked, topic.as_deref().unwrap_or_default(), args.json)
+                .await
+                .and_then(|()| marked.end_read(args.json)),
         };
         fleet.client.close(CLOSE).await?;
         outcome.map(|()| End::Done)
@@ -42,17 +48,18 @@ pub(crate) fn refused(what: &str, why: &Error) -> Failure {
 
 // ---- looking ----
 
-async fn show(fleet: &Fleet, topic: &str, json: bool) -> Result<(), Failure> {
-    let groups = fleet.client.admin().groups(topic).await;
+async fn show(marked: &mut Marked, topic: &str, json: bool) -> Result<(), Failure> {
+    let groups = marked.admin.groups(topic).await;
+    let coverage = marked.update();
     let groups = groups.map_err(|why| refused(&format!("look at the groups of {topic}"), &why))?;
     if json {
-        return groups.iter().try_for_each(|group| output::json(&Group::of(topic, group)));
+        return groups.iter().try_for_each(|group| marked.json(&Group::of(topic, group, &coverage)));
     }
     if groups.is_empty() {
         return output::line(&format!("{topic} has no groups"));
     }
     let style = Style::for_stream(io::stdout().is_terminal());
-    let mut text = table_of(&groups).render(style);
+    let mut text = table_of(topic, &groups, &coverage).render(style);
     if groups.iter().any(|group| !group.consumers.is_empty()) {
         text = format!("{text}\n{}", consumers_of(&groups).render(style));
     }
@@ -62,7 +69,7 @@ async fn show(fleet: &Fleet, topic: &str, json: bool) -> Result<(), Failure> {
     output::write(text.as_bytes())
 }
 
-fn table_of(groups: &[GroupStatus]) -> Table {
+fn table_of(topic: &str, groups: &[GroupStatus], coverage: &Coverage) -> Table {
     let mut table = Table::new(&["GROUP", "STATE", "START", "PENDING", "LAG", "RETRYING", "OLDEST", "CONSUMERS"]);
     for group in groups {
         let there = group.consumers.iter().filter(|consumer| consumer.connected > 0).count();
@@ -72,7 +79,7 @@ fn table_of(groups: &[GroupStatus]) -> Table {
             if group.state == GroupState::Live { state } else { state.painted(AnsiColor::Yellow) },
             Cell::text(start(&group.start)),
             Cell::number(group.pending),
-            Cell::number(group.lag),
+            lag_cell(group.lag, coverage.lag_is_lower_bound(topic, Some(&group.group))),
             Cell::number(group.retrying),
             Cell::number(age(group.oldest_ms)),
             Cell::number(there),
@@ -131,6 +138,8 @@ struct Group<'a> {
     start: &'a str,
     pending: u64,
     lag: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lag_is_lower_bound: bool,
     retrying: u64,
     oldest_ms: Option<u64>,
     consumers: Vec<Consumer<'a>>,
@@ -145,7 +154,7 @@ struct Consumer<'a> {
 }
 
 impl<'a> Group<'a> {
-    fn of(topic: &'a str, status: &'a GroupStatus) -> Self {
+    fn of(topic: &'a str, status: &'a GroupStatus, coverage: &Coverage) -> Self {
         let &GroupStatus { pending, lag, retrying, oldest_ms, .. } = status;
         let consumers = status.consumers.iter().map(|consumer| {
             let &ConsumerStatus { connected, pending, idle_ms, .. } = consumer;
@@ -153,29 +162,30 @@ impl<'a> Group<'a> {
         });
         let (state, consumers) = (state(status.state), consumers.collect());
         let (group, start) = (&status.group, &status.start);
-        Self { topic, group, state, start, pending, lag, retrying, oldest_ms, consumers }
+        let lag_is_lower_bound = coverage.lag_is_lower_bound(topic, Some(group));
+        Self { topic, group, state, start, pending, lag, lag_is_lower_bound, retrying, oldest_ms, consumers }
     }
 }
 
 // ---- changing ----
 
-async fn change(fleet: &Fleet, command: &GroupsCommand) -> Result<(), Failure> {
+async fn change(marked: &mut Marked, command: &GroupsCommand) -> Result<(), Failure> {
     let GroupArgs { topic, group, json, .. } = command.group();
-    let admin = fleet.client.admin();
+    let admin = &marked.admin;
     match command {
         GroupsCommand::Pause(_) => {
             let news = admin.pause_group(topic, group).await;
             let news = news.map_err(|why| refused(&format!("pause {group}"), &why))?;
             let said =
                 if news { "is paused: its consumers stop within some six seconds" } else { "was paused already" };
-            turned(topic, group, "paused", said, *json)
+            turned(marked, topic, group, "paused", said, *json)
         }
         GroupsCommand::Resume(_) => {
             let news = admin.resume_group(topic, group).await;
             let news = news.map_err(|why| refused(&format!("resume {group}"), &why))?;
             let said =
                 if news { "goes on: its consumers hear of it within some six seconds" } else { "was not paused" };
-            turned(topic, group, "live", said, *json)
+            turned(marked, topic, group, "live", said, *json)
         }
         GroupsCommand::Reset(args) => {
             let changes = admin.reset_group(topic, group, args.to, args.force).await;
@@ -185,17 +195,17 @@ async fn change(fleet: &Fleet, command: &GroupsCommand) -> Result<(), Failure> {
                 Position::Now => "begins anew with what is sent from now on",
                 Position::At(_) => "begins anew at that time",
             };
-            changed(topic, group, to, &changes, *json)
+            changed(marked, topic, group, to, &changes, *json)
         }
         GroupsCommand::Delete(args) => {
             let changes = admin.delete_group(topic, group, args.force).await;
             let changes = changes.map_err(|why| refused(&format!("delete {group}"), &why))?;
-            changed(topic, group, "is deleted", &changes, *json)
+            changed(marked, topic, group, "is deleted", &changes, *json)
         }
     }
 }
 
-fn turned(topic: &str, group: &str, state: &str, said: &str, json: bool) -> Result<(), Failure> {
+fn turned(marked: &mut Marked, topic: &str, group: &str, state: &str, said: &str, json: bool) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Turned<'a> {
         topic: &'a str,
@@ -203,13 +213,20 @@ fn turned(topic: &str, group: &str, state: &str, said: &str, json: bool) -> Resu
         state: &'a str,
     }
     if json {
-        output::json(&Turned { topic, group, state })
+        marked.json(&Turned { topic, group, state })
     } else {
         output::line(&format!("{group} of {topic} {said}"))
     }
 }
 
-fn changed(topic: &str, group: &str, said: &str, changes: &[GroupChange], json: bool) -> Result<(), Failure> {
+fn changed(
+    marked: &mut Marked,
+    topic: &str,
+    group: &str,
+    said: &str,
+    changes: &[GroupChange],
+    json: bool,
+) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Changed<'a> {
         topic: &'a str,
@@ -228,7 +245,7 @@ fn changed(topic: &str, group: &str, said: &str, changes: &[GroupChange], json: 
             let &GroupChange { partitions, pending, retries, .. } = change;
             Broker { address: change.address.to_string(), partitions, pending, retries }
         };
-        return output::json(&Changed { topic, group, brokers: changes.iter().map(broker).collect() });
+        return marked.json(&Changed { topic, group, brokers: changes.iter().map(broker).collect() });
     }
     let mut table = Table::new(&["BROKER", "PARTITIONS", "PENDING FORGOTTEN", "RETRIES DROPPED"]);
     for change in changes {

@@ -20,6 +20,7 @@ mod interfaces;
 mod logs;
 mod moment;
 mod output;
+mod partial;
 mod pop;
 mod printer;
 mod publish;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::args::{From, TailArgs};
 use crate::error::{End, Failure, Outcome};
-use crate::fleet::{CLOSE, Fleet};
+use crate::fleet::{CLOSE, Fleet, any_ready};
 use crate::moment::utc;
 use crate::output::{self, Style, one_line};
 use crate::signal::Signals;
@@ -37,11 +37,15 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
         From::Now => Start::Now,
     };
     let why = |why| Failure::new("tail", format!("cannot look at {}: {why}", args.topic));
-    let mut tail = fleet.client.admin().tail(&args.topic, start).await.map_err(why)?;
+    let admin = fleet.client.admin();
+    let mut tail = admin.tail(&args.topic, start).await.map_err(why)?;
     tracing::info!("looking at {}", args.topic);
     let (mut shown, mut quiet_since) = (0, Instant::now());
     loop {
-        let seen = tail.next().await.map_err(why)?;
+        // A tail outlasts an outage of the whole fleet, which the client reports.
+        let is_readable = any_ready(&fleet.client.fleet());
+        let seen = if is_readable { tail.next().await.map_err(why)? } else { Vec::new() };
+        let coverage = admin.take_coverage();
         for message in &seen {
             show(message, args)?;
             shown += 1;
@@ -55,7 +59,15 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
         }
         let left = args.idle.map(|idle| idle.saturating_sub(quiet_since.elapsed()));
         if left == Some(Duration::ZERO) {
-            return Ok(());
+            if !is_readable {
+                return Err(fleet.nobody(quiet_since.elapsed()).await?);
+            }
+            let Some((broker, cause)) = coverage.unavailable().next() else { return Ok(()) };
+            return Err(Failure::new(
+                "read_failed",
+                format!("cannot read {} on {broker}: {}", args.topic, one_line(cause)),
+            )
+            .hint("messages may be stored there; repeat the command when the broker is available"));
         }
         sleep(left.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)).await;
     }

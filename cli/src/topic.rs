@@ -10,6 +10,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::groups::refused;
 use crate::output::{self, count, total};
+use crate::partial::{Marked, at_least};
 
 pub(crate) async fn run(args: &TopicArgs) -> Outcome {
     match &args.command {
@@ -37,7 +38,8 @@ async fn grow(args: &GrowArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.settled().await?;
-        let (admin, topic) = (fleet.client.admin(), &args.topic);
+        let mut marked = Marked::new(&fleet);
+        let (admin, topic) = (&marked.admin, &args.topic);
         let grown = async {
             let known = !admin.topics(Some(topic)).await?.is_empty();
             let mut grown = admin.grow(topic, args.partitions).await?;
@@ -53,7 +55,7 @@ async fn grow(args: &GrowArgs) -> Outcome {
         if args.json {
             let brokers = grown.brokers.iter();
             let brokers = brokers.map(|(at, partitions)| Broker { address: at.to_string(), partitions: *partitions });
-            output::json(&Grown { topic, from: grown.from, to: args.partitions, brokers: brokers.collect() })?;
+            marked.json(&Grown { topic, from: grown.from, to: args.partitions, brokers: brokers.collect() })?;
         } else if grown.from == args.partitions {
             output::line(&format!("{topic} has {} already", partitions(grown.from)))?;
         } else if grown.from == 0 {
@@ -64,6 +66,7 @@ async fn grow(args: &GrowArgs) -> Outcome {
             let brokers = count(grown.brokers.len().try_into().unwrap_or(u64::MAX), "broker");
             output::line(&format!("{topic} has grown from {from} to {to} partitions on {brokers}"))?;
         }
+        marked.end_propagated(args.json)?;
         Ok(End::Done)
     })
     .await
@@ -73,14 +76,19 @@ async fn delete(args: &DeleteArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.settled().await?;
-        let done = if args.yes { remove(&fleet, args).await } else { Err(would_delete(&fleet, &args.topic).await?) };
+        let mut marked = Marked::new(&fleet);
+        let done = if args.yes {
+            remove(&mut marked, args).await.and_then(|()| marked.require_all())
+        } else {
+            Err(would_delete(&mut marked, &args.topic).await?)
+        };
         fleet.client.close(CLOSE).await?;
         done.map(|()| End::Done)
     })
     .await
 }
 
-async fn remove(fleet: &Fleet, args: &DeleteArgs) -> Result<(), Failure> {
+async fn remove(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Deleted<'a> {
         topic: &'a str,
@@ -92,11 +100,11 @@ async fn remove(fleet: &Fleet, args: &DeleteArgs) -> Result<(), Failure> {
         keys: u64,
     }
     let topic = &args.topic;
-    let deleted = fleet.client.admin().delete_topic(topic, args.force).await;
+    let deleted = marked.admin.delete_topic(topic, args.force).await;
     let deleted = deleted.map_err(|why| refused(&format!("delete {topic}"), &why))?;
     if args.json {
         let brokers = deleted.iter().map(|(address, keys)| Keys { address: address.to_string(), keys: *keys });
-        return output::json(&Deleted { topic, brokers: brokers.collect() });
+        return marked.json(&Deleted { topic, brokers: brokers.collect() });
     }
     let had = deleted.iter().filter(|(_, keys)| *keys > 0).count();
     match had {
@@ -107,13 +115,14 @@ async fn remove(fleet: &Fleet, args: &DeleteArgs) -> Result<(), Failure> {
 }
 
 /// What would go: wrong usage, until it is said that it shall.
-async fn would_delete(fleet: &Fleet, topic: &str) -> Result<Failure, Failure> {
-    let reports = fleet.client.admin().topics(Some(topic)).await;
+async fn would_delete(marked: &mut Marked, topic: &str) -> Result<Failure, Failure> {
+    let reports = marked.admin.topics(Some(topic)).await;
     let reports = reports.map_err(|why| refused(&format!("look at {topic}"), &why))?;
     let Some(report) = reports.first() else {
         return Ok(Failure::usage(format!("no broker that is ready has messages of {topic}"))
             .hint("with --yes whatever else is left of it is deleted"));
     };
+    let coverage = marked.update();
     let mut unfinished: BTreeMap<&str, u64> = BTreeMap::new();
     let partitions = report.brokers.iter().flat_map(|broker| &broker.partitions);
     for group in partitions.flat_map(|partition| &partition.groups) {
@@ -126,7 +135,10 @@ async fn would_delete(fleet: &Fleet, topic: &str) -> Result<Failure, Failure> {
         .detail(parts.map(|(number, what)| count(number, what)).join(", "));
     let groups = unfinished.iter().map(|(group, left)| match left {
         0 => format!("group {group}, which has finished all of them"),
-        left => format!("group {group}, which has {left} yet to finish"),
+        left => format!(
+            "group {group}, which has {} yet to finish",
+            at_least(*left, coverage.lag_is_lower_bound(topic, Some(group)))
+        ),
     });
     Ok(groups.fold(failure, Failure::detail).hint("add --yes to delete all of it for good"))
 }
@@ -152,7 +164,8 @@ async fn retain(args: &RetainArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.settled().await?;
-        let (admin, topic) = (fleet.client.admin(), &args.topic);
+        let mut marked = Marked::new(&fleet);
+        let (admin, topic) = (&marked.admin, &args.topic);
         let fail = |why| Failure::new("topic_retain", format!("cannot see to the retention of {topic}: {why}"));
         let Some(retention) = args.retention() else {
             let rules = admin.retention(topic).await;
@@ -161,12 +174,13 @@ async fn retain(args: &RetainArgs) -> Outcome {
                 let (address, stated) = (address.to_string(), rule.is_some());
                 let retention = rule.unwrap_or_default().to_string();
                 if args.json {
-                    output::json(&Rule { topic, address, retention, stated })?;
+                    marked.json(&Rule { topic, address, retention, stated })?;
                 } else {
                     let whose = if stated { "" } else { " (nobody has said anything)" };
                     output::line(&format!("{address}: {retention}{whose}"))?;
                 }
             }
+            marked.end_read(args.json)?;
             return Ok(End::Done);
         };
         let retained = admin.retain(topic, retention).await;
@@ -175,7 +189,7 @@ async fn retain(args: &RetainArgs) -> Outcome {
         let (removed, dropped) = (retained.removed, retained.dropped);
         if args.json {
             let brokers = retained.brokers.iter().map(ToString::to_string).collect();
-            output::json(&Retained { topic, retention: retention.to_string(), brokers, removed, dropped })?;
+            marked.json(&Retained { topic, retention: retention.to_string(), brokers, removed, dropped })?;
         } else {
             let brokers = retained.brokers.len();
             output::line(&format!("{topic} keeps its messages {retention}; {brokers} brokers were told"))?;
@@ -183,6 +197,7 @@ async fn retain(args: &RetainArgs) -> Outcome {
                 "{removed} messages were removed, {dropped} of them before their groups had handled them"
             ))?;
         }
+        marked.end_propagated(args.json)?;
         Ok(End::Done)
     })
     .await

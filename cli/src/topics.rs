@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use flota_core::driver::{Admin, Error, GroupReport, PartitionReport, TopicOnBroker, TopicReport};
+use flota_core::driver::{Admin, Coverage, Error, GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 use flota_core::op::OpError;
 use serde::Serialize;
 
@@ -12,19 +12,23 @@ use crate::args::TopicsArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, ago, total};
+use crate::partial::{Marked, lag_cell};
 
 pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.settled().await?;
-        let found = look(&fleet.client.admin(), args).await;
+        let mut marked = Marked::new(&fleet);
+        let found = look(&marked.admin, args).await;
+        let coverage = marked.update();
         let found = found.map_err(|why| Failure::new("topics", format!("cannot look at the topics: {why}")))?;
         fleet.client.close(CLOSE).await?;
         if args.json {
-            found.iter().try_for_each(|found| output::json(&Topic::of(found)))?;
+            found.iter().try_for_each(|found| marked.json(&Topic::of(found, &coverage)))?;
         } else {
-            output::write(human(args, &found).as_bytes())?;
+            output::write(human(args, &found, &coverage).as_bytes())?;
         }
+        marked.end_read(args.json)?;
         Ok(End::Done)
     })
     .await
@@ -42,6 +46,12 @@ enum Kind {
 struct Found {
     kind: Kind,
     report: TopicReport,
+}
+
+impl Found {
+    fn lag_is_lower_bound(&self, coverage: &Coverage) -> bool {
+        coverage.is_partial() || (self.kind == Kind::Topic && coverage.lag_is_lower_bound(&self.report.topic, None))
+    }
 }
 
 /// Topics, then channels, then list queues. A name means the topic, if there is one.
@@ -77,6 +87,8 @@ struct Topic<'a> {
     length: u64,
     pending: u64,
     lag: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lag_is_lower_bound: bool,
     dead: u64,
     scheduled: u64,
     brokers: Vec<Broker<'a>>,
@@ -88,6 +100,8 @@ struct Broker<'a> {
     length: u64,
     pending: u64,
     lag: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lag_is_lower_bound: bool,
     dead: u64,
     scheduled: u64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -107,6 +121,8 @@ struct Group<'a> {
     group: &'a str,
     pending: u64,
     lag: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lag_is_lower_bound: bool,
     retrying: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<&'a str>,
@@ -114,60 +130,74 @@ struct Group<'a> {
 }
 
 impl<'a> Topic<'a> {
-    fn of(Found { kind, report }: &'a Found) -> Self {
+    fn of(found: &'a Found, coverage: &Coverage) -> Self {
+        let (Found { kind, report }, lag_is_lower_bound) = (found, found.lag_is_lower_bound(coverage));
         let &TopicReport { length, pending, lag, dead, scheduled, .. } = report;
-        let brokers = report.brokers.iter().map(Broker::of).collect();
-        Self { topic: &report.topic, kind: *kind, length, pending, lag, dead, scheduled, brokers }
+        let brokers = report.brokers.iter().map(|broker| Broker::of(&report.topic, broker, coverage)).collect();
+        Self { topic: &report.topic, kind: *kind, length, pending, lag, lag_is_lower_bound, dead, scheduled, brokers }
     }
 }
 
 impl<'a> Broker<'a> {
-    fn of(report: &'a TopicOnBroker) -> Self {
-        let groups = || report.partitions.iter().flat_map(|partition| &partition.groups);
+    fn of(topic: &str, report: &'a TopicOnBroker, coverage: &Coverage) -> Self {
+        let is_capped = |group: &str, partition| coverage.lag_is_capped(topic, group, &report.address, partition);
+        let partitions: Vec<_> =
+            report.partitions.iter().map(|partition| Partition::of(partition, is_capped)).collect();
+        let groups = || partitions.iter().flat_map(|partition| &partition.groups);
         Self {
             address: report.address.to_string(),
             length: total(report.partitions.iter().map(|partition| partition.length)),
             pending: total(groups().map(|group| group.pending)),
             lag: total(groups().map(|group| group.lag)),
+            lag_is_lower_bound: groups().any(|group| group.lag_is_lower_bound),
             dead: report.dead,
             scheduled: report.scheduled,
             draining: report.draining,
-            partitions: report.partitions.iter().map(Partition::of).collect(),
+            partitions,
         }
     }
 }
 
 impl<'a> Partition<'a> {
-    fn of(report: &'a PartitionReport) -> Self {
-        let groups = report.groups.iter().map(Group::of).collect();
+    fn of(report: &'a PartitionReport, is_capped: impl Fn(&str, u32) -> bool) -> Self {
+        let groups =
+            report.groups.iter().map(|group| Group::of(group, is_capped(&group.group, report.partition))).collect();
         Self { partition: report.partition, length: report.length, groups }
     }
 }
 
 impl<'a> Group<'a> {
-    fn of(report: &'a GroupReport) -> Self {
+    fn of(report: &'a GroupReport, lag_is_lower_bound: bool) -> Self {
         let &GroupReport { pending, lag, retrying, oldest_ms, .. } = report;
-        Self { group: &report.group, pending, lag, retrying, owner: report.owner.as_deref(), oldest_ms }
+        Self {
+            group: &report.group,
+            pending,
+            lag,
+            lag_is_lower_bound,
+            retrying,
+            owner: report.owner.as_deref(),
+            oldest_ms,
+        }
     }
 }
 
-fn human(args: &TopicsArgs, found: &[Found]) -> String {
+fn human(args: &TopicsArgs, found: &[Found], coverage: &Coverage) -> String {
     let style = Style::for_stream(io::stdout().is_terminal());
     match (&args.topic, found) {
         (Some(topic), []) => format!("no broker knows a topic, a channel or a list queue {topic}\n"),
         (None, []) => "no broker knows a topic\n".to_string(),
         (Some(_), _) => {
-            let tables = [totals(found), by_broker(found), parts(found)];
+            let tables = [totals(found, coverage), by_broker(found, coverage), parts(found, coverage)];
             tables.map(|table| table.render(style)).join("\n")
         }
-        (None, _) => totals(found).render(style),
+        (None, _) => totals(found, coverage).render(style),
     }
 }
 
-fn totals(found: &[Found]) -> Table {
+fn totals(found: &[Found], coverage: &Coverage) -> Table {
     let mut table =
         Table::new(&["TOPIC", "KIND", "BROKERS", "GROUPS", "LENGTH", "PENDING", "LAG", "OLDEST", "SCHEDULED", "DEAD"]);
-    for Found { kind, report: topic } in found {
+    for one @ Found { kind, report: topic } in found {
         let kind = match kind {
             Kind::Topic => "topic",
             Kind::Channel => "channel",
@@ -183,7 +213,7 @@ fn totals(found: &[Found]) -> Table {
             Cell::number(names.len()),
             Cell::number(topic.length),
             Cell::number(topic.pending),
-            Cell::number(topic.lag),
+            lag_cell(topic.lag, one.lag_is_lower_bound(coverage)),
             age(groups().filter_map(|group| group.oldest_ms).max()),
             Cell::number(topic.scheduled),
             Cell::number(topic.dead),
@@ -192,23 +222,23 @@ fn totals(found: &[Found]) -> Table {
     table
 }
 
-fn by_broker(found: &[Found]) -> Table {
+fn by_broker(found: &[Found], coverage: &Coverage) -> Table {
     let mut table = Table::new(&["BROKER", "LENGTH", "PENDING", "LAG", "OLDEST", "SCHEDULED", "DEAD"]);
-    for report in found.iter().flat_map(|found| &found.report.brokers) {
+    for report in found.iter().flat_map(|found| Topic::of(found, coverage).brokers) {
         let oldest =
             report.partitions.iter().flat_map(|partition| &partition.groups).filter_map(|group| group.oldest_ms);
-        let &Broker { length, pending, lag, dead, scheduled, .. } = &Broker::of(report);
-        let counts = [length, pending, lag].map(Cell::number);
+        let Broker { length, pending, lag, dead, scheduled, .. } = report;
+        let counts = [Cell::number(length), Cell::number(pending), lag_cell(lag, report.lag_is_lower_bound)];
         let rest = [age(oldest.max()), Cell::number(scheduled), Cell::number(dead)];
         table.row([Cell::text(&report.address)].into_iter().chain(counts).chain(rest).collect());
     }
     table
 }
 
-fn parts(found: &[Found]) -> Table {
+fn parts(found: &[Found], coverage: &Coverage) -> Table {
     let mut table =
         Table::new(&["BROKER", "PARTITION", "LENGTH", "GROUP", "PENDING", "LAG", "RETRYING", "OLDEST", "OWNER"]);
-    for broker in found.iter().flat_map(|found| &found.report.brokers) {
+    for broker in found.iter().flat_map(|found| Topic::of(found, coverage).brokers) {
         let address = format!("{}{}", broker.address, if broker.draining { " (draining)" } else { "" });
         for partition in &broker.partitions {
             let here = || [Cell::text(&address), Cell::number(partition.partition), Cell::number(partition.length)];
@@ -217,10 +247,14 @@ fn parts(found: &[Found]) -> Table {
                 table.row(here().into_iter().chain(none).collect());
             }
             for group in &partition.groups {
-                let counts = [group.pending, group.lag, group.retrying].map(Cell::number);
-                let owner = Cell::text(group.owner.as_deref().unwrap_or("-"));
+                let counts = [
+                    Cell::number(group.pending),
+                    lag_cell(group.lag, group.lag_is_lower_bound),
+                    Cell::number(group.retrying),
+                ];
+                let owner = Cell::text(group.owner.unwrap_or("-"));
                 let rest = counts.into_iter().chain([age(group.oldest_ms), owner]);
-                let name = if group.group.is_empty() { "-" } else { &group.group };
+                let name = if group.group.is_empty() { "-" } else { group.group };
                 table.row(here().into_iter().chain([Cell::text(name)]).chain(rest).collect());
             }
         }
@@ -251,11 +285,12 @@ mod tests {
         let address = "10.0.0.1:6379".parse().expect("an address");
         let broker =
             TopicOnBroker { address, dead: most, scheduled: most, draining: false, partitions: vec![partition; 3] };
-        let Broker { length, pending, lag, .. } = Broker::of(&broker);
+        let coverage = Coverage::default();
+        let Broker { length, pending, lag, .. } = Broker::of("t", &broker, &coverage);
         assert_eq!([length, pending, lag], [u64::MAX; 3]);
         let found =
             [Found { kind: Kind::Topic, report: TopicReport { brokers: vec![broker], ..TopicReport::default() } }];
-        for table in [totals(&found), by_broker(&found), parts(&found)] {
+        for table in [totals(&found, &coverage), by_broker(&found, &coverage), parts(&found, &coverage)] {
             assert!(!table.render(Style::for_stream(false)).is_empty());
         }
     }

@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &WatchArgs) -> Outcome {
     let mut view = View::new(args.json);
     view.begin(&present)?;
     let mut redraw = tokio::time::interval(REDRAW);
-    let mut marks = tokio::time::interval(MARKS);
+    let mut marks = Box::pin(draining(client.admin(), Duration::ZERO));
     let end = loop {
         tokio::select! {
             end = signals.next() => break end,
@@ -42,12 +42,21 @@ pub(crate) async fn run(args: &WatchArgs) -> Outcome {
                 Some(event) => view.change(&event)?,
                 None => return Err(flota_tokio::Stopped.into()),
             },
-            _ = marks.tick() => view.marks(&client).await?,
+            found = &mut marks => {
+                marks.set(draining(client.admin(), MARKS));
+                found.map_or(Ok(()), |found| view.marks(&client, found))?;
+            }
             _ = redraw.tick(), if view.is_table() => view.draw(&client).await?,
         }
     };
     client.close(CLOSE).await?;
     Ok(end)
+}
+
+/// The draining brokers after a pause. Unavailable brokers are left out: they have events of their own.
+async fn draining(admin: flota_tokio::Admin, pause: Duration) -> Option<Vec<Endpoint>> {
+    tokio::time::sleep(pause).await;
+    admin.allow_partial().draining().await.ok()
 }
 
 /// One change, as programs read it.
@@ -193,9 +202,7 @@ impl View {
     }
 
     /// Says which brokers are being emptied since the last look, and which are in use again.
-    async fn marks(&mut self, client: &Client) -> Result<(), Failure> {
-        // One that does not answer is told of by other means.
-        let Ok(draining) = client.admin().draining().await else { return Ok(()) };
+    fn marks(&mut self, client: &Client, draining: Vec<Endpoint>) -> Result<(), Failure> {
         let before = std::mem::replace(&mut self.draining, draining.clone());
         for broker in client.fleet().iter().filter(|broker| broker.ready) {
             let change = |event| Change::new(event, broker.guid, &broker.address);

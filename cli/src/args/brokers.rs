@@ -102,6 +102,10 @@ pub(crate) struct DrainArgs {
     /// that are not due yet, dead letters
     #[arg(long = "move")]
     pub(crate) moves: bool,
+    /// Treat every list under PREFIX as a list queue; may be repeated. Queues that hold the usual message envelopes are
+    /// found under any prefix without this flag
+    #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "cancel")]
+    pub(crate) prefixes: Vec<String>,
     /// Put it back into use
     #[arg(long, conflicts_with = "moves")]
     pub(crate) cancel: bool,

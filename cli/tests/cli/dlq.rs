@@ -280,3 +280,33 @@ fn a_replay_keeps_to_its_rate() {
     // The last ones need not be waited for.
     assert!(begun.elapsed().as_millis() >= 1_400, "{:?}", begun.elapsed());
 }
+
+#[test]
+fn output_that_missed_a_broker_is_marked() {
+    if !redis_is_there() {
+        return;
+    }
+    let redis = Redis::start();
+    let stopped = Redis::start().address();
+    redis.ask(&["XGROUP", "CREATE", "stream:topic:t:p:0", "g", "0", "MKSTREAM"]);
+    redis.ask(&["XADD", "stream:topic:t:dlq", "*", "payload", "x"]);
+    let flota = |line: &str| {
+        let words: Vec<&str> = line.split(' ').chain(["--broker", &stopped]).collect();
+        run(&at(&redis.address(), &words), b"")
+    };
+    for read in ["topics t", "groups t"] {
+        assert_eq!(flota(&format!("{read} --json")).json()[0]["lag_is_lower_bound"], true);
+        assert!(flota(read).text().contains("0+"));
+    }
+    assert_eq!(flota("tail t --idle 0.1").code(), 1);
+    let succeed = ["topics", "groups t", "dlq list t", "groups pause t g", "topic grow t 2", "topic retain t --acked"];
+    let fail = ["dlq replay t --all", "dlq drop t --all", "clear q --yes", "topic delete t --yes"];
+    for command in succeed.into_iter().chain(fail) {
+        let (json, human, code) =
+            (flota(&format!("{command} --json")), flota(command), i32::from(fail.contains(&command)));
+        assert_eq!((json.code(), human.code()), (code, code), "{command}: {json:?}");
+        let line = &json.json()[0];
+        assert!(line["partial"] == true && line["unavailable"][0]["address"] == stopped, "{command}: {line}");
+        assert!((human.text() + &human.err).contains("partial "), "{command}: {human:?}");
+    }
+}

@@ -9,7 +9,7 @@ use std::slice::from_ref;
 use std::time::{Duration, Instant};
 
 use flota_tokio::config::Endpoint;
-use flota_tokio::op::{NotSent, OpError, Retention, Start};
+use flota_tokio::op::{NotSent, OpError, Order, Retention, Start};
 use flota_tokio::topic::When;
 use flota_tokio::{Client, Config, Drain, Error, Letters, Message, Position, connect};
 use support::{Redis, client_of, redis_is_there, stream, within};
@@ -321,6 +321,32 @@ async fn drain_moves_each_key_in_order_to_its_new_home() {
     empty(&drain_first(&servers[1..]).await).await;
     let moved = by_key(&servers[2], RETRIES);
     keys.for_each(|key| assert!(moved[&key].iter().copied().eq(0..125)));
+}
+
+#[tokio::test]
+async fn an_ordered_consumer_handles_a_moved_backlog_before_newer_messages() {
+    if !redis_is_there() {
+        return;
+    }
+    for in_flight in [1, 16] {
+        let servers = Redis::several(2, &[]);
+        let (old, new) = (client_of(&servers[..1]).await, client_of(&servers[1..]).await);
+        add_group(&servers[0], "t");
+        client_of(&servers).await.admin().grow("t", 3).await.unwrap();
+        send_keyed(&old, 0..10).await;
+        send_keyed(&new, 10..15).await;
+        empty(&drain_first(&servers).await).await;
+        let mut jobs =
+            within(new.topic("t").group("g").order(Order::Key).in_flight(in_flight).subscribe()).await.unwrap();
+        let mut next: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
+        for _ in 0..8 * 15 {
+            let job = within(jobs.next()).await.unwrap();
+            let expected = next.entry(job.key().unwrap().to_vec()).or_default();
+            assert_eq!(job.body(), expected.to_string().as_bytes());
+            *expected += 1;
+            job.done();
+        }
+    }
 }
 
 #[tokio::test]

@@ -168,10 +168,14 @@ impl Consumer {
         let mut waiting: u32 = idle.iter().map(streams).sum();
         let mut starving = false;
         for at in &idle {
-            let Some(reader) = self.readers.get(*at as usize).filter(|reader| !reader.is_recovering()) else {
+            let Some(reader) = self.readers.get_mut(*at as usize).filter(|reader| !reader.is_recovering()) else {
                 continue;
             };
-            if scarce {
+            if reader.exclusive
+                && let Some(retries) = reader.next_catch_up()
+            {
+                starving |= !self.ask_catch_up(*at, retries, cx);
+            } else if scarce {
                 self.ask_scarce(*at, cx);
             } else {
                 let own = reader.streams();
@@ -220,6 +224,17 @@ impl Consumer {
         let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { count * own };
         self.reserve(at, Answer::Read, reserved, blocks);
         self.read_group(at, keys, count, blocks, cx);
+        true
+    }
+
+    /// A non-blocking read of one retry stream that holds back its partition. Returns false if there is no credit for it.
+    fn ask_catch_up(&mut self, at: u32, retries: Key, cx: &mut Cx<'_>) -> bool {
+        let share = self.free().div_ceil(self.news.active);
+        let Some(reader) = self.readers.get(at as usize).filter(|_| share > 0) else { return false };
+        let count = share.min(reader.most).min(reader.room).max(1);
+        self.deal_from = at as usize + 1;
+        self.reserve(at, Answer::Read, count, false);
+        self.read_group(at, [retries].into(), count, false, cx);
         true
     }
 
@@ -290,6 +305,9 @@ impl Consumer {
             } else {
                 *clean = clean.saturating_add(u16::try_from(read.reserved).unwrap_or(u16::MAX).max(1));
             }
+        }
+        if !found {
+            reader.end_catch_up();
         }
     }
 

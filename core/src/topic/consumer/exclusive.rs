@@ -9,11 +9,14 @@
 //! partition changes hands only when no read that names it is out; and what a read takes all the same, because the network
 //! kept it for longer than a lease lives, is found pending by the next survey and taken over.
 
+mod catch_up;
+
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use self::catch_up::CatchUp;
 use super::claim::Job;
 use super::credit::{Appetite, Watch};
 use super::reader::{Reader, is_retry_stream, partition_of, retry_stream_of};
@@ -23,7 +26,7 @@ use crate::config::{LEAST_LEASE, LONGEST_LEASE};
 use crate::effect::Cx;
 use crate::id::{DeliveryId, Slab};
 use crate::mutant::Mutant;
-use crate::op::Mode;
+use crate::op::{Mode, Order};
 use crate::output::{Event, PartitionChange, PartitionEvent, Warning};
 use crate::reply::Reply;
 use crate::time::Mono;
@@ -42,6 +45,7 @@ pub(super) struct Owned {
     /// The server, while it can be reached.
     contact: Option<Contact>,
     partitions: BTreeMap<u32, Partition>,
+    catch_up: CatchUp,
     /// Ticks on the present connection that are not answered. The lease waits for the last one only.
     unanswered: u32,
     /// When the lease wants to be asked again.
@@ -109,7 +113,7 @@ impl Reader {
 
     /// Whether new entries of a stream may be asked for.
     pub(super) fn may_read(&self, stream: u16) -> bool {
-        self.owned.as_ref().map_or(!self.exclusive, |owned| owned.reads(stream))
+        self.owned.as_ref().map_or(!self.exclusive, |owned| owned.reads(stream) && !self.is_held_back(stream))
     }
 
     /// What a handler is given to guard what it writes with.
@@ -280,6 +284,7 @@ impl Consumer {
             scope,
             contact: None,
             partitions: BTreeMap::new(),
+            catch_up: CatchUp::default(),
             unanswered: 0,
             next: None,
             stirred: true,
@@ -544,7 +549,13 @@ impl Consumer {
     /// Everything that was pending in a stream has been taken over: new entries are read.
     pub(super) fn on_taken_over(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         if let Some(held) = self.partition_mut(at, partition_of(stream)) {
-            held.taken[usize::from(is_retry_stream(stream))] = true;
+            let was_taken = core::mem::replace(&mut held.taken[usize::from(is_retry_stream(stream))], true);
+            if !was_taken
+                && self.spec.order != Order::None
+                && let Some(reader) = self.readers.get_mut(at as usize)
+            {
+                reader.begin_catch_up(stream);
+            }
             self.read_anew(at, cx);
         }
     }

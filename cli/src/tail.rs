@@ -59,10 +59,13 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
         }
         let left = args.idle.map(|idle| idle.saturating_sub(quiet_since.elapsed()));
         if left == Some(Duration::ZERO) {
-            if !is_readable {
-                return Err(fleet.nobody(quiet_since.elapsed()).await?);
-            }
-            let Some((broker, cause)) = coverage.unavailable().next() else { return Ok(()) };
+            crate::idle::check(fleet, quiet_since.elapsed()).await?;
+            // A ready broker may still have refused the last read.
+            let members = fleet.client.fleet();
+            let is_ready = |address| members.iter().any(|member| member.ready && &member.address == address);
+            let Some((broker, cause)) = coverage.unavailable().find(|(address, _)| is_ready(*address)) else {
+                return Ok(());
+            };
             return Err(Failure::new(
                 "read_failed",
                 format!("cannot read {} on {broker}: {}", args.topic, one_line(cause)),

@@ -94,6 +94,8 @@ pub(super) struct Reader {
     pub(super) retries: Vec<super::settle::Again>,
     pub(super) retrying: Vec<super::settle::Again>,
     pub(super) retry_memory: Memory,
+    /// The last batch of retries exceeded the broker's overdraft.
+    pub(super) overdrawn: bool,
     pub(super) deaths: Vec<super::settle::Death>,
     pub(super) dying: Vec<super::settle::Death>,
     pub(super) death_memory: Memory,
@@ -182,6 +184,7 @@ impl Reader {
             retries: Vec::new(),
             retrying: Vec::new(),
             retry_memory: Memory::Enough,
+            overdrawn: false,
             deaths: Vec::new(),
             dying: Vec::new(),
             death_memory: Memory::Enough,

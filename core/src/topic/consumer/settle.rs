@@ -323,6 +323,9 @@ impl Consumer {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(stream) = reader.retries.first().map(|again| again.stream) else { return };
+        if reader.overdrawn && reader.retry_memory == Memory::Full {
+            return reader.retry_in_place(cx);
+        }
         if !reader.retrying.is_empty() || reader.retry_memory == Memory::Full {
             return;
         }
@@ -352,13 +355,11 @@ impl Consumer {
     pub(super) fn on_retried(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let sent = core::mem::take(&mut reader.retrying);
-        if is_oom(reply) || matches!(reply, Reply::Error(error) if passes(error.class())) {
+        reader.overdrawn = is_oom(reply);
+        if reader.overdrawn || matches!(reply, Reply::Error(error) if passes(error.class())) {
             // Never acknowledged before the copy exists: it stays pending, and is tried again.
             reader.retry_again(sent);
             reader.retry_memory = Memory::Full;
-            if is_oom(reply) {
-                reader.release_due_retries(cx);
-            }
             return self.plan(cx.now.mono + AGAIN, Task::Again(at), cx);
         }
         reader.retry_memory = Memory::Enough;
@@ -558,7 +559,7 @@ impl Consumer {
                     .stats
                     .released
                     .saturating_add(other.view().as_int().and_then(|n| u64::try_from(n).ok()).unwrap_or(0));
-                if reader.retry_memory != Memory::Enough {
+                if reader.overdrawn {
                     // These may be retries that are due: claim them without waiting for the next claim scan.
                     self.survey_stream(at, stream, cx);
                 }

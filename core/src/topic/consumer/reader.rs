@@ -13,7 +13,7 @@ use super::memory::Memory;
 use crate::id::{BrokerId, DeliveryId};
 use crate::key::{self, Key};
 use crate::reply::StreamId;
-use crate::session::{Contact, Session, StoreMatch};
+use crate::session::{Contact, Session};
 use crate::time::Mono;
 
 pub(super) const NOTHING_SEEN: StreamId = StreamId { ms: 0, seq: 0 };
@@ -352,12 +352,5 @@ impl Reader {
         self.unexplained.resize(self.keys.len(), (0, 0));
         self.buckets.resize(self.keys.len());
         news
-    }
-
-    /// Another data set is behind the address: what was in hand there is void.
-    pub(super) fn is_other(&self, contact: &Contact) -> bool {
-        // The same process may have been nameless before, when its memory was full.
-        let (old, new) = (self.session.identity(), contact.identity());
-        old.compare(new) != StoreMatch::Same && !old.store_id().is_empty() && !new.store_id().is_empty()
     }
 }

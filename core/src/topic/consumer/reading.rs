@@ -10,7 +10,7 @@ use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::link::reader_name;
 use crate::mutant::Mutant;
 use crate::reply::{ErrorClass, ErrorReply, Reply};
-use crate::session::{Contact, Identity};
+use crate::session::{Contact, Identity, StoreMatch};
 use crate::time::Mono;
 
 /// So many data sets are remembered that cannot be reached and have nothing in hand.
@@ -25,7 +25,10 @@ impl Consumer {
         hand: &Slab<DeliveryId, Held>,
         cx: &mut Cx<'_>,
     ) {
-        if self.reader(broker).is_some_and(|reader| reader.is_other(contact)) {
+        if self
+            .reader(broker)
+            .is_some_and(|reader| reader.session.identity().compare(contact.identity()) == StoreMatch::Different)
+        {
             self.detach(broker, cx);
             // Its read belongs to the data set that is gone.
             cx.effect(Effect::CloseReader { sub: self.id, broker });

@@ -35,6 +35,8 @@ pub(crate) enum Phase {
     ExpectConnect,
     ExpectHello,
     ExpectFacts,
+    /// A read connection is not yet known to reach the command connection's server.
+    ExpectProof,
     Ready,
 }
 
@@ -229,7 +231,7 @@ impl Conn {
             (Phase::Ready, Some(slot)) if slot.block_ms > 0 => {
                 self.progress + Duration::from_millis(u64::from(slot.block_ms)) + timing.block_margin
             }
-            (Phase::Ready, Some(_)) => self.progress + timing.response,
+            (Phase::Ready, Some(_)) | (Phase::ExpectProof, _) => self.progress + timing.response,
             (Phase::ExpectConnect | Phase::ExpectHello | Phase::ExpectFacts, _) => self.dialled + timing.connect,
         };
         self.doubt.map_or(usual, |doubt| doubt.min(usual))

@@ -9,6 +9,7 @@ use crate::call::server::Asked;
 use crate::command::Command;
 use crate::config::Config;
 use crate::diagnostic::Diagnostic;
+use crate::duplicates;
 use crate::id::{BrokerId, ConnId, OpId, SubId, TopicId};
 use crate::list::consumer as list;
 use crate::mutant::Mutant;
@@ -101,6 +102,8 @@ pub(crate) enum Effect {
     Memory(BrokerId, bool),
     /// A broker is marked as one that is being emptied, or not any more.
     Draining(BrokerId, bool),
+    /// A decision about a broker whose store id is not unique.
+    Duplicate(BrokerId, duplicates::Finding),
     /// A subscription has ended.
     Ended(SubId),
     /// The read connection of `sub`, or else the command connection, failed. It made no progress after `since`.
@@ -158,6 +161,8 @@ pub(crate) enum Route {
     Reclaim,
     /// Whether a broker is still being emptied.
     Draining,
+    /// A comparison of brokers with equal store ids.
+    Duplicate(duplicates::Tag),
     /// A consumer's.
     Consumer(SubId, Answer),
     /// A consumer's of a list queue.
@@ -186,6 +191,10 @@ pub(crate) enum Own {
     Store,
     Identity,
     Poll,
+    ProbeWritten,
+    ReaderStore,
+    /// Sent on the command connection to verify this read connection.
+    Verify(ConnId),
 }
 
 /// What a timer is for.
@@ -229,6 +238,8 @@ pub(crate) enum Timer {
     Serve(SubId),
     /// Listeners ask a broker again that refused.
     Broadcast(BrokerId),
+    /// Brokers with equal store ids are checked.
+    Duplicates,
     /// The next announcement.
     Announce,
     /// The end of the shutdown's grace.

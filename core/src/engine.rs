@@ -6,6 +6,7 @@
 mod audit;
 #[cfg(test)]
 mod conversation;
+mod identity;
 mod lend;
 mod monitor;
 mod placing;
@@ -35,6 +36,7 @@ use crate::config::{self, Config, ConfigError, Endpoint};
 use crate::departure::Departures;
 use crate::diagnostic;
 use crate::draining::Draining;
+use crate::duplicates::Duplicates;
 use crate::effect::{Effect, Route, Timer};
 use crate::fleet::Fleet;
 use crate::id::{BrokerId, CallId, ConnId, DeliveryId, ListenerId, OpId, SubId};
@@ -72,6 +74,7 @@ pub struct Engine {
     placement: Placement,
     departures: Departures,
     draining: Draining,
+    duplicates: Duplicates,
     producer: Producer,
     consumers: Consumers,
     lists: Lists,
@@ -163,6 +166,7 @@ impl Engine {
             placement: Placement::default(),
             departures: Departures::default(),
             draining: Draining::default(),
+            duplicates: Duplicates::new(client_name(service, who.0).into()),
             producer: Producer::new(seed, one_of_a_key, &mut timers),
             broadcasts: Broadcasts::new(seed, &consumer_name),
             lists: Lists::new(seed, &consumer_name),
@@ -510,7 +514,7 @@ impl Engine {
                 | Timer::Broadcast(_),
             ) => WaitReason::Consumer,
             Some(Timer::Announce) => WaitReason::Announcement,
-            Some(Timer::Departure(_) | Timer::Draining(_) | Timer::Stalls | Timer::Shutdown) => {
+            Some(Timer::Departure(_) | Timer::Draining(_) | Timer::Duplicates | Timer::Stalls | Timer::Shutdown) => {
                 WaitReason::Housekeeping
             }
         }

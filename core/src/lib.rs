@@ -111,6 +111,7 @@ pub mod diagnostic;
 mod draining;
 #[cfg(feature = "std")]
 pub mod driver;
+mod duplicates;
 mod effect;
 pub mod engine;
 mod fleet;

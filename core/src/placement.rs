@@ -39,6 +39,8 @@ struct Standing {
     crowded: bool,
     /// It is being emptied for good.
     draining: bool,
+    /// Another broker with the same store id is in use.
+    standby: bool,
     memory: Memory,
     /// The name of its data set.
     store: Arc<str>,
@@ -60,7 +62,13 @@ impl Standing {
     }
 
     fn may_take_more(&self) -> bool {
-        self.present && self.ready && !self.draining && self.memory != Memory::Full && self.room && !self.crowded
+        self.present
+            && self.ready
+            && !self.draining
+            && self.memory != Memory::Full
+            && self.room
+            && !self.crowded
+            && !self.standby
     }
 }
 
@@ -74,6 +82,7 @@ impl Placement {
             room: true,
             crowded: false,
             draining: false,
+            standby: false,
             memory: Memory::Enough,
             store,
             timer: None,
@@ -115,6 +124,10 @@ impl Placement {
 
     pub(crate) fn on_draining(&mut self, broker: BrokerId, draining: bool, cx: &mut Cx<'_>) {
         self.change(broker, cx, |standing| standing.draining = draining);
+    }
+
+    pub(crate) fn set_standby(&mut self, broker: BrokerId, standby: bool, cx: &mut Cx<'_>) {
+        self.change(broker, cx, |standing| standing.standby = standby);
     }
 
     /// A send was refused for lack of memory, or one went through.
@@ -300,7 +313,12 @@ impl Placement {
         } else {
             self.router.remove(broker);
         }
-        self.homes.set_able(broker, standing.may_take_keys(), cx);
+        // Under strict placement a key never leaves its address.
+        if standing.standby && cx.config.placement != crate::config::Placement::Strict {
+            self.homes.exclude(broker, cx);
+        } else {
+            self.homes.set_able(broker, standing.may_take_keys(), cx);
+        }
     }
 }
 

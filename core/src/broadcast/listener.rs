@@ -119,12 +119,11 @@ impl Listener {
                 self.tell_missed(server.endpoint().clone(), missed, cx);
             }
         }
-        let moved =
-            self.here.iter().find(|(other, spot)| is_left(*other) && spot.server.compare(server) == StoreMatch::Same);
+        let moved = self.here.iter().find(|(other, spot)| is_left(*other) && spot.server.shares_store(server));
         if let Some(other) = moved.map(|(other, _)| other) {
             self.part(other);
         }
-        let known = self.gone.iter().position(|spot| spot.server.compare(server) == StoreMatch::Same);
+        let known = self.gone.iter().position(|spot| spot.server.shares_store(server));
         let mut spot = known.and_then(|at| self.gone.remove(at)).unwrap_or_else(|| Spot {
             server: server.clone(),
             stage: Stage::New,
@@ -136,6 +135,12 @@ impl Listener {
         spot.server.update_store_id(server);
         spot.server.set_endpoint(server.endpoint().clone());
         self.here.insert(broker, spot);
+    }
+
+    pub(super) fn mark_cloned(&mut self, broker: BrokerId) {
+        if let Some(spot) = self.here.get_mut(broker) {
+            spot.server.mark_cloned();
+        }
     }
 
     /// A broker is gone, or has other data now.

@@ -162,6 +162,14 @@ impl Broadcasts {
         self.listeners.iter_mut().for_each(|(_, listener)| listener.answered(broker, cx));
     }
 
+    /// Another live server has this broker's store id: its readers no longer follow the id to other brokers.
+    pub(crate) fn mark_cloned(&mut self, broker: BrokerId) {
+        if let Some(reader) = self.readers.get_mut(broker) {
+            reader.server.mark_cloned();
+        }
+        self.listeners.iter_mut().for_each(|(_, listener)| listener.mark_cloned(broker));
+    }
+
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.remove(broker) {
             cx.timers.remove(reader.timer);

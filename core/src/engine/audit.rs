@@ -89,6 +89,7 @@ impl Engine {
             Timer::Memory(broker) => self.placement.owns_timer(broker, slot),
             Timer::Home(broker) => self.placement.owns_home_timer(broker, slot),
             Timer::Draining(broker) => self.draining.owns_timer(broker, slot),
+            Timer::Duplicates => self.duplicates.owns_timer(slot),
             Timer::Backlog => self.producer.owns_timer(slot),
             Timer::Renew(_) | Timer::Claim(_) | Timer::Handler(_) | Timer::Agenda(_) | Timer::Stop(_) => {
                 self.consumers.owns_timer(timer, slot)

@@ -7,6 +7,7 @@ use crate::call::caller::Caller;
 use crate::call::server::Servers;
 use crate::departure::Departures;
 use crate::draining::Draining;
+use crate::duplicates::Duplicates;
 use crate::effect::Cx;
 use crate::fleet::Fleet;
 use crate::link::Links;
@@ -47,6 +48,7 @@ lend! {
     lend_placement => placement: Placement;
     lend_departures => departures: Departures;
     lend_draining => draining: Draining;
+    lend_duplicates => duplicates: Duplicates;
     lend_producer => producer: Producer;
     lend_consumers => consumers: Consumers;
     lend_lists => lists: Lists;

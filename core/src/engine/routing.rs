@@ -44,6 +44,7 @@ impl Engine {
                 placement.set_present(broker, true, &mut cx);
                 self.consumers.set_departed(broker, false);
                 self.lists.set_departed(broker, false);
+                self.update_retiring(broker);
                 let (departures, mut cx) = self.lend_departures();
                 departures.return_or_forget(broker, &mut cx);
                 self.tell_why_no_sends(broker);
@@ -61,6 +62,7 @@ impl Engine {
                 departures.leave(broker, &mut cx);
                 self.consumers.set_departed(broker, true);
                 self.lists.set_departed(broker, true);
+                self.update_retiring(broker);
             }
             Effect::AskIdentity(broker) => {
                 let (links, mut cx) = self.lend_links();
@@ -159,6 +161,7 @@ impl Engine {
             }
             Effect::Orphan { broker, route, sent } => self.on_orphan(broker, route, sent),
             Effect::Draining(broker, marked) => self.on_draining(broker, marked),
+            Effect::Duplicate(broker, finding) => self.on_duplicate(broker, finding),
             Effect::Ended(sub) => {
                 let (consumers, mut cx) = self.lend_consumers();
                 consumers.remove(sub, &mut cx);
@@ -185,6 +188,8 @@ impl Engine {
         self.route();
         let (placement, mut cx) = self.lend_placement();
         placement.forget(broker, &mut cx);
+        let (duplicates, mut cx) = self.lend_duplicates();
+        duplicates.forget(broker, &mut cx);
         let (producer, mut cx) = self.lend_producer();
         producer.forget(broker, &mut cx);
         let (consumers, mut cx) = self.lend_consumers();
@@ -206,7 +211,7 @@ impl Engine {
     fn on_ready(&mut self, broker: BrokerId) {
         let Some(facts) = self.links.facts(broker).cloned() else { return };
         let Some(at) = self.links.endpoint(broker).cloned() else { return };
-        let identity = Identity::new(facts.store, facts.run_id.clone(), at.clone());
+        let mut identity = Identity::new(facts.store, facts.run_id.clone(), at.clone());
         let (fleet, mut cx) = self.lend_fleet();
         if !fleet.on_ready(broker, &facts.run_id, &mut cx) {
             return;
@@ -216,6 +221,11 @@ impl Engine {
         if !self.links.is_ready(broker) {
             return;
         }
+        let retiring = self.is_retiring(broker);
+        let (duplicates, mut cx) = self.lend_duplicates();
+        duplicates.on_ready(broker, &mut identity, facts.started_ms, retiring, &mut cx);
+        // A standby must not enter the rotation even for a moment.
+        self.route();
         let (placement, mut cx) = self.lend_placement();
         placement.on_ready(broker, identity.store_id(), &mut cx);
         self.tell_why_no_sends(broker);
@@ -258,6 +268,7 @@ impl Engine {
         let (placement, mut cx) = self.lend_placement();
         let draining = marked && !cx.mutant(Mutant::DrainKeepsRotation);
         placement.on_draining(broker, draining, &mut cx);
+        self.update_retiring(broker);
         if marked {
             let (producer, mut cx) = self.lend_producer();
             producer.unpark(broker, &mut cx);
@@ -287,6 +298,8 @@ impl Engine {
         }
         let (fleet, mut cx) = self.lend_fleet();
         fleet.on_unready(broker, why, &mut cx);
+        let (duplicates, mut cx) = self.lend_duplicates();
+        duplicates.on_unready(broker, &mut cx);
     }
 
     pub(super) fn on_answer(&mut self, Answered { broker, route, reply }: Answered) {
@@ -320,6 +333,10 @@ impl Engine {
             Route::Memory if matches!(&reply, Reply::Error(error) if error.class() == ErrorClass::Oom) => {
                 let (producer, mut cx) = self.lend_producer();
                 producer.reclaim(broker, &mut cx);
+            }
+            Route::Duplicate(tag) => {
+                let (duplicates, mut cx) = self.lend_duplicates();
+                duplicates.on_answer(broker, tag, &reply, &mut cx);
             }
             Route::Draining => {
                 let (draining, mut cx) = self.lend_draining();
@@ -399,7 +416,13 @@ impl Engine {
                 producer.on_reclaim_reply(broker, None, &mut cx);
             }
             // The announcer counts the silence; the next thousand messages trim again, and the next timer asks again.
-            Route::Trim(..) | Route::Draining | Route::Announcer | Route::Own(_) | Route::Memory | Route::Discard => {}
+            Route::Trim(..)
+            | Route::Draining
+            | Route::Duplicate(_)
+            | Route::Announcer
+            | Route::Own(_)
+            | Route::Memory
+            | Route::Discard => {}
         }
     }
 }

@@ -42,6 +42,10 @@ impl Engine {
                 let (draining, mut cx) = self.lend_draining();
                 draining.on_timer(broker, &mut cx);
             }
+            Timer::Duplicates => {
+                let (duplicates, mut cx) = self.lend_duplicates();
+                duplicates.on_timer(&mut cx);
+            }
             Timer::Backlog => {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_deadline(&mut cx);

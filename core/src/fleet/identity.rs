@@ -61,6 +61,17 @@ impl Fleet {
         true
     }
 
+    /// Merges two members without run ids that were proved to be one server.
+    pub(crate) fn on_same_server(&mut self, one: BrokerId, other: BrokerId, cx: &mut Cx<'_>) {
+        let born =
+            |id| self.members.get(id).filter(|member| member.state != State::Merged).map(|member| member.rest.born);
+        match born(one).zip(born(other)) {
+            Some((first, second)) if first < second => self.merge(one, other, cx),
+            Some(_) => self.merge(other, one, cx),
+            None => {}
+        }
+    }
+
     fn remember_process(&mut self, broker: BrokerId, run: Option<&Arc<str>>, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         let was_ready = core::mem::replace(&mut member.ready, true);
@@ -134,7 +145,7 @@ impl Fleet {
     }
 
     /// Those that would end first are the ones to go.
-    fn drop_surplus_alternatives(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    pub(super) fn drop_surplus_alternatives(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         loop {
             let Some(member) = self.members.get_mut(broker) else { return };
             let surplus = member.rest.alternatives.len() > cx.config.limits.alternatives as usize;

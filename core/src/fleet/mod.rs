@@ -34,6 +34,7 @@ mod audit;
 mod identity;
 mod index;
 mod member;
+mod names;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +42,7 @@ mod tests;
 pub(crate) struct Fleet {
     members: Slab<BrokerId, Member>,
     index: Index,
+    names: names::Names,
     sources: Sources,
     reports: Reports,
     /// Counts what has happened here: it orders what the clock cannot.
@@ -53,6 +55,7 @@ impl Fleet {
         Self {
             members: Slab::new(),
             index: Index::new(key),
+            names: names::Names::default(),
             sources: Sources::new(key, &config.limits),
             reports: Reports::new(),
             turn: 0,

@@ -27,8 +27,19 @@ impl Links {
             // A server that refuses a name still serves.
             Own::SetName => self.ask_facts(id, cx),
             Own::ClientId => self.on_client_id(id, reply, cx),
-            Own::Info => self.on_info(id, reply, cx),
-            Own::NameStore => {}
+            Own::Info => {
+                self.on_info(id, reply, cx);
+                self.on_reader_facts(id, cx);
+            }
+            // Where `INFO` is forbidden, this is the only sign of a replica.
+            Own::NameStore => {
+                if let (Some(conn), Reply::Error(error)) = (self.conns.get_mut(id), reply) {
+                    conn.facts.get_or_insert_default().replica |= error.class() == ErrorClass::ReadOnly;
+                }
+            }
+            Own::ProbeWritten => self.on_probe_written(id, reply, cx),
+            Own::ReaderStore => self.on_reader_store(id, reply, cx),
+            Own::Verify(reader) => self.on_verified(reader, reply, cx),
             Own::Poll => self.on_poll(id, reply, cx),
             Own::Store => {
                 if let (Some(conn), Some(store)) = (self.conns.get_mut(id), reply.view().as_str()) {
@@ -58,15 +69,15 @@ impl Links {
         }
     }
 
-    /// The second round trip. A reader only needs its number.
+    /// The second round trip. A read connection needs only its client id and the run id.
     fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         conn.enter(Phase::ExpectFacts, cx.now.mono);
         let lane = conn.lane;
         self.emit(id, Command::ClientId, Route::Own(Own::ClientId), cx);
+        self.emit(id, Command::Info, Route::Own(Own::Info), cx);
         if lane == Lane::Command {
             let name_store = self.name_store();
-            self.emit(id, Command::Info, Route::Own(Own::Info), cx);
             self.emit(id, name_store, Route::Own(Own::NameStore), cx);
             self.emit(id, Command::ReadStore, Route::Own(Own::Store), cx);
             self.emit(id, Command::Time, Route::Own(Own::Time), cx);
@@ -77,22 +88,8 @@ impl Links {
     fn on_client_id(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         conn.client = reply.view().as_int();
-        if let Lane::Reader(sub) = conn.lane {
-            if let Reply::Error(error) = reply {
-                return self.fail(id, refusal_reason(error.class()), error.text(), cx);
-            }
-            // Whose numbering the client id is from. Without a command lane that is not known: it may be a new process.
-            let connected = self.links.get(conn.broker).filter(|link| link.state != State::Down);
-            conn.run = connected.map(|link| link.facts.run_id.clone()).unwrap_or_default();
-            conn.enter(Phase::Ready, cx.now.mono);
-            let (broker, timer, dialled, pushes) = (conn.broker, conn.timer, conn.dialled(), conn.pushes);
-            cx.timers.disarm(timer);
-            self.doubt_command_lane(broker, dialled, cx);
-            if let Some(reader) = self.reader_mut(broker, sub) {
-                reader.ready = true;
-                reader.backoff.on_ready(cx.now.mono);
-                cx.effect(Effect::ReaderReady { sub, broker, pushes });
-            }
+        if let (Lane::Reader(_), Reply::Error(error)) = (conn.lane, reply) {
+            self.fail(id, refusal_reason(error.class()), error.text(), cx);
         }
     }
 
@@ -166,7 +163,9 @@ impl Links {
         link.state = State::Ready;
         link.backoff.on_ready(cx.now.mono);
         cx.timers.disarm(link.timer);
+        self.close_stale_readers(broker, cx);
         cx.effect(Effect::Ready(broker));
+        self.resume_readers(broker, cx);
         self.warn_risky(broker, cx);
     }
 
@@ -200,7 +199,7 @@ impl Links {
 }
 
 /// What an error in the handshake says about the server.
-fn refusal_reason(class: ErrorClass) -> UnreadyReason {
+pub(super) fn refusal_reason(class: ErrorClass) -> UnreadyReason {
     match class {
         ErrorClass::NoAuth | ErrorClass::WrongPass | ErrorClass::NoPerm => UnreadyReason::Auth,
         ErrorClass::Loading => UnreadyReason::Loading,

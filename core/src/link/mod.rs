@@ -10,6 +10,7 @@ mod handshake;
 mod losing;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -64,6 +65,7 @@ struct Link {
     /// When it was last dialled out of turn.
     hurried: Option<Mono>,
     full: bool,
+    mismatch_reported: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,8 @@ struct Reader {
     name: Arc<str>,
     conn: Option<ConnId>,
     ready: bool,
+    /// Consecutive connections that reached the wrong server.
+    mismatches: u32,
     backoff: Backoff,
     timer: TimerSlot,
 }
@@ -115,6 +119,7 @@ impl Links {
             asked: None,
             hurried: None,
             full: false,
+            mismatch_reported: false,
         };
         self.links.insert(broker, link);
         self.dial(broker, Lane::Command, cx);
@@ -236,7 +241,15 @@ impl Links {
             return;
         }
         let timer = cx.timers.register(Timer::ReaderDial(broker, sub));
-        link.readers.push(Reader { sub, name, conn: None, ready: false, backoff: Backoff::default(), timer });
+        link.readers.push(Reader {
+            sub,
+            name,
+            conn: None,
+            ready: false,
+            mismatches: 0,
+            backoff: Backoff::default(),
+            timer,
+        });
         self.dial(broker, Lane::Reader(sub), cx);
     }
 
@@ -360,7 +373,7 @@ impl Links {
             return;
         }
         match (conn.phase, conn.unanswered()) {
-            (Phase::Ready, 0) => {
+            (Phase::Ready | Phase::ExpectProof, 0) => {
                 if conn.lane == Lane::Command {
                     self.emit(id, Command::Ping, Route::Own(Own::Ping), cx);
                 } else {
@@ -377,7 +390,9 @@ impl Links {
                     cx,
                 );
             }
-            (Phase::Ready, _) => self.fail(id, UnreadyReason::Timeout, "no answer within the deadline", cx),
+            (Phase::Ready | Phase::ExpectProof, _) => {
+                self.fail(id, UnreadyReason::Timeout, "no answer within the deadline", cx)
+            }
         }
     }
 
@@ -446,7 +461,7 @@ impl Links {
         }
         let first = conn.unanswered() == 0;
         conn.push(&command, route, cx.now.mono);
-        if first && conn.phase == Phase::Ready {
+        if first && matches!(conn.phase, Phase::Ready | Phase::ExpectProof) {
             cx.timers.arm_no_later(conn.timer, conn.deadline(&cx.config.timing));
         }
         cx.stats.commands += 1;

@@ -237,6 +237,12 @@ impl Lists {
         self.subs.mark_all();
     }
 
+    /// Another live server has this broker's store id: its readers no longer follow the id to other brokers.
+    pub(crate) fn mark_cloned(&mut self, broker: BrokerId) {
+        self.brokers.get_mut(broker).into_iter().for_each(Contact::mark_cloned);
+        self.readers_of(broker).for_each(|reader| reader.session.mark_cloned());
+    }
+
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.on_broker_unready(broker, cx.now.mono);
         self.bells.forget(broker);

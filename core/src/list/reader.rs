@@ -161,7 +161,7 @@ impl Consumer {
                 .readers
                 .get(old)
                 .filter(is_left)
-                .filter(|reader| reader.session.identity().compare(contact.identity()) == StoreMatch::Same);
+                .filter(|reader| reader.session.identity().shares_store(contact.identity()));
             if let Some(before) = left.and_then(|reader| reader.broker) {
                 self.detach(old, cx);
                 cx.effect(Effect::CloseReader { sub: self.id, broker: before });

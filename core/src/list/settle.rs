@@ -18,7 +18,6 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{Reply, View};
 use crate::script::Script;
-use crate::session::StoreMatch;
 use crate::topic::producer::is_passing;
 
 /// Messages that one command is about.
@@ -79,8 +78,7 @@ impl Consumer {
             let Some(left) = self.readers.get(from).filter(is_left) else { continue };
             let is_gone = left.broker.is_none();
             let is_twin = |reader: &Reader| {
-                reader.session.is_ready()
-                    && left.session.identity().compare(reader.session.identity()) == StoreMatch::Same
+                reader.session.is_ready() && left.session.identity().shares_store(reader.session.identity())
             };
             let twin = self.readers.iter().position(is_twin).filter(|_| left.has_moved(cx.now.mono));
             let is_urgent = self.stop == Some(Stop::Closing);

@@ -49,7 +49,7 @@ pub(crate) struct News {
 enum State {
     /// A member that has not answered yet, nor failed to.
     Untried,
-    /// It has never answered: which data it has is unknown.
+    /// It has no keys: it has never answered, or is on standby.
     Unknown,
     /// The first that answered, while others are yet to: where keys belong shows when they have.
     First,
@@ -133,6 +133,12 @@ impl Homes {
             }
             (None, None) => {}
         }
+        self.settle(cx);
+    }
+
+    /// Takes a broker's keys away at once: the broker in use with the same store id has exactly the same keys.
+    pub(super) fn exclude(&mut self, broker: BrokerId, cx: &Cx<'_>) {
+        self.enter(broker, State::Unknown);
         self.settle(cx);
     }
 

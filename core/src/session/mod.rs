@@ -1,7 +1,9 @@
 //! Per-broker state shared by topics, lists, calls and broadcast.
 
 mod identity;
+mod probe;
 mod state;
 
 pub(crate) use identity::{Identity, StoreMatch};
+pub(crate) use probe::Probe;
 pub(crate) use state::{Contact, Session};

@@ -36,6 +36,10 @@ impl Contact {
         self.departed = departed;
     }
 
+    pub(crate) fn mark_cloned(&mut self) {
+        self.identity.mark_cloned();
+    }
+
     /// Adopts a session's clock correction, so that later subscriptions start with it.
     pub(crate) fn sync_clock(&mut self, session: &Session) {
         self.clock_offset_ms = session.contact.clock_offset_ms;
@@ -88,6 +92,10 @@ impl Session {
 
     pub(crate) fn set_departed(&mut self, departed: bool) {
         self.contact.departed = departed;
+    }
+
+    pub(crate) fn mark_cloned(&mut self) {
+        self.contact.mark_cloned();
     }
 
     /// Records a lost read connection. `None` keeps the one already recorded.

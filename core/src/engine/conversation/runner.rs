@@ -38,6 +38,8 @@ pub(super) struct Runner {
     deliveries: Names<DeliveryId>,
     listeners: Names<ListenerId>,
     messages: Vec<String>,
+    /// The run id last stated for each address: the default of later handshakes there.
+    run_ids: BTreeMap<crate::config::Endpoint, String>,
     topics: BTreeMap<String, Arc<TopicSpec>>,
     /// Questions after what is due are shown, and answered by the conversation.
     due_shown: bool,
@@ -230,13 +232,16 @@ impl Runner {
         let conn = self.conns.find(name);
         let fact =
             |wanted: &str| facts.split_whitespace().find_map(|fact| fact.strip_prefix(wanted)?.strip_prefix('='));
+        let to = self.watched().wires.get(&conn).map(|wire| wire.to.clone());
+        self.run_ids.extend(to.clone().zip(fact("run").map(String::from)));
+        let run = to.and_then(|to| self.run_ids.get(&to)).map(|run| format!("run={run}")).unwrap_or_default();
         let mut rest = self.watched().connected(conn);
         while let Some(wire) = self.watched().wires.get(&conn) {
             let Some(command) = wire.unanswered.front() else { break };
             let reply = match command {
                 Command::Hello(_) => "{server redis proto :3}".into(),
                 Command::ClientId => format!(":{}", fact("client").unwrap_or("7")),
-                Command::Info => format!("info {facts}"),
+                Command::Info => format!("info {run} {facts}"),
                 Command::NameStore(_) => "_".into(),
                 Command::ReadStore => format!("\"{}\"", fact("store").unwrap_or("store-0")),
                 Command::Time => "[1700000000 000000]".into(),

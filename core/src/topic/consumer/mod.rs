@@ -339,6 +339,14 @@ impl Consumers {
         self.mark_all();
     }
 
+    /// Another live server has this broker's store id: its readers no longer follow the id to other brokers.
+    pub(crate) fn mark_cloned(&mut self, broker: BrokerId) {
+        self.brokers.get_mut(broker).into_iter().for_each(Contact::mark_cloned);
+        let readers = self.subs.iter_mut().filter_map(|(_, consumer)| consumer.reader_mut(broker));
+        readers.for_each(|reader| reader.session.mark_cloned());
+        self.mark_all();
+    }
+
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.brokers.remove(broker);
         for (_, consumer) in self.subs.iter_mut() {

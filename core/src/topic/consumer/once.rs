@@ -134,8 +134,7 @@ impl Consumer {
     /// Whether a message that was just read waits until others have been asked for it.
     pub(super) fn hold_back(&mut self, delivery: &Delivery, at: u32, stream: u16, cx: &Cx<'_>) -> bool {
         let (Some(once), Some(reader)) = (&mut self.once, self.readers.get(at as usize)) else { return false };
-        !cx.mutant(Mutant::CopiesUnasked)
-            && once.hold_back(delivery, (at, stream), reader.session.identity().store_id())
+        !cx.mutant(Mutant::CopiesUnasked) && once.hold_back(delivery, (at, stream), reader.session.identity().copy_id())
     }
 
     /// Takes out what waits for an answer: of one partition of a reader, or of all.

@@ -274,7 +274,7 @@ impl Reader {
     /// Whether another is a reader of the same data set: a broker has come back at another address, and nobody has noticed
     /// yet that it is gone from the first.
     pub(super) fn shares_data(&self, other: &Self) -> bool {
-        self.session.identity().same_store_id(other.session.identity())
+        self.session.identity().shares_store(other.session.identity())
     }
 
     /// Whether its data set is no longer where it was, as far as can be told.

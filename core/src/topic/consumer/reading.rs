@@ -100,7 +100,7 @@ impl Consumer {
         let at = self
             .readers
             .iter()
-            .position(|reader| !reader.session.is_ready() && reader.session.identity().same_store_id(identity))?;
+            .position(|reader| !reader.session.is_ready() && reader.session.identity().shares_store(identity))?;
         u32::try_from(at).ok()
     }
 

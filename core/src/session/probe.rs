@@ -1,0 +1,34 @@
+//! Proves that two connections reach one server when `INFO` is forbidden: one writes a unique key, the other finds it.
+
+use alloc::string::String;
+use core::fmt::Display;
+
+use bytes::Bytes;
+
+use crate::command::Command;
+
+/// `PERSIST` counts as a write, after which a script may allocate on a server whose memory is full.
+const WRITE: &str = "redis.call('PERSIST', KEYS[1]) return redis.call('SET', KEYS[1], '', 'PX', 30000)";
+
+/// A short-lived key.
+pub(crate) struct Probe(String);
+
+impl Probe {
+    /// `serial` must be unique within the process.
+    pub(crate) fn new(process: &str, serial: impl Display) -> Self {
+        Self(alloc::format!("streaming:mq:probe:{process}:{serial}"))
+    }
+
+    pub(crate) fn write(&self) -> Command {
+        raw(&["EVAL", WRITE, "1", &self.0])
+    }
+
+    /// The reply is 1 on the server that ran [`write`](Self::write) and 0 on any other.
+    pub(crate) fn find(&self) -> Command {
+        raw(&["EXISTS", &self.0])
+    }
+}
+
+fn raw(words: &[&str]) -> Command {
+    Command::Raw(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+}

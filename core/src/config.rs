@@ -167,7 +167,8 @@ impl fmt::Debug for Credentials {
 pub struct Config {
     /// Listen for announcements; `None` uses `brokers` alone.
     pub discovery: Option<Discovery>,
-    /// Brokers that are always members and never expire.
+    /// Brokers that are always members and never expire. A host name with several servers behind it stands for all of them
+    /// and is resolved again every 5 s.
     pub brokers: Vec<Endpoint>,
     /// Sent in the handshake with every broker.
     pub credentials: Option<Arc<Credentials>>,

@@ -40,6 +40,8 @@ pub(crate) enum Purpose {
     #[cfg(feature = "lists")]
     ListIds = 6,
     SeenKeys = 8,
+    #[cfg(feature = "std")]
+    Census = 20,
 }
 
 /// A generator for one purpose.

@@ -37,6 +37,11 @@ impl net::Net for AsyncIo {
         self.clock.now()
     }
 
+    fn resolve(&mut self, host: &str, port: u16) -> Option<net::Lookup> {
+        let host = host.to_owned();
+        Some(Box::pin(async move { Ok((&*host, port).to_socket_addrs().await?.collect()) }))
+    }
+
     fn dial(&mut self, to: &Endpoint) -> Self::Dial {
         let to = to.clone();
         Box::pin(async move {

@@ -29,6 +29,13 @@ impl Tokio {
     }
 }
 
+/// For wrapping in a [`Net`](net::Net) of your own, for example one with another resolver.
+impl Default for Tokio {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl net::Net for Tokio {
     type Stream = Tcp;
     type Dial = Pin<Box<dyn Future<Output = io::Result<Tcp>> + Send>>;
@@ -37,6 +44,11 @@ impl net::Net for Tokio {
 
     fn now(&self) -> Now {
         self.clock.now()
+    }
+
+    fn resolve(&mut self, host: &str, port: u16) -> Option<net::Lookup> {
+        let host = host.to_owned();
+        Some(Box::pin(async move { Ok(lookup_host((&*host, port)).await?.collect()) }))
     }
 
     fn dial(&mut self, to: &Endpoint) -> Self::Dial {

@@ -31,6 +31,7 @@ mod message;
 pub mod net;
 mod port;
 mod ready;
+mod resolver;
 pub mod resp;
 mod routes;
 mod run;

@@ -3,10 +3,13 @@
 //! Everything is polled. Of two wakers given to one object for one direction the later counts, and an object that
 //! returned `Pending` wakes once it may have something. Nothing here blocks.
 
+use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 use core::future::Future;
 use core::net::SocketAddr;
+use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::io;
 
@@ -15,6 +18,9 @@ use bytes::BufMut;
 use crate::config::Endpoint;
 use crate::output::{Closed, ClosedReason};
 use crate::time::{Mono, Now};
+
+/// A DNS lookup in progress; see [`Net::resolve`].
+pub type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// A runtime, as far as the driver needs one.
 pub trait Net {
@@ -32,6 +38,13 @@ pub trait Net {
 
     /// Begins to connect. A host name is resolved at every dial; [`DialError`] names what has no `io::ErrorKind`.
     fn dial(&mut self, to: &Endpoint) -> Self::Dial;
+
+    /// Starts to look up all addresses of a configured host name. The driver calls this every few seconds and uses each
+    /// server behind the name as a broker. With the default, `None`, a name is always one broker.
+    fn resolve(&mut self, host: &str, port: u16) -> Option<Lookup> {
+        let _ = (host, port);
+        None
+    }
 
     /// Has the driver's task polled again when others that are ready have run. To wake it at once is enough; a runtime with
     /// several threads may know a way that does not call another one to it.

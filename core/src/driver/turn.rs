@@ -4,6 +4,7 @@
 //! what it says, write, read, tell the engine, hand out results. Rounds repeat until nothing moves. One task owning
 //! everything needs no lock, no queue between its parts, and answers "who runs first" by the order of the calls.
 
+use alloc::boxed::Box;
 use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll};
@@ -15,6 +16,7 @@ use super::front::Front;
 use super::lanes::Lanes;
 use super::net::{Alarm, Net};
 use super::port::Port;
+use super::resolver::Resolver;
 use super::sockets::Gauge;
 use crate::config::{Config, ConfigError};
 use crate::engine::{Engine, Incarnation};
@@ -63,6 +65,7 @@ pub struct Driver<N: Net> {
     net: N,
     engine: Engine,
     lanes: Lanes<N>,
+    resolver: Option<Box<Resolver<N>>>,
     port: Option<Port<N::Socket>>,
     alarm: N::Alarm,
     /// What the engine, or a handle, wants to be woken for.
@@ -115,12 +118,14 @@ impl<N: Net> Driver<N> {
         let options = options.into();
         let client = Client::new(options.config(), seed);
         let front = Front::new(&client, Reporter::new(options.settings().tracing));
-        let engine = Engine::with_options(options, incarnation, seed, net.now())?;
+        let now = net.now();
+        let resolver = Resolver::new(options.config(), seed, now.mono);
+        let engine = Engine::with_options(options, incarnation, seed, now)?;
         let lanes = Lanes::new();
         let port = socket.map(|socket| Port::new(socket, gauge, lanes.port_waker()));
         let pace = Pace::default();
         let (deadline, resumed, postponed) = (None, None, 0);
-        Ok((Self { net, engine, lanes, port, alarm, deadline, resumed, postponed, pace, front }, client))
+        Ok((Self { net, engine, lanes, resolver, port, alarm, deadline, resumed, postponed, pace, front }, client))
     }
 
     fn round(&mut self, cx: &mut Context<'_>) -> Round {
@@ -146,6 +151,10 @@ impl<N: Net> Driver<N> {
             self.front.abandoned(BACKGROUND_GRACE);
         }
         self.drain(now);
+        if let Some(resolver) = &mut self.resolver {
+            resolver.poll(&mut self.net, &mut self.engine, &mut self.lanes, now, cx);
+            self.drain(now);
+        }
         if self.front.shut_down(&mut self.engine, now) {
             self.drain(now);
         }
@@ -262,8 +271,17 @@ impl<N: Net> Driver<N> {
         match output {
             Output::Send { conn, command } => self.lanes.send(conn, command),
             Output::Event(event) => self.front.event(&mut self.engine, now, event),
-            Output::Dial { conn, to } => self.lanes.dial(&mut self.net, conn, &to),
-            Output::Hangup(conn) => self.lanes.hang_up(conn),
+            Output::Dial { conn, to } => {
+                if !self.resolver.as_mut().is_some_and(|resolver| resolver.holds(conn, &to, now.mono)) {
+                    self.lanes.dial(&mut self.net, conn, &to);
+                }
+            }
+            Output::Hangup(conn) => {
+                if let Some(resolver) = &mut self.resolver {
+                    resolver.hang_up(conn);
+                }
+                self.lanes.hang_up(conn);
+            }
             Output::Datagram { to, payload } => {
                 if let Some(port) = &mut self.port {
                     port.send(to, payload);
@@ -271,6 +289,9 @@ impl<N: Net> Driver<N> {
             }
             Output::Wait(deadline) => {
                 self.deadline = deadline.into_iter().chain(self.front.next_timer()).min();
+                if let Some(resolver) = &self.resolver {
+                    self.deadline = self.deadline.into_iter().chain(resolver.deadline()).min();
+                }
                 return false;
             }
         }

@@ -47,6 +47,10 @@ impl Error for Reject {}
 
 /// What a handler may return: `()` and `Ok(())` are done, an error is a retry with its text as the reason, the error
 /// [`Reject`] a dead letter; or a [`Verdict`] as it is.
+///
+/// The reason includes the error's causes if the error is a `Box<dyn Error>`, an `Arc<dyn Error + Send + Sync>` or an
+/// `io::Error`, or if it prints them with `{:#}` as `anyhow` and `eyre` do. Of any other type only `Display` is visible:
+/// return it as a `Box<dyn Error + Send + Sync>` to keep its [`source`](Error::source) chain.
 pub trait IntoVerdict {
     /// The verdict it stands for.
     fn into_verdict(self) -> Verdict;
@@ -77,8 +81,34 @@ impl<E: Display + 'static> IntoVerdict for Result<(), E> {
 pub(super) fn failed<E: Display + 'static>(error: &E) -> Verdict {
     match rejection(error) {
         Some(Reject(why)) => Verdict::Reject { reason: why.as_str().into() },
-        None => retry(&error.to_string()),
+        None => retry(&describe(error)),
     }
+}
+
+/// The error and its causes, outermost first, separated by `: `.
+fn describe<E: Display + 'static>(error: &E) -> String {
+    /// Ends a cyclic chain.
+    const DEPTH: usize = 32;
+    // The alternate form of `anyhow` and `eyre` errors includes their causes.
+    let mut text = format!("{error:#}");
+    let causes = core::iter::successors(as_error(error).and_then(Error::source), |cause| (*cause).source());
+    for cause in causes.take(DEPTH).map(ToString::to_string) {
+        // Many errors repeat their source in their own text.
+        let part = format!(": {cause}");
+        if text != cause && !text.ends_with(&part) && !text.contains(&format!("{part}: ")) {
+            text.push_str(&part);
+        }
+    }
+    text
+}
+
+/// Handler errors are only required to implement `Display`, so `source()` is reachable only for known types.
+fn as_error(error: &dyn Any) -> Option<&(dyn Error + 'static)> {
+    None.or_else(|| error.downcast_ref::<Box<dyn Error + Send + Sync>>().map(|error| &**error as _))
+        .or_else(|| error.downcast_ref::<Box<dyn Error + Send>>().map(|error| &**error as _))
+        .or_else(|| error.downcast_ref::<Box<dyn Error>>().map(|error| &**error))
+        .or_else(|| error.downcast_ref::<alloc::sync::Arc<dyn Error + Send + Sync>>().map(|error| error as _))
+        .or_else(|| error.downcast_ref::<std::io::Error>().map(|error| error as _))
 }
 
 fn rejection(error: &dyn Any) -> Option<&Reject> {
@@ -134,6 +164,42 @@ mod tests {
         assert_eq!(reason(local.into_verdict()), "reject bad");
         let other: Result<(), Box<dyn Error>> = Err("later".into());
         assert_eq!(reason(other.into_verdict()), "retry later");
+    }
+
+    #[derive(Debug)]
+    struct Layer(&'static str, Option<Box<Self>>);
+
+    impl Display for Layer {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str(self.0)
+        }
+    }
+
+    impl Error for Layer {
+        fn source(&self) -> Option<&(dyn Error + 'static)> {
+            self.1.as_deref().map(|cause| cause as _)
+        }
+    }
+
+    #[test]
+    fn the_reason_names_each_cause_once() {
+        for top in ["charge", "charge: query", "charge: query: refused"] {
+            let error = || Layer(top, Some(Layer("query", Some(Layer("refused", None).into())).into()));
+            assert_eq!(describe(&Box::<dyn Error>::from(error())), "charge: query: refused");
+            assert_eq!(describe(&Box::<dyn Error + Send + Sync>::from(error())), "charge: query: refused");
+            assert_eq!(describe(&std::io::Error::other(error())), "charge: query: refused");
+        }
+    }
+
+    #[test]
+    fn causes_in_the_alternate_form_are_kept() {
+        struct Report;
+        impl Display for Report {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(if f.alternate() { "charge: refused" } else { "charge" })
+            }
+        }
+        assert_eq!(reason(Err(Report).into_verdict()), "retry charge: refused");
     }
 
     #[test]

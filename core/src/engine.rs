@@ -13,6 +13,7 @@ mod placing;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod property;
 mod routing;
+mod subscriptions;
 mod timing;
 #[cfg(any(test, fuzzing))]
 mod watched;
@@ -443,14 +444,20 @@ impl Engine {
 
     /// Stops: nothing new is accepted, consumers end, what is in flight has `grace`. [`Event::Stopped`] follows.
     pub fn shutdown(&mut self, now: Now, grace: Duration) {
+        self.shutdown_by(now, now.mono.max(self.now.mono) + grace);
+    }
+
+    /// Stops with a grace period that ends, or has ended, at `until`.
+    pub(crate) fn shutdown_by(&mut self, now: Now, until: Mono) {
         self.with(now, |engine, now| {
             if engine.life != Life::Running {
                 return;
             }
+            let grace = until.since(now.mono);
             let slot = engine.timers.register(Timer::Shutdown);
             // Consumers keep the grace for handlers and need a moment more for their last words.
             if !engine.config.is_mutant(Mutant::StopNever) {
-                engine.timers.arm(slot, now.mono + grace + LAST_WORDS);
+                engine.timers.arm(slot, (until + LAST_WORDS).max(now.mono));
             }
             engine.life = Life::Stopping(slot);
             let (producer, mut cx) = engine.lend_producer();

@@ -1,5 +1,7 @@
 //! What an application asks for, and what it gets.
 
+mod prefetch;
+
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -15,6 +17,7 @@ use crate::reply::{ErrorReply, Reply, StreamId};
 use crate::time::Wall;
 use crate::topic::{Message, MessageId, TopicSpec};
 
+pub use self::prefetch::Prefetch;
 pub use crate::topic::retention::Retention;
 
 /// An operation: accepted and answered exactly once, or refused at once with its argument. Sends are what most of them are,
@@ -467,8 +470,25 @@ pub enum Settled {
     Ok,
     /// Somebody else holds the message by now; the verdict had no effect there.
     Fenced,
-    /// The broker no longer knows the message: it was trimmed, flushed or lost.
+    /// The broker no longer knows the message: it was trimmed, flushed or lost. Also the result of a receipt that the
+    /// broker did not answer in time: see [`is_unconfirmed`](Self::is_unconfirmed).
     Lost(String),
+}
+
+impl Settled {
+    const UNCONFIRMED: &str = "not confirmed by the broker in time; the settlement stays queued";
+
+    /// Whether the receipt stopped waiting for an unavailable or full broker. The verdict still takes effect if the broker
+    /// recovers before the subscription ends; otherwise the message is delivered again.
+    #[must_use]
+    pub fn is_unconfirmed(&self) -> bool {
+        matches!(self, Self::Lost(why) if why == Self::UNCONFIRMED)
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn unconfirmed() -> Self {
+        Self::Lost(Self::UNCONFIRMED.into())
+    }
 }
 
 /// An id that names nothing any more.

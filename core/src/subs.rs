@@ -3,13 +3,17 @@
 
 mod agenda;
 mod running;
+mod window;
 
 use alloc::vec::Vec;
 
 pub(crate) use agenda::Agenda;
 pub(crate) use running::Running;
+pub(crate) use window::Window;
 
-use crate::config::Limits;
+use crate::config::{Endpoint, Limits};
+use crate::diagnostic::Diagnostic;
+use crate::effect::Cx;
 use crate::id::{Slab, SubId};
 use crate::op::Reject;
 
@@ -19,6 +23,8 @@ pub(crate) struct Subs<S> {
     all: Slab<SubId, Marked<S>>,
     marked: Vec<SubId>,
     closed: bool,
+    /// Settlements that were unconfirmed when their subscription ended.
+    unconfirmed: u64,
 }
 
 #[derive(Debug)]
@@ -30,7 +36,7 @@ struct Marked<S> {
 impl<S> Subs<S> {
     /// None yet, with a part of the ids.
     pub(crate) fn part(part: u8) -> Self {
-        Self { all: Slab::part(part), marked: Vec::new(), closed: false }
+        Self { all: Slab::part(part), marked: Vec::new(), closed: false, unconfirmed: 0 }
     }
 
     /// Why there is no room for another one that may have so many messages in hand, if there is none.
@@ -58,6 +64,20 @@ impl<S> Subs<S> {
 
     pub(crate) fn remove(&mut self, id: SubId) -> Option<S> {
         self.all.remove(id).map(|marked| marked.sub)
+    }
+
+    /// Counts and reports the settlements that a broker had not confirmed when the subscription to `source` ended.
+    pub(crate) fn note_unconfirmed(&mut self, count: usize, source: &str, broker: &Endpoint, cx: &mut Cx<'_>) {
+        if count > 0 {
+            self.unconfirmed += count as u64;
+            let message = alloc::format!("the subscription to {source:?} ended with {count} settlement(s) unconfirmed");
+            let warning = Diagnostic::warning("settlements_unconfirmed", message).with_broker(broker.clone());
+            cx.report(warning.with_remedy("check the broker, and expect these messages to be delivered again"));
+        }
+    }
+
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.unconfirmed
     }
 
     pub(crate) fn get(&self, id: SubId) -> Option<&S> {

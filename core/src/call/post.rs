@@ -191,6 +191,15 @@ impl Post {
         self.words.is_empty() && self.said.is_empty()
     }
 
+    /// Answers that the broker has not confirmed.
+    pub(super) fn unconfirmed(&self) -> usize {
+        self.words
+            .iter()
+            .chain(self.said.values().flatten())
+            .filter(|word| matches!(word.what, What::Answer(..)))
+            .count()
+    }
+
     fn may_read(&self) -> bool {
         self.session.is_ready()
             && self.session.is_read_ready()
@@ -228,10 +237,14 @@ fn ms(duration: Duration) -> Arg {
 impl Server {
     /// How many more requests it may have in hand.
     fn free(&self) -> u32 {
+        self.free_within(self.window.as_ref().map_or(u32::MAX, |window| window.limit(0)))
+    }
+
+    fn free_within(&self, limit: u32) -> u32 {
         if self.stop.is_some() || self.held_bytes >= IN_HAND {
             return 0;
         }
-        self.spec.in_flight.saturating_sub(self.held.saturating_add(self.reserved))
+        limit.min(self.spec.in_flight).saturating_sub(self.held.saturating_add(self.reserved))
     }
 
     /// Asks every broker that is not asked already, as long as there is room. A server that stops goes on to say that it
@@ -339,7 +352,8 @@ impl Server {
 
     /// `fresh`: it was waited for, so it has just been sent.
     fn hand_out(&mut self, at: usize, request: Bytes, fresh: bool, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let free = self.free();
+        // Reserved credit holds even if the prefetch window has shrunk since.
+        let free = if fresh { self.free() } else { self.free_within(u32::MAX) };
         let Some(post) = self.posts.get_mut(at) else { return };
         if self.stop.is_some() || free == 0 {
             return post.words.push(Word { what: What::Back, request, told: None });
@@ -367,6 +381,9 @@ impl Server {
         let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono);
         self.held += 1;
         self.held_bytes += held.request.len();
+        if let Some(window) = &mut self.window {
+            window.on_fetched(held.request.len() as u64, cx.now.mono);
+        }
         cx.stats.delivered += 1;
         cx.event(Event::Delivery(Delivery {
             delivery: hand.insert(held),

@@ -16,11 +16,11 @@ use super::{Serve, envelope};
 use crate::effect::{Client, Cx, Effect, Timer};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
 use crate::key::Key;
-use crate::op::{Rejected, Settled, Stale, Verdict};
+use crate::op::{Prefetch, Rejected, Settled, Stale, Verdict};
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
 use crate::session::Contact;
-use crate::subs::{Agenda, Subs};
+use crate::subs::{Agenda, Subs, Window};
 use crate::time::Mono;
 
 /// What a server asked for, so that an answer finds its way.
@@ -61,6 +61,7 @@ pub(super) struct Server {
     pub(super) held_bytes: usize,
     /// Requests that were asked for.
     pub(super) reserved: u32,
+    pub(super) window: Option<Window>,
     /// Where dealing starts next time, so that scarce room goes round.
     pub(super) deal_from: usize,
     pub(super) agenda: Agenda<Task>,
@@ -197,6 +198,28 @@ impl Servers {
         Ok(())
     }
 
+    pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
+        let server = self.subs.mark(sub).ok_or(Stale)?;
+        Window::configure(&mut server.window, prefetch, server.held, now);
+        Ok(())
+    }
+
+    /// The subscription and the broker of an unsettled delivery.
+    #[cfg(feature = "std")]
+    pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
+        let held = self.hand.get(delivery)?;
+        Some((held.sub, Some(held.broker)))
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn in_flight(&self) -> usize {
+        self.hand.len()
+    }
+
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.subs.unconfirmed()
+    }
+
     // ---- what brokers do ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
@@ -317,6 +340,7 @@ impl Servers {
         while let Some(sub) = self.subs.next_marked() {
             let Some(server) = self.subs.get_mut(sub) else { continue };
             server.speak(&self.hand, cx);
+            server.window.iter_mut().for_each(|window| window.update(cx.now.mono));
             server.ask(cx);
             if server.has_stopped() {
                 self.remove(sub, cx);
@@ -349,6 +373,7 @@ impl Servers {
         left.into_iter().for_each(|delivery| drop(self.hand.remove(delivery)));
         cx.timers.remove(server.agenda.timer());
         for post in server.posts {
+            self.subs.note_unconfirmed(post.unconfirmed(), server.spec.service.name(), post.session.endpoint(), cx);
             cx.effect(Effect::CloseReader { sub, broker: post.broker });
             post.stop_telling(cx);
         }
@@ -385,6 +410,7 @@ impl Server {
             held: 0,
             held_bytes: 0,
             reserved: 0,
+            window: None,
             deal_from: 0,
             agenda: Agenda::new(cx.timers.register(Timer::Serve(id))),
             stop: None,
@@ -396,6 +422,9 @@ impl Server {
     fn let_go(&mut self, held: Held, what: What, told: Option<DeliveryId>, cx: &mut Cx<'_>) {
         self.held -= 1;
         self.held_bytes -= held.request.len();
+        if let Some(window) = &mut self.window {
+            window.on_settled(held.request.len() as u64, cx.now.mono);
+        }
         *(if what == What::Back { &mut cx.stats.released } else { &mut cx.stats.answered }) += 1;
         match self.posts.iter_mut().find(|post| post.broker == held.broker) {
             Some(post) => post.words.push(Word { what, request: held.request, told }),

@@ -15,12 +15,12 @@ use super::reader::Reader;
 use super::settle::What;
 use crate::effect::{Client, Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
-use crate::op::{Rejected, Stale, Verdict};
+use crate::op::{Prefetch, Rejected, Stale, Verdict};
 use crate::output::Event;
 use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::session::Contact;
-use crate::subs::{Agenda, Subs};
+use crate::subs::{Agenda, Subs, Window};
 use crate::time::Mono;
 
 /// What a consumer asked for, so that an answer finds its way.
@@ -67,6 +67,7 @@ pub(super) struct Consumer {
     pub(super) held: u32,
     /// Messages that were asked for.
     pub(super) reserved: u32,
+    pub(super) window: Option<Window>,
     /// Where dealing starts next time, so that scarce room goes round.
     pub(super) deal_from: usize,
     pub(super) agenda: Agenda<Task>,
@@ -103,6 +104,7 @@ pub(super) struct Held {
     pub(super) sub: SubId,
     pub(super) reader: u32,
     pub(super) place: Place,
+    pub(super) bytes: u64,
     /// A handler has begun with it.
     started: bool,
 }
@@ -210,6 +212,28 @@ impl Lists {
         consumer.let_go(id, held, what, tell, cx);
         self.subs.mark(sub);
         Ok(())
+    }
+
+    pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
+        let consumer = self.subs.mark(sub).ok_or(Stale)?;
+        Window::configure(&mut consumer.window, prefetch, consumer.held, now);
+        Ok(())
+    }
+
+    /// The subscription and the broker of an unsettled delivery.
+    #[cfg(feature = "std")]
+    pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
+        let held = self.hand.get(delivery)?;
+        Some((held.sub, self.subs.get(held.sub)?.readers.get(held.reader as usize)?.broker))
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn in_flight(&self) -> usize {
+        self.hand.len()
+    }
+
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.subs.unconfirmed()
     }
 
     // ---- what brokers do ----
@@ -338,6 +362,7 @@ impl Lists {
             consumer.unite(&mut self.hand, cx);
             consumer.move_told(cx);
             consumer.speak(cx);
+            consumer.window.iter_mut().for_each(|window| window.update(cx.now.mono));
             consumer.ask(cx);
             if consumer.has_stopped() {
                 self.remove(sub, cx);
@@ -367,6 +392,9 @@ impl Lists {
     fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(mut consumer) = self.subs.remove(sub) else { return };
         (0..consumer.readers.len()).for_each(|at| consumer.stop_telling(at, cx));
+        for reader in &consumer.readers {
+            self.subs.note_unconfirmed(reader.unconfirmed(), consumer.spec.list.name(), reader.session.endpoint(), cx);
+        }
         let left: Vec<DeliveryId> = self.hand.iter().filter(|(_, held)| held.sub == sub).map(|(id, _)| id).collect();
         left.into_iter().for_each(|delivery| drop(self.hand.remove(delivery)));
         cx.timers.remove(consumer.agenda.timer());
@@ -407,6 +435,7 @@ impl Consumer {
             readers: Vec::new(),
             held: 0,
             reserved: 0,
+            window: None,
             deal_from: 0,
             agenda: Agenda::new(cx.timers.register(Timer::List(id))),
             stop: None,
@@ -438,7 +467,7 @@ impl Consumer {
 }
 
 impl Held {
-    pub(super) fn new(sub: SubId, reader: u32, place: Place) -> Self {
-        Self { sub, reader, place, started: false }
+    pub(super) fn new(sub: SubId, reader: u32, place: Place, bytes: u64) -> Self {
+        Self { sub, reader, place, bytes, started: false }
     }
 }

@@ -95,6 +95,11 @@ impl Reader {
         self.broker.is_none() && self.held == 0 && self.words.is_empty()
     }
 
+    /// Settlements other than releases that the broker has not confirmed.
+    pub(super) fn unconfirmed(&self) -> usize {
+        self.words.iter().chain(self.said.values().flatten()).filter(|word| word.what != What::Back).count()
+    }
+
     fn may_read(&self) -> bool {
         self.session.is_ready() && self.session.is_read_ready() && self.read.is_none() && !self.resting
     }
@@ -199,7 +204,8 @@ impl Consumer {
 
     /// How many more messages it may have in hand.
     fn free(&self) -> u32 {
-        self.spec.in_flight.saturating_sub(self.held.saturating_add(self.reserved))
+        let limit = self.window.as_ref().map_or(u32::MAX, |window| window.limit(0));
+        limit.min(self.spec.in_flight).saturating_sub(self.held.saturating_add(self.reserved))
     }
 
     /// Asks every broker that is not asked already, as long as there is room.
@@ -274,26 +280,27 @@ impl Consumer {
         let batch = Entries::of_values(reply, usize::from(read.waits && read.leases.is_empty()));
         reader.found = !batch.is_empty();
         *(if batch.is_empty() { &mut cx.stats.empty_reads } else { &mut cx.stats.reads }) += 1;
-        self.hand_out(at, &Arc::new(batch), &read.leases, hand, cx);
+        self.hand_out(at, &Arc::new(batch), &read, hand, cx);
     }
 
     fn hand_out(
         &mut self,
         at: u32,
         batch: &Arc<Entries>,
-        leases: &[Lease],
+        read: &Read,
         hand: &mut Slab<DeliveryId, Held>,
         cx: &mut Cx<'_>,
     ) {
         for index in 0..batch.len() {
-            let free = self.free();
+            // Reserved credit holds even if the prefetch window has shrunk since.
+            let fits = index < read.reserved as usize || self.free() > 0;
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
             let Some(broker) = reader.broker else { return };
-            let place = match leases.get(index) {
+            let place = match read.leases.get(index) {
                 Some(lease) => Place::There(smallvec![*lease]),
                 None => Place::Here(batch.field_slice(index, b"").unwrap_or_default()),
             };
-            if self.stop.is_some() || free == 0 {
+            if self.stop.is_some() || !fits {
                 reader.words.push_back(Word::new(What::Back, place, None));
                 continue;
             }
@@ -302,7 +309,11 @@ impl Consumer {
             }
             reader.held += 1;
             self.held += 1;
-            let delivery = hand.insert(Held::new(self.id, at, place));
+            let bytes = batch.field(index, b"").map_or(0, |value| value.len() as u64);
+            if let Some(window) = &mut self.window {
+                window.on_fetched(bytes, cx.now.mono);
+            }
+            let delivery = hand.insert(Held::new(self.id, at, place, bytes));
             cx.stats.delivered += 1;
             cx.event(Event::Delivery(Delivery {
                 delivery,

@@ -53,6 +53,9 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(held.reader as usize) else { return };
         reader.held -= 1;
         self.held -= 1;
+        if let Some(window) = &mut self.window {
+            window.on_settled(held.bytes, cx.now.mono);
+        }
         let counter = match what {
             What::Done => &mut cx.stats.acked,
             What::Back => &mut cx.stats.released,

@@ -73,6 +73,12 @@ pub(super) struct Settling {
 }
 
 impl Reader {
+    /// Acknowledgements, retries and dead letters that the broker has not confirmed.
+    pub(super) fn unconfirmed(&self) -> usize {
+        let acks = self.acks.len + self.told.len() + self.acking.iter().map(|sent| sent.ids.len()).sum::<usize>();
+        acks + self.retries.len() + self.retrying.len() + self.deaths.len() + self.dying.len()
+    }
+
     /// No answer will come: it is to be said again.
     pub(super) fn put_back(&mut self, settling: Settling) {
         if settling.void {

@@ -308,7 +308,6 @@ impl Consumer {
     }
 
     pub(super) fn flush_claims(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let free = self.free();
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         if !reader.is_live() || reader.room == 0 || reader.claiming.is_some() || self.stop.is_some() || self.paused {
             return;
@@ -318,6 +317,9 @@ impl Consumer {
         let own = self.name.clone();
         let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
         let Some(next) = reader.jobs.iter().position(can_go) else { return };
+        self.taking_over |= reader.jobs.get(next).is_some_and(|job| !job.is_from(&own));
+        let free = self.free();
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let page = PAGE.min(reader.most).min(reader.room).min(free);
         if page == 0 {
             // The credit may lie with reads that wait for entries which never come.

@@ -89,6 +89,7 @@ impl Default for News {
 impl Consumer {
     /// Sends what a burst has made possible: verdicts, claims, reads.
     pub(super) fn flush(&mut self, hand: &Slab<DeliveryId, super::Held>, cx: &mut Cx<'_>) {
+        self.update_window(cx.now.mono);
         if core::mem::take(&mut self.news.all) || self.stop.is_some() {
             self.look_at_all(hand, cx);
         } else {
@@ -159,7 +160,7 @@ impl Consumer {
         if active == 0 || (self.paused && !cx.mutant(Mutant::PausedReads)) {
             return;
         }
-        let scarce = self.spec.in_flight < self.news.streams;
+        let scarce = self.is_scarce();
         let count = self.readers.len();
         let first = self.deal_from % count;
         let mut idle = core::mem::take(&mut self.news.idle);
@@ -209,7 +210,7 @@ impl Consumer {
             return false;
         }
         // Half of the credit is for those who have found something: what waits gets the first entry that comes, and no more.
-        let share = self.spec.in_flight / active / 2;
+        let share = self.credit() / active / 2;
         let Some(appetite) = self.readers.get(at as usize).map(|reader| reader.appetite) else { return true };
         let (most, blocks) = match appetite {
             Appetite::Hungry | Appetite::Curious if active == 1 => (free, true),
@@ -269,6 +270,10 @@ impl Consumer {
                 self.ask_scarce(at, cx);
             }
             Watch::Asking { next, .. } if free > 0 => {
+                // Streams may have gone since `next` was set.
+                if *next >= streams {
+                    *next = 0;
+                }
                 // One entry of each, of as many as there is credit for.
                 let many = u16::try_from(free).unwrap_or(u16::MAX).min(streams.saturating_sub(*next)).max(1);
                 let asked = keys.into_iter().skip(*next as usize).take(many as usize).collect();
@@ -305,6 +310,9 @@ impl Consumer {
             } else {
                 *clean = clean.saturating_add(u16::try_from(read.reserved).unwrap_or(u16::MAX).max(1));
             }
+        } else if found {
+            // Left from a time of scarce credit.
+            reader.watch = Watch::default();
         }
         if !found {
             reader.end_catch_up();
@@ -341,7 +349,13 @@ impl Consumer {
                 let error = error.clone();
                 self.rest(at, "waiting for entries (XREAD)", &error, cx);
             }
-            _ => reader.watch = Watch::default(),
+            _ => {
+                // Begins with the stream that has the new entry: each one before it could cost a round trip.
+                let woken = reply.entries().ok().and_then(|batch| *reader.streams_of(&batch).first()?);
+                let next = reader.readable().position(|(_, stream)| Some(stream) == woken);
+                let next = next.and_then(|next| u16::try_from(next).ok()).unwrap_or(0);
+                reader.watch = Watch::Asking { tails: None, next, clean: 0 };
+            }
         }
     }
 

@@ -91,6 +91,10 @@ impl Consumer {
             reader.acks.push(stream, entry);
         }
         let line = if self.has_lines() { self.line_of(at, partition, batch.field(index, b"key")) } else { None };
+        let bytes = batch.size(index);
+        if let Some(window) = &mut self.window {
+            window.on_fetched(bytes.into(), cx.now.mono);
+        }
         let delivery = hand.insert(Held {
             sub: self.id,
             reader: at,
@@ -98,7 +102,7 @@ impl Consumer {
             entry,
             deliveries,
             attempt,
-            bytes: batch.size(index),
+            bytes,
             suspect,
             started: false,
             fenced: false,

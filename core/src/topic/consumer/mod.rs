@@ -22,6 +22,7 @@ mod heed;
 mod memory;
 mod once;
 mod order;
+mod prefetch;
 mod reader;
 mod reading;
 mod register;
@@ -46,7 +47,7 @@ use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::rng::{Purpose, Rng, Seed};
 use crate::session::Contact;
-use crate::subs::{Running, Subs};
+use crate::subs::{Running, Subs, Window};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::Count;
@@ -120,6 +121,9 @@ struct Consumer {
     held: u32,
     /// Entries that reads and claims under way may bring.
     reserved: u32,
+    window: Option<Window>,
+    /// Entries of another consumer are being claimed, which suspends prefetch.
+    taking_over: bool,
     /// Entries in hand that have been delivered twice before without being settled.
     suspects: u32,
     news: credit::News,
@@ -304,6 +308,22 @@ impl Consumers {
         }
         self.mark_one(sub, reader, is_simple);
         Ok(())
+    }
+
+    /// The subscription and the broker of an unsettled delivery.
+    #[cfg(feature = "std")]
+    pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
+        let held = self.hand.get(delivery)?;
+        Some((held.sub, self.subs.get(held.sub)?.readers.get(held.reader as usize)?.broker))
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn in_flight(&self) -> usize {
+        self.hand.len()
+    }
+
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.subs.unconfirmed()
     }
 
     // ---- what brokers do ----
@@ -537,6 +557,8 @@ impl Consumer {
             by_broker: Table::default(),
             held: 0,
             reserved: 0,
+            window: None,
+            taking_over: false,
             suspects: 0,
             news: credit::News::default(),
             deal_from: 0,
@@ -562,11 +584,6 @@ impl Consumer {
         let Some(at) = self.by_broker.get(broker).copied() else { return true };
         // A paused group does not see what comes.
         self.readers.get(at as usize).is_none_or(|reader| reader.is_drained() && !self.paused)
-    }
-
-    /// Credit that nothing holds or may bring.
-    fn free(&self) -> u32 {
-        self.spec.in_flight.saturating_sub(self.held.saturating_add(self.reserved))
     }
 
     /// Sends on the broker's command lane.

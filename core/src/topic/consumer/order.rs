@@ -43,6 +43,8 @@ impl Line {
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     lines: BTreeMap<Line, Queue>,
+    /// Messages that wait in all of these queues.
+    waiting: usize,
     /// Retries that block until their time.
     resting: BTreeMap<DeliveryId, Delivery>,
     /// What the application has, where a retry must be able to hand it out again.
@@ -89,6 +91,7 @@ impl Lines {
             return Some(delivery);
         }
         queue.waiting.push_back(delivery);
+        self.waiting += 1;
         None
     }
 
@@ -97,6 +100,7 @@ impl Lines {
         let queue = self.lines.get_mut(&line)?;
         // Two readers of one data set may have handed out as many each.
         let next = if queue.out > most { None } else { queue.waiting.pop_front() };
+        self.waiting -= usize::from(next.is_some());
         if next.is_none() {
             queue.out = queue.out.saturating_sub(1);
             if queue.out == 0 {
@@ -122,7 +126,13 @@ impl Lines {
     /// How many wait behind others.
     #[cfg(any(test, feature = "mutants"))]
     pub(super) fn waiting(&self) -> usize {
-        self.lines.values().map(|queue| queue.waiting.len()).sum()
+        assert_eq!(self.waiting, self.lines.values().map(|queue| queue.waiting.len()).sum::<usize>());
+        self.waiting
+    }
+
+    /// Messages that a free handler cannot take: they wait for their turn or for their retry.
+    pub(super) fn blocked(&self) -> u32 {
+        u32::try_from(self.waiting + self.resting.len()).unwrap_or(u32::MAX)
     }
 
     /// Takes out what nobody has been given: of one partition of a reader, or of all.
@@ -132,6 +142,7 @@ impl Lines {
         for (_, queue) in self.lines.iter_mut().filter(|(line, _)| is_its(line.reader, line.partition)) {
             taken.extend(queue.waiting.drain(..).map(|delivery| delivery.delivery));
         }
+        self.waiting -= taken.len();
         let resting = self.resting.keys().copied();
         let resting =
             resting.filter(|id| hand.get(*id).is_some_and(|held| is_its(held.reader, partition_of(held.stream))));

@@ -74,6 +74,9 @@ impl Consumers {
         for at in 0..consumer.readers.len() {
             consumer.stop_telling(u32::try_from(at).unwrap_or(u32::MAX), cx);
         }
+        for reader in &consumer.readers {
+            self.subs.note_unconfirmed(reader.unconfirmed(), consumer.spec.topic.name(), reader.session.endpoint(), cx);
+        }
         let left: Vec<DeliveryId> = self.hand.iter().filter(|(_, held)| held.sub == sub).map(|(id, _)| id).collect();
         for delivery in left {
             self.hand.remove(delivery);

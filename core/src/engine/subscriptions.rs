@@ -1,0 +1,58 @@
+//! Settings and counts that apply to subscriptions of every kind.
+
+use super::Engine;
+use crate::id::SubId;
+use crate::op::{Prefetch, Stale};
+use crate::time::Now;
+
+impl Engine {
+    /// Limits prefetch of a topic, list or service subscription. Without this, only its `in_flight` limits it.
+    ///
+    /// Call it directly after subscribing, and again when the number of handlers changes.
+    ///
+    /// # Errors
+    ///
+    /// The subscription has ended.
+    pub fn set_prefetch(&mut self, now: Now, sub: SubId, prefetch: Prefetch) -> Result<(), Stale> {
+        self.with(now, |engine, now| {
+            if engine.lists.has(sub) {
+                engine.lists.set_prefetch(sub, prefetch, now.mono)
+            } else if engine.servers.has(sub) {
+                engine.servers.set_prefetch(sub, prefetch, now.mono)
+            } else {
+                engine.consumers.set_prefetch(sub, prefetch, now.mono)
+            }
+        })
+    }
+
+    /// The number of settlements that were still unconfirmed when their subscription ended. Releases are not counted.
+    #[must_use]
+    pub fn unconfirmed(&self) -> u64 {
+        self.consumers.unconfirmed() + self.lists.unconfirmed() + self.servers.unconfirmed()
+    }
+}
+
+#[cfg(feature = "std")]
+impl Engine {
+    /// The subscription and the broker of an unsettled delivery.
+    pub(crate) fn origin(&self, delivery: crate::id::DeliveryId) -> Option<(SubId, Option<crate::id::BrokerId>)> {
+        self.consumers
+            .origin(delivery)
+            .or_else(|| self.lists.origin(delivery))
+            .or_else(|| self.servers.origin(delivery))
+    }
+
+    /// Unsettled messages of topics and lists.
+    pub(crate) fn messages_in_flight(&self) -> usize {
+        self.consumers.in_flight() + self.lists.in_flight()
+    }
+
+    /// Unanswered requests of services.
+    pub(crate) fn requests_in_flight(&self) -> usize {
+        self.servers.in_flight()
+    }
+
+    pub(crate) fn response_timeout(&self) -> core::time::Duration {
+        self.config.timing.response
+    }
+}

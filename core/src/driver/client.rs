@@ -22,7 +22,7 @@ use crate::command::Command;
 use crate::config::{Config, Endpoint};
 use crate::id::BrokerId;
 use crate::list::BadListName;
-use crate::op::{Call, Op, OpError, Outcome, PartitionsDiffer, Reject, Send, Stored};
+use crate::op::{Call, Op, OpError, Outcome, PartitionsDiffer, Prefetch, Reject, Send, Stored};
 use crate::output::Unready;
 use crate::reply::Reply;
 use crate::rng::Seed;
@@ -138,7 +138,24 @@ impl Client {
         }
     }
 
-    /// Stops: no more messages are taken in, those under way have `grace` to finish, and then everything is closed.
+    /// The number of settlements that were still unconfirmed when their subscription ended, since the client started.
+    /// Those messages may be delivered again. Releases are not counted.
+    ///
+    /// # Errors
+    ///
+    /// When the driver has stopped.
+    pub async fn unconfirmed(&self) -> Result<u64, Stopped> {
+        match self.handle.push_with_ticket(Message::Unconfirmed).await {
+            Ok(Completion::Unconfirmed(count)) => Ok(count),
+            _ => Err(Stopped),
+        }
+    }
+
+    /// Closes the client. Consumers stop fetching and release prefetched messages; running handlers have `grace` to finish.
+    ///
+    /// Until the last message is settled, handlers can still send, push, publish and call. Services stop after the handlers
+    /// of topics and lists, which may call them. Then new operations are refused, and those under way have the rest of
+    /// `grace` plus 3 s.
     ///
     /// # Errors
     ///
@@ -175,8 +192,8 @@ impl Client {
     }
 
     /// Subscribes; what arrives lies in the feed.
-    pub(crate) async fn feed(&self, sub: impl Into<Source>) -> Result<Feed, Error> {
-        let (feed, answer) = self.open_feed(sub);
+    pub(crate) async fn feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> Result<Feed, Error> {
+        let (feed, answer) = self.open_feed(sub, prefetch);
         match answer.await {
             Ok(Completion::Subscribed) => Ok(feed),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
@@ -185,12 +202,12 @@ impl Client {
     }
 
     /// The same without the wait: the answer tells whether there will be deliveries.
-    pub(crate) fn open_feed(&self, sub: impl Into<Source>) -> (Feed, Receipt<Message, Completion>) {
+    pub(crate) fn open_feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> (Feed, Receipt<Message, Completion>) {
         // Made before the answer: whoever stops waiting for it has unsubscribed.
         let feed = Feed { queue: Queue::new(), client: self.clone(), stopped: false };
         let queue = Arc::clone(&feed.queue);
         let sub = Box::new(sub.into());
-        let answer = self.handle.push_with_ticket(|ticket| Message::Subscribe { sub, queue, ticket });
+        let answer = self.handle.push_with_ticket(|ticket| Message::Subscribe { sub, prefetch, queue, ticket });
         (feed, answer)
     }
 }
@@ -328,7 +345,8 @@ pub struct SocketInfo {
 /// What was left when a client had closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CloseReport {
-    /// Operations that failed after the closing began. Each has told its caller why.
+    /// Work that did not finish after closing began: operations that failed or were refused, messages still being handled
+    /// when the grace period ended, and settlements that their broker did not confirm.
     pub failed: u64,
 }
 

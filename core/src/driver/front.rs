@@ -1,5 +1,9 @@
 //! The driver's side that faces the application: who asked for what, who wants to hear what.
 
+mod closing;
+mod failures;
+mod receipts;
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -7,8 +11,11 @@ use core::mem;
 use core::task::Waker;
 use core::time::Duration;
 
+use self::closing::Closing;
+use self::failures::Failures;
+use self::receipts::{Receipts, Target};
 use super::broadcast::Heard;
-use super::client::{BrokerInfo, Client, CloseReport, Inspection};
+use super::client::{BrokerInfo, Client, Inspection};
 use super::diagnostics::Reporter;
 use super::inbox::{Completions, Taken, Ticket};
 use super::message::{Completion, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
@@ -18,7 +25,7 @@ use crate::call::Ask;
 use crate::engine::Engine;
 use crate::id::{CallId, DeliveryId, ListenerId, OpId, SubId};
 use crate::mutant::Mutant;
-use crate::op::{Listen, Op, Settled, Verdict};
+use crate::op::{Listen, Op, Prefetch, Reject, Settled, Verdict};
 use crate::output::{Delivery, Event};
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
@@ -30,7 +37,8 @@ pub(super) struct Front {
     taken: Vec<Message>,
     ops: Routes<OpId, Ticket>,
     calls: Routes<CallId, Ticket>,
-    settles: Routes<DeliveryId, Ticket>,
+    receipts: Receipts,
+    failures: Failures,
     subscribers: Routes<SubId, Subscriber>,
     listeners: Routes<ListenerId, Ears>,
     /// When which ticket is to be answered.
@@ -50,6 +58,9 @@ pub(super) struct Front {
 }
 
 struct Subscriber {
+    /// Names its source in diagnostics.
+    source: Arc<str>,
+    is_service: bool,
     queue: Arc<Queue>,
     deliveries: Vec<Delivery>,
     overdue: Vec<DeliveryId>,
@@ -64,19 +75,6 @@ struct Ears {
     ticket: Option<Ticket>,
 }
 
-struct Closing {
-    grace: Duration,
-    begun: bool,
-    tickets: Vec<Ticket>,
-    report: CloseReport,
-}
-
-impl Closing {
-    fn after(grace: Duration) -> Self {
-        Self { grace, begun: false, tickets: Vec::new(), report: CloseReport::default() }
-    }
-}
-
 impl Front {
     pub(super) fn new(client: &Client, reporter: Reporter) -> Self {
         Self {
@@ -85,7 +83,8 @@ impl Front {
             taken: Vec::new(),
             ops: Routes::new(),
             calls: Routes::new(),
-            settles: Routes::new(),
+            receipts: Receipts::new(),
+            failures: Failures::default(),
             subscribers: Routes::new(),
             listeners: Routes::new(),
             timers: BTreeSet::new(),
@@ -127,26 +126,7 @@ impl Front {
 
     /// Nobody holds the client any more.
     pub(super) fn abandoned(&mut self, grace: Duration) {
-        self.closing.get_or_insert_with(|| Closing::after(grace));
-    }
-
-    /// Begins the end, once, if it was asked for: what nobody has begun to handle is given back, loops over deliveries
-    /// end. Says whether it did.
-    ///
-    /// Called when everything that was taken in has found its broker, so that it counts as under way.
-    pub(super) fn shut_down(&mut self, engine: &mut Engine, now: Now) -> bool {
-        let Some(closing) = self.closing.as_mut().filter(|closing| !closing.begun) else { return false };
-        closing.begun = true;
-        for (_, subscriber) in self.subscribers.iter_mut() {
-            subscriber.leaving = true;
-            release(engine, now, subscriber);
-            subscriber.queue.end();
-        }
-        self.listeners.iter_mut().for_each(|(_, ears)| ears.heard.end());
-        // What is left was handed out. A message that no handler comes back from must count, or it goes round for ever.
-        self.subscribers.iter_mut().for_each(|(sub, _)| engine.all_started(now, sub));
-        engine.shutdown(now, closing.grace);
-        true
+        self.close(grace, None);
     }
 
     fn message(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>, message: Message) {
@@ -156,6 +136,9 @@ impl Front {
             Message::Settle { delivery, verdict, ticket } => self.settle(engine, now, delivery, verdict, ticket),
             Message::SettleAll(verdicts) => {
                 for (delivery, verdict) in verdicts {
+                    if let Verdict::Retry { reason, after: None } | Verdict::Reject { reason } = &verdict {
+                        self.handler_failed(engine, now.mono, delivery, reason);
+                    }
                     self.settle(engine, now, delivery, verdict, None);
                 }
             }
@@ -165,7 +148,14 @@ impl Front {
                     let _ = engine.started(now, delivery);
                 }
             }
-            Message::Subscribe { sub, queue, ticket } => self.subscribe(engine, now, *sub, queue, ticket),
+            Message::Subscribe { sub, prefetch, queue, ticket } => {
+                self.subscribe(engine, now, *sub, prefetch, queue, ticket)
+            }
+            // Stale means that the subscription has ended.
+            Message::Prefetch { sub, prefetch } => _ = engine.set_prefetch(now, sub, prefetch),
+            Message::Unconfirmed(ticket) => {
+                self.completions.push(ticket, Completion::Unconfirmed(engine.unconfirmed()))
+            }
             Message::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
             Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
             Message::Unlisten(heard) => {
@@ -198,24 +188,27 @@ impl Front {
                 };
                 self.completions.push(ticket, Completion::Inspected(Box::new(inspection)));
             }
-            Message::Close { grace, ticket } => {
-                self.closing.get_or_insert_with(|| Closing::after(grace)).tickets.push(ticket);
-            }
+            Message::Close { grace, ticket } => self.close(grace, Some(ticket)),
         }
     }
 
     fn submit(&mut self, engine: &mut Engine, now: Now, op: Op, ticket: Ticket) {
         match engine.submit(now, op) {
             Ok(id) => self.ops.insert(id, ticket),
-            Err(rejected) => self.completions.push(ticket, Completion::Rejected(rejected.why)),
+            Err(rejected) => self.refuse(ticket, rejected.why),
         }
     }
 
     fn ask(&mut self, engine: &mut Engine, now: Now, ask: Ask, ticket: Ticket) {
         match engine.ask(now, ask) {
             Ok(id) => self.calls.insert(id, ticket),
-            Err(rejected) => self.completions.push(ticket, Completion::Rejected(rejected.why)),
+            Err(rejected) => self.refuse(ticket, rejected.why),
         }
+    }
+
+    fn refuse(&mut self, ticket: Ticket, why: Reject) {
+        self.count_failed(1);
+        self.completions.push(ticket, Completion::Rejected(why));
     }
 
     fn settle(
@@ -227,11 +220,35 @@ impl Front {
         ticket: Option<Ticket>,
     ) {
         // Most receipts are dropped at once. Nobody to tell: it may share a command with others.
-        let ticket = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket));
-        match (engine.settle(now, delivery, verdict, ticket.is_some()), ticket) {
-            (Ok(()), Some(ticket)) => self.settles.insert(delivery, ticket),
-            (Err(_), Some(ticket)) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
-            (_, None) => {}
+        let Some(ticket) = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket)) else {
+            let _ = engine.settle(now, delivery, verdict, false);
+            return;
+        };
+        let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &verdict);
+        let waits = !self.receipts.is_stalled(target);
+        match engine.settle(now, delivery, verdict, waits) {
+            Ok(()) if waits => self.receipts.insert(delivery, target, ticket, now.mono + engine.response_timeout()),
+            Ok(()) => self.completions.push(ticket, Completion::Settled(Settled::unconfirmed())),
+            Err(_) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
+        }
+    }
+
+    fn handler_failed(&mut self, engine: &Engine, now: Mono, delivery: DeliveryId, reason: &Arc<str>) {
+        let subscriber = engine.origin(delivery).and_then(|(sub, _)| self.subscribers.get_mut(sub));
+        if let Some(diagnostic) = subscriber.and_then(|of| self.failures.note(&of.source, reason, now)) {
+            self.reporter.report(&diagnostic);
+        }
+    }
+
+    fn summarise_failures(&mut self) {
+        self.failures.summarise().for_each(|summary| self.reporter.report(&summary));
+    }
+
+    /// Lets deadlines pass. Called after the replies that have arrived were read.
+    pub(super) fn expire(&mut self, now: Mono) {
+        self.receipts.expire(now, &mut self.completions);
+        if self.failures.deadline().is_some_and(|at| at <= now) {
+            self.summarise_failures();
         }
     }
 
@@ -243,9 +260,11 @@ impl Front {
         self.timers.insert((at, ticket));
     }
 
-    /// When the next timer of a handle is due.
+    /// When the next timer or deadline is due.
     pub(super) fn next_timer(&self) -> Option<Mono> {
-        self.timers.first().map(|(at, _)| *at)
+        let (timer, grace) =
+            (self.timers.first().map(|(at, _)| *at), self.closing.as_ref().and_then(Closing::deadline));
+        [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min()
     }
 
     /// Answers the timers that are due. The answers go out with the next [`publish`](Self::publish).
@@ -256,16 +275,30 @@ impl Front {
         }
     }
 
-    fn subscribe(&mut self, engine: &mut Engine, now: Now, source: Source, queue: Arc<Queue>, ticket: Ticket) {
+    fn subscribe(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        source: Source,
+        prefetch: Prefetch,
+        queue: Arc<Queue>,
+        ticket: Ticket,
+    ) {
+        let (name, is_service) = (source.describe(), matches!(source, Source::Service(_)));
         let result = match source {
+            _ if self.closing.as_ref().is_some_and(Closing::has_begun) => Err(Reject::Stopping),
             Source::Topic(sub) => engine.subscribe(now, sub).map_err(|rejected| rejected.why),
             Source::List(sub) => engine.subscribe_list(now, sub).map_err(|rejected| rejected.why),
             Source::Service(serve) => engine.serve(now, serve).map_err(|rejected| rejected.why),
         };
         match result {
             Ok(id) => {
+                // Not stale: it has just been created.
+                let _ = engine.set_prefetch(now, id, prefetch);
                 queue.opened(id);
                 let subscriber = Subscriber {
+                    source: name.into(),
+                    is_service,
                     queue,
                     deliveries: Vec::new(),
                     overdue: Vec::new(),
@@ -325,16 +358,16 @@ impl Front {
     pub(super) fn event(&mut self, engine: &mut Engine, now: Now, event: Event) {
         match event {
             Event::Done { op, result } => {
-                if let (Err(_), Some(closing)) = (&result, &mut self.closing) {
-                    closing.report.failed += 1;
+                if result.is_err() {
+                    self.count_failed(1);
                 }
                 if let Some(ticket) = self.ops.remove(op) {
                     self.completions.push(ticket, Completion::Op(result));
                 }
             }
             Event::Answered { call, result } => {
-                if let (Err(_), Some(closing)) = (&result, &mut self.closing) {
-                    closing.report.failed += 1;
+                if result.is_err() {
+                    self.count_failed(1);
                 }
                 if let Some(ticket) = self.calls.remove(call) {
                     self.completions.push(ticket, Completion::Answered(result));
@@ -342,7 +375,7 @@ impl Front {
             }
             Event::Delivery(delivery) => self.deliver(engine, now, delivery),
             Event::Settled { delivery, result } => {
-                if let Some(ticket) = self.settles.remove(delivery) {
+                if let Some(ticket) = self.receipts.resolve(delivery) {
                     self.completions.push(ticket, Completion::Settled(result));
                 }
             }
@@ -457,12 +490,8 @@ impl Front {
                 subscriber.queue.push(&mut subscriber.deliveries, &mut subscriber.overdue);
             }
         }
-        if self.stopped
-            && let Some(closing) = self.closing.take()
-        {
-            for ticket in closing.tickets {
-                self.completions.push(ticket, Completion::Closed(closing.report));
-            }
+        if self.stopped {
+            self.finish_closing(engine);
         }
         let results = self.completions.len();
         self.inbox.complete(&mut self.completions);

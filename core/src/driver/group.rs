@@ -8,9 +8,10 @@ use core::time::Duration;
 
 use futures_core::Stream;
 
-use super::client::{Error, Feed, Stopped};
+use super::client::{Error, Stopped};
 use super::job::{Job, Origin};
 use super::message::Source;
+use super::run::capacity::{Bounds, Capacity, Jobs};
 use super::topic::Topic;
 use crate::op::{Mode, Order, Retry, Start, Sub};
 use crate::sync::Arc;
@@ -28,8 +29,7 @@ pub struct Group {
     topic: Topic,
     name: Arc<str>,
     start: Start,
-    in_flight: Option<u32>,
-    concurrency: Option<u32>,
+    capacity: Capacity,
     claim_after: Option<Duration>,
     claim_period: Option<Duration>,
     max_deliveries: Option<u32>,
@@ -43,19 +43,13 @@ pub struct Group {
     grace: Duration,
 }
 
-/// Above one batch of a read: while its messages are handled the next is on its way.
-const IN_FLIGHT_OF_RUN: u32 = 256;
-/// What a loop that handles one message after the other can use.
-const IN_FLIGHT_OF_STREAM: u32 = 64;
-
 impl Group {
     pub(super) fn new(topic: Topic, name: &str) -> Self {
         Self {
             topic,
             name: name.into(),
             start: Start::default(),
-            in_flight: None,
-            concurrency: None,
+            capacity: Capacity::default(),
             claim_after: None,
             claim_period: None,
             max_deliveries: None,
@@ -76,16 +70,29 @@ impl Group {
         self
     }
 
-    /// The most messages in hand at once, those that were asked for included. Default 256 for the runners and 64 for a
-    /// stream.
+    /// The most messages fetched or requested and not yet settled.
+    ///
+    /// By default it follows [`concurrency`](Self::concurrency): one message (or batch) per handler, plus as many as the
+    /// handlers finish in 10 ms. Slow workers thus leave the backlog to other members, and fast ones do not wait for reads.
+    /// The total stays within 256 (64 for a stream) or twice what the handlers take, whichever is more.
     pub fn in_flight(mut self, messages: u32) -> Self {
-        self.in_flight = Some(messages);
+        self.capacity.in_flight = Some(messages);
         self
     }
 
-    /// The most handlers at once, for the runners; at least 1. Default as `in_flight`, and 1 for batches.
+    /// Stops prefetching when the messages in flight have this size. Default 32 MiB. Handlers that were asked for, by
+    /// `concurrency` or by a runner's `in_flight`, get their messages regardless.
+    pub fn prefetch_bytes(mut self, bytes: u64) -> Self {
+        self.capacity.bytes = Some(bytes);
+        self
+    }
+
+    /// The most handlers at once; at least 1. Default: `in_flight` if that is set, else 256; 1 for batches.
+    ///
+    /// For a stream, the number of jobs that the loop is expected to hold at once. Default 1; it grows when the loop asks
+    /// for more.
     pub fn concurrency(mut self, handlers: u32) -> Self {
-        self.concurrency = Some(handlers);
+        self.capacity.concurrency = Some(handlers);
         self
     }
 
@@ -207,16 +214,16 @@ impl Group {
     ///
     /// When the topic or group has no valid name, too many subscriptions exist, or the client was closed.
     pub async fn subscribe(&self) -> Result<Subscription, Error> {
-        let sub = self.sub(IN_FLIGHT_OF_STREAM)?;
-        let feed = self.topic.client().feed(sub).await?;
-        Ok(Subscription { feed, origin: self.origin() })
+        let bounds = self.capacity.of_stream();
+        let source = self.sub(bounds.in_flight)?.into();
+        Ok(Subscription { jobs: Jobs::open(self.topic.client(), source, bounds, self.origin()).await? })
     }
 
-    /// What the engine is to be told; `in_flight` where the application has not said.
+    /// The subscription for the engine.
     pub(super) fn sub(&self, in_flight: u32) -> Result<Sub, Error> {
         let mut sub = Sub::new(self.topic.spec()?, &self.name);
         sub.start = self.start;
-        sub.in_flight = self.in_flight.unwrap_or(in_flight);
+        sub.in_flight = in_flight;
         sub.claim_idle = self.claim_after.unwrap_or(sub.claim_idle);
         sub.lease_ttl = self.claim_after;
         sub.claim_period = self.claim_period.unwrap_or(sub.claim_period);
@@ -229,29 +236,18 @@ impl Group {
     }
 
     pub(super) fn run_plan(&self) -> Plan {
-        let sub = self.sub(IN_FLIGHT_OF_RUN);
-        let in_flight = sub.as_ref().map_or(1, |sub| sub.in_flight);
-        self.plan(sub, self.concurrency.unwrap_or(in_flight))
+        self.plan(self.capacity.of_run())
     }
 
-    /// A batch can only fill up when that many messages may be in hand.
     pub(super) fn batch_plan(&self, max: usize) -> Plan {
-        let max = u32::try_from(max).unwrap_or(u32::MAX);
-        let concurrency = self.concurrency.unwrap_or(1);
-        // One batch comes together while the others are handled.
-        let enough = max.saturating_mul(concurrency.saturating_add(1)).max(IN_FLIGHT_OF_RUN);
-        let mut sub = self.sub(enough);
-        if let Ok(sub) = &mut sub {
-            sub.in_flight = sub.in_flight.max(max);
-        }
-        self.plan(sub, concurrency)
+        self.plan(self.capacity.of_batches(u32::try_from(max).unwrap_or(u32::MAX)))
     }
 
-    fn plan(&self, sub: Result<Sub, Error>, concurrency: u32) -> Plan {
+    fn plan(&self, bounds: Bounds) -> Plan {
         Plan {
             client: self.topic.client().clone(),
-            source: sub.map(Source::Topic),
-            concurrency: usize::try_from(concurrency.max(1)).unwrap_or(usize::MAX),
+            source: self.sub(bounds.in_flight).map(Source::Topic),
+            bounds,
             grace: self.grace,
             origin: self.origin(),
         }
@@ -270,7 +266,7 @@ impl Group {
 pub(super) struct Plan {
     pub(super) client: super::Client,
     pub(super) source: Result<Source, Error>,
-    pub(super) concurrency: usize,
+    pub(super) bounds: Bounds,
     pub(super) grace: Duration,
     pub(super) origin: Arc<Origin>,
 }
@@ -281,8 +277,7 @@ pub(super) struct Plan {
 /// those that were there are five seconds to settle them. [`close`](Self::close) waits for that.
 #[must_use = "dropped, it leaves the group"]
 pub struct Subscription {
-    feed: Feed,
-    origin: Arc<Origin>,
+    jobs: Jobs,
 }
 
 impl Subscription {
@@ -298,23 +293,23 @@ impl Subscription {
     ///
     /// When the client was closed meanwhile: it has given back everything.
     pub async fn close(self, grace: Duration) -> Result<(), Stopped> {
-        self.feed.stop(grace).await
+        self.jobs.feed.stop(grace).await
     }
 }
 
 impl Stream for Subscription {
     type Item = Job;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Job>> {
-        self.feed.queue().poll_next(cx).map(|next| next.map(|delivery| Job::new(delivery, &self.origin)))
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Job>> {
+        self.jobs.poll_next(cx)
     }
 }
 
 impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Subscription")
-            .field("topic", &self.origin.topic)
-            .field("group", &self.origin.group)
+            .field("topic", &self.jobs.origin.topic)
+            .field("group", &self.jobs.origin.group)
             .finish_non_exhaustive()
     }
 }

@@ -279,6 +279,9 @@ impl fmt::Debug for Job {
 
 /// What the broker makes of a verdict, when it has answered. The verdict has left already: dropping this cancels
 /// nothing, and most applications do.
+///
+/// Awaiting it takes at most `Timing::response` (default 5 s); then the result [is unconfirmed](Settled::is_unconfirmed).
+/// Later receipts of the same broker resolve that way at once, until the broker answers.
 pub struct Receipt(inbox::Receipt<Message, Completion>);
 
 impl Future for Receipt {

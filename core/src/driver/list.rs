@@ -16,10 +16,11 @@ use futures_core::Stream;
 use serde::Serialize;
 
 pub use self::mail::Mail;
-use super::client::{Client, Error, Feed, Stopped, stored};
+use super::client::{Client, Error, Stopped, stored};
 use super::group::Plan;
 use super::job::{Job, Origin};
 use super::message::Source;
+use super::run::capacity::{Capacity, Jobs};
 use super::run::{Each, Run};
 use super::verdict::IntoVerdict;
 use crate::config::Config;
@@ -85,16 +86,11 @@ pub struct List {
     safe: bool,
     policy: Policy,
     wait: Option<Duration>,
-    in_flight: Option<u32>,
-    concurrency: Option<u32>,
+    capacity: Capacity,
     handler_timeout: Option<Duration>,
     retry_after: Option<Duration>,
     grace: Duration,
 }
-
-/// What runners and streams have in hand unless told otherwise, as with topics.
-const IN_FLIGHT_OF_RUN: u32 = 256;
-const IN_FLIGHT_OF_STREAM: u32 = 64;
 
 impl Client {
     /// The list queue of this name. A name that cannot be one is said when the queue is used.
@@ -109,8 +105,7 @@ impl Client {
             safe: true,
             policy: Policy::default(),
             wait: None,
-            in_flight: None,
-            concurrency: None,
+            capacity: Capacity::default(),
             handler_timeout: None,
             retry_after: None,
             grace: Duration::from_secs(10),
@@ -164,15 +159,23 @@ impl List {
         self
     }
 
-    /// The most messages in hand at once. Default 256 for the runner and 64 for a stream.
+    /// The most messages fetched and not yet settled. By default it follows `concurrency`, as
+    /// [`Group::in_flight`](super::Group::in_flight) does.
     pub fn in_flight(mut self, messages: u32) -> Self {
-        self.in_flight = Some(messages);
+        self.capacity.in_flight = Some(messages);
         self
     }
 
-    /// The most handlers at once; at least 1. Default as `in_flight`.
+    /// Stops prefetching when the messages in flight have this size. Default 32 MiB. Handlers that were asked for, by
+    /// `concurrency` or by a runner's `in_flight`, get their messages regardless.
+    pub fn prefetch_bytes(mut self, bytes: u64) -> Self {
+        self.capacity.bytes = Some(bytes);
+        self
+    }
+
+    /// The most handlers at once, with the defaults of [`Group::concurrency`](super::Group::concurrency).
     pub fn concurrency(mut self, handlers: u32) -> Self {
-        self.concurrency = Some(handlers);
+        self.capacity.concurrency = Some(handlers);
         self
     }
 
@@ -238,8 +241,9 @@ impl List {
     ///
     /// When the queue has no valid name, too many subscriptions exist, or the client was closed.
     pub async fn subscribe(&self) -> Result<Mails, Error> {
-        let feed = self.client.feed(self.sub(IN_FLIGHT_OF_STREAM)?).await?;
-        Ok(Mails { feed, origin: self.origin() })
+        let bounds = self.capacity.of_stream();
+        let source = self.sub(bounds.in_flight)?.into();
+        Ok(Mails { jobs: Jobs::open(&self.client, source, bounds, self.origin()).await? })
     }
 
     /// Handles every message with `handler`, as many at a time as [`concurrency`](Self::concurrency) says. Its result is the
@@ -249,12 +253,11 @@ impl List {
         H: FnMut(Mail) -> F,
         F: Future<Output: IntoVerdict>,
     {
-        let sub = self.sub(IN_FLIGHT_OF_RUN);
-        let in_flight = sub.as_ref().map_or(1, |sub| sub.in_flight);
+        let bounds = self.capacity.of_run();
         let plan = Plan {
             client: self.client.clone(),
-            source: sub.map(Source::List),
-            concurrency: usize::try_from(self.concurrency.unwrap_or(in_flight).max(1)).unwrap_or(usize::MAX),
+            source: self.sub(bounds.in_flight).map(Source::List),
+            bounds,
             grace: self.grace,
             origin: self.origin(),
         };
@@ -297,7 +300,7 @@ impl List {
 
     fn sub(&self, in_flight: u32) -> Result<ListSub, Error> {
         let mut sub = ListSub::new(self.spec()?, &self.owner.clone().unwrap_or_else(|| owner().into()));
-        sub.in_flight = self.in_flight.unwrap_or(in_flight);
+        sub.in_flight = in_flight;
         sub.safe = self.safe;
         sub.handler_timeout = self.handler_timeout.unwrap_or(sub.handler_timeout);
         sub.retry_after = self.retry_after.unwrap_or(sub.retry_after);
@@ -323,8 +326,7 @@ fn owner() -> String {
 /// [`close`](Self::close) waits for that.
 #[must_use = "dropped, it takes nothing any more"]
 pub struct Mails {
-    feed: Feed,
-    origin: Arc<Origin>,
+    jobs: Jobs,
 }
 
 impl Mails {
@@ -340,21 +342,20 @@ impl Mails {
     ///
     /// When the client was closed meanwhile: it has given back everything.
     pub async fn close(self, grace: Duration) -> Result<(), Stopped> {
-        self.feed.stop(grace).await
+        self.jobs.feed.stop(grace).await
     }
 }
 
 impl fmt::Debug for Mails {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Mails").field("list", &self.origin.topic).finish_non_exhaustive()
+        f.debug_struct("Mails").field("list", &self.jobs.origin.topic).finish_non_exhaustive()
     }
 }
 
 impl Stream for Mails {
     type Item = Mail;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Mail>> {
-        let next = self.feed.queue().poll_next(cx);
-        next.map(|next| next.map(|delivery| Mail::new(Job::new(delivery, &self.origin))))
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Mail>> {
+        self.jobs.poll_next(cx).map(|next| next.map(Mail::new))
     }
 }

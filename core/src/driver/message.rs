@@ -14,7 +14,7 @@ use crate::call::{Answer, Ask, CallError, Serve};
 use crate::diagnostic::Diagnostic;
 use crate::id::{DeliveryId, ListenerId, SubId};
 use crate::list::ListSub;
-use crate::op::{Listen, Op, OpError, Outcome, Reject, Settled, Sub, Verdict};
+use crate::op::{Listen, Op, OpError, Outcome, Prefetch, Reject, Settled, Sub, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
 use crate::sync::{Arc, Mutex};
 
@@ -41,7 +41,11 @@ pub(crate) enum Message {
     /// Handlers of these deliveries are running.
     Started(Vec<DeliveryId>),
     /// Answered with `Subscribed` or `Rejected`. Deliveries go to the queue.
-    Subscribe { sub: Box<Source>, queue: Arc<Queue>, ticket: Ticket },
+    Subscribe { sub: Box<Source>, prefetch: Prefetch, queue: Arc<Queue>, ticket: Ticket },
+    /// Changes a subscription's prefetch settings.
+    Prefetch { sub: SubId, prefetch: Prefetch },
+    /// Answered with `Unconfirmed`.
+    Unconfirmed(Ticket),
     /// Answered with `Unsubscribed` when nothing of it is in hand any more. What still lies in the queue is given back.
     Unsubscribe { queue: Arc<Queue>, grace: Duration, ticket: Option<Ticket> },
     /// Answered with `Subscribed` when nothing is missed any more, or `Rejected`. Messages go to the queue.
@@ -75,6 +79,15 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// Names it in diagnostics.
+    pub(super) fn describe(&self) -> alloc::string::String {
+        match self {
+            Self::Topic(sub) => alloc::format!("topic {:?}, group {:?}", sub.topic.name(), sub.group),
+            Self::List(sub) => alloc::format!("list {:?}", sub.list.name()),
+            Self::Service(serve) => alloc::format!("service {:?}", serve.service.name()),
+        }
+    }
+
     pub(super) fn handler_timeout(&self) -> Duration {
         match self {
             Self::Topic(sub) => sub.handler_timeout,
@@ -111,6 +124,8 @@ pub(crate) enum Completion {
     Subscribed,
     /// The queue has ended.
     Unsubscribed,
+    /// Settlements that ended subscriptions left unconfirmed.
+    Unconfirmed(u64),
     /// The time is over.
     Timer,
     /// The fleet and the counters as they are.

@@ -4,6 +4,7 @@
 //! turn's verdicts leave as one message, so that they reach a broker as one acknowledgement.
 
 mod batch;
+pub(super) mod capacity;
 mod handlers;
 mod spawned;
 mod stop;
@@ -27,7 +28,7 @@ use super::job::{Job, Origin};
 use super::message::{Completion, Mailbox, Message, Source};
 use super::verdict::{IntoVerdict, overdue};
 use crate::id::DeliveryId;
-use crate::op::Verdict;
+use crate::op::{Prefetch, Verdict};
 use crate::output::Delivery;
 use crate::sync::Arc;
 use handlers::{Handlers, Ids};
@@ -45,7 +46,8 @@ impl Group {
     ///
     /// The handler's result is the verdict: `Ok(())` is done, an error is a retry with its text as the reason, the error
     /// [`Reject`](super::Reject) a dead letter. A panic is a retry, and so is a handler that takes longer than
-    /// [`handler_timeout`](Self::handler_timeout): it is dropped.
+    /// [`handler_timeout`](Self::handler_timeout): it is dropped. Failures are reported as `handler_failed`
+    /// [diagnostics](Client::diagnostics); [`IntoVerdict`] says how an error's causes are included.
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};
@@ -204,6 +206,7 @@ pub struct Run<W, F> {
     verdicts: Vec<(DeliveryId, Verdict)>,
     outbox: Vec<Message>,
     concurrency: usize,
+    prefetch: Prefetch,
     handler_timeout: Duration,
     grace: Duration,
     origin: Arc<Origin>,
@@ -242,7 +245,8 @@ impl<W, F> Run<W, F> {
             started: Vec::new(),
             verdicts: Vec::new(),
             outbox: Vec::new(),
-            concurrency: plan.concurrency,
+            concurrency: plan.bounds.concurrency as usize,
+            prefetch: plan.bounds.prefetch,
             handler_timeout,
             grace: plan.grace,
             origin: plan.origin,
@@ -321,7 +325,7 @@ impl<W, F> Run<W, F> {
             match &mut self.phase {
                 Phase::New => match self.source.take() {
                     Some(Ok(source)) => {
-                        let (feed, answer) = self.client.open_feed(source);
+                        let (feed, answer) = self.client.open_feed(source, self.prefetch);
                         self.feed = Some(feed);
                         self.phase = Phase::Joining(answer);
                     }

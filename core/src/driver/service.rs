@@ -12,6 +12,7 @@ use super::client::{Client, Error};
 use super::group::Plan;
 use super::job::{Job, Origin};
 use super::message::{Completion, Message, Source};
+use super::run::capacity::Capacity;
 use super::run::{Each, Run};
 use super::verdict::failed;
 use crate::call::{self, Answer, Ask, BadServiceName, Content, Serve};
@@ -44,8 +45,7 @@ pub struct Service {
     spec: Result<Arc<call::Service>, BadServiceName>,
     timeout: Duration,
     own_channels: bool,
-    in_flight: u32,
-    concurrency: Option<u32>,
+    capacity: Capacity,
     handler_timeout: Duration,
     grace: Duration,
 }
@@ -59,8 +59,7 @@ impl Client {
             spec: call::Service::new(name),
             timeout: Duration::from_secs(10),
             own_channels: false,
-            in_flight: 256,
-            concurrency: None,
+            capacity: Capacity::default(),
             handler_timeout: Duration::from_secs(25),
             grace: Duration::from_secs(10),
         }
@@ -92,15 +91,16 @@ impl Service {
         self
     }
 
-    /// The most requests in hand at once, as a server. Default 256, and about 16 MiB whatever is said here.
+    /// The most requests fetched and not yet answered, within about 16 MiB. By default it follows `concurrency`, as
+    /// [`Group::in_flight`](super::Group::in_flight) does.
     pub fn in_flight(mut self, requests: u32) -> Self {
-        self.in_flight = requests;
+        self.capacity.in_flight = Some(requests);
         self
     }
 
-    /// The most handlers at once; at least 1. Default as `in_flight`.
+    /// The most handlers at once; at least 1. Default: `in_flight` if that is set, else 256.
     pub fn concurrency(mut self, handlers: u32) -> Self {
-        self.concurrency = Some(handlers);
+        self.capacity.concurrency = Some(handlers);
         self
     }
 
@@ -158,12 +158,13 @@ impl Service {
         H: FnMut(Request) -> F,
         F: Future<Output: IntoAnswer>,
     {
-        let serve = |service| Serve { service, in_flight: self.in_flight, handler_timeout: self.handler_timeout };
+        let bounds = self.capacity.of_run();
+        let serve = |service| Serve { service, in_flight: bounds.in_flight, handler_timeout: self.handler_timeout };
         let (inbox, topic) = (Arc::clone(self.client.inbox()), Arc::clone(&self.name));
         let plan = Plan {
             client: self.client.clone(),
             source: self.spec.clone().map(serve).map(Source::Service).map_err(Error::ServiceName),
-            concurrency: usize::try_from(self.concurrency.unwrap_or(self.in_flight).max(1)).unwrap_or(usize::MAX),
+            bounds,
             grace: self.grace,
             origin: Arc::new(Origin { inbox, topic, group: "".into() }),
         };

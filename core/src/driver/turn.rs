@@ -175,6 +175,7 @@ impl<N: Net> Driver<N> {
         self.drain(now);
         if late {
             self.engine.handle_timeout(now);
+            self.front.expire(now.mono);
             self.drain(now);
             moved = true;
         }

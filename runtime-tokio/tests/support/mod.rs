@@ -120,6 +120,12 @@ impl Redis {
         self.process.wait().unwrap();
     }
 
+    /// Sends the process a signal: `STOP` freezes it, `CONT` resumes it.
+    pub(crate) fn signal(&self, name: &str) {
+        let script = format!("kill -{name} {}", self.process.id());
+        assert!(Command::new("sh").args(["-c", &script]).status().unwrap().success());
+    }
+
     /// After [`kill`](Self::kill): another process at the same address, with the same folder.
     pub(crate) fn start_again(&mut self) {
         self.process = command(self.address.port(), &self.folder, &self.options).spawn().unwrap();

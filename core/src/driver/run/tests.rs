@@ -76,7 +76,7 @@ impl Script {
         self.inbox.take(&mut messages, Waker::noop());
         for message in messages {
             match message {
-                Message::Subscribe { sub, queue, ticket } => {
+                Message::Subscribe { sub, queue, ticket, .. } => {
                     let Source::Topic(sub) = *sub else { panic!("{sub:?} is of no topic") };
                     self.in_flight = sub.in_flight;
                     self.queue = Some(queue);

@@ -334,7 +334,7 @@ fn half_a_reply_keeps_no_dead_connection() {
 /// One subscription whose read is out, and a message for it that arrives alone.
 fn delivered_alone(meanwhile: impl FnOnce(&Client)) -> (Bench, Client) {
     let (mut bench, client) = ready();
-    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g")));
+    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64)));
     assert!(poll(&mut fed).is_pending());
     bench.settle();
     let Poll::Ready(Ok(feed)) = poll(&mut fed) else { panic!("not subscribed") };
@@ -383,7 +383,7 @@ fn a_dropped_driver_leaves_nobody_waiting() {
     let (mut bench, client) = bench(Config::brokers(["10.0.0.1:6379"]).unwrap());
     let mut events = client.events();
     let mut taken = sending(&client, Policy::AtLeastOnce);
-    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g")));
+    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64)));
     assert!(poll(&mut fed).is_pending());
     // The first one yields.
     assert!(bench.turn().is_pending() && bench.turn().is_pending());
@@ -462,7 +462,7 @@ fn what_was_not_taken_is_given_back_when_a_subscription_ends() {
     let (mut bench, client) = ready();
     let command_wire = bench.wire();
     bench.entries = ["1-1", "1-2", "1-3"].into();
-    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g")));
+    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64)));
     assert!(poll(&mut fed).is_pending());
     bench.settle();
     let Poll::Ready(Ok(feed)) = poll(&mut fed) else { panic!("not subscribed") };

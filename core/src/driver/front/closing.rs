@@ -1,0 +1,124 @@
+//! Closing a client in stages that share one grace period, so that running handlers keep everything they depend on.
+
+use alloc::format;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Front, release};
+use crate::diagnostic::Diagnostic;
+use crate::driver::client::CloseReport;
+use crate::driver::inbox::Ticket;
+use crate::driver::message::Completion;
+use crate::engine::Engine;
+use crate::time::{Mono, Now};
+
+pub(super) struct Closing {
+    grace: Duration,
+    stage: Stage,
+    tickets: Vec<Ticket>,
+    failed: u64,
+    /// The engine's count of unconfirmed settlements when closing began.
+    unconfirmed_before: u64,
+}
+
+/// Named for what it waits for, with the end of the grace period.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Start,
+    /// Handlers of topics and lists. They may call this client's own services.
+    Consumers(Mono),
+    /// Handlers of services.
+    Services(Mono),
+    /// Operations under way. New ones are refused.
+    Engine,
+}
+
+impl Closing {
+    pub(super) fn has_begun(&self) -> bool {
+        self.stage != Stage::Start
+    }
+
+    /// The end of the grace period, while handlers run.
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        match self.stage {
+            Stage::Consumers(until) | Stage::Services(until) => Some(until),
+            Stage::Start | Stage::Engine => None,
+        }
+    }
+}
+
+impl Front {
+    /// Requests closing. The first request sets the grace period.
+    pub(super) fn close(&mut self, grace: Duration, ticket: Option<Ticket>) {
+        let new = Closing { grace, stage: Stage::Start, tickets: Vec::new(), failed: 0, unconfirmed_before: 0 };
+        self.closing.get_or_insert(new).tickets.extend(ticket);
+    }
+
+    /// Advances closing, if it was requested. Returns whether the engine got input.
+    ///
+    /// Called after submitted operations have been placed, so that they count as under way.
+    pub(in crate::driver) fn shut_down(&mut self, engine: &mut Engine, now: Now) -> bool {
+        let Some(closing) = &mut self.closing else { return false };
+        let before = closing.stage;
+        let mut stage = before;
+        if stage == Stage::Start {
+            closing.unconfirmed_before = engine.unconfirmed();
+            let until = now.mono + closing.grace;
+            self.end_subscriptions(engine, now, until, false);
+            stage = Stage::Consumers(until);
+        }
+        if let Stage::Consumers(until) = stage
+            && (engine.messages_in_flight() == 0 || until <= now.mono)
+        {
+            self.end_subscriptions(engine, now, until, true);
+            stage = Stage::Services(until);
+        }
+        if let Stage::Services(until) = stage
+            && (engine.requests_in_flight() == 0 || until <= now.mono)
+        {
+            self.note_interrupted(engine.messages_in_flight() + engine.requests_in_flight());
+            self.listeners.iter_mut().for_each(|(_, ears)| ears.heard.end());
+            engine.shutdown_by(now, until);
+            stage = Stage::Engine;
+        }
+        self.closing.iter_mut().for_each(|closing| closing.stage = stage);
+        stage != before
+    }
+
+    fn end_subscriptions(&mut self, engine: &mut Engine, now: Now, until: Mono, services: bool) {
+        for (sub, subscriber) in self.subscribers.iter_mut().filter(|(_, of)| of.is_service == services) {
+            subscriber.leaving = true;
+            release(engine, now, subscriber);
+            subscriber.queue.end();
+            // The rest is with handlers. If one never returns, its delivery must count, or the message circulates forever.
+            engine.all_started(now, sub);
+            // With no time left, the shutdown ends it, after its handlers have been counted.
+            if until > now.mono {
+                // Stale means that the subscription has just ended.
+                let _ = engine.unsubscribe(now, sub, until.since(now.mono));
+            }
+        }
+    }
+
+    fn note_interrupted(&mut self, messages: usize) {
+        if messages > 0 {
+            self.count_failed(messages as u64);
+            let message = format!("{messages} message(s) were still being handled when the grace period ended");
+            let remedy = "they will be delivered again; close with a longer grace period";
+            self.reporter.report(&Diagnostic::warning("handlers_interrupted", message).with_remedy(remedy));
+        }
+    }
+
+    /// Adds to [`CloseReport::failed`] if the client is closing.
+    pub(super) fn count_failed(&mut self, count: u64) {
+        self.closing.iter_mut().for_each(|closing| closing.failed += count);
+    }
+
+    /// Answers the callers of `close` after the engine has stopped.
+    pub(super) fn finish_closing(&mut self, engine: &Engine) {
+        let Some(closing) = self.closing.take() else { return };
+        self.summarise_failures();
+        let report = CloseReport { failed: closing.failed + engine.unconfirmed() - closing.unconfirmed_before };
+        closing.tickets.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Closed(report)));
+    }
+}

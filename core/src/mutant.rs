@@ -203,6 +203,10 @@ mutants! {
     // ---- the driver ----
     DriverDropsDelivery, "driver-drops-delivery", [44, 19], "of the deliveries of one burst the driver hands out the last";
     DriverSentUnreported, "driver-sent-unreported", [6, 2, 44], "the driver does not report what it has written";
+    // ---- permanent faults ----
+    OutageKeepsCredit, "outage-keeps-credit", [66], "a verdict for an unavailable broker does not free its credit";
+    QuietNeverTrimmed, "quiet-never-trimmed", [67], "a stream is trimmed only after an acknowledgement";
+    StallUnreported, "stall-unreported", [68], "a lasting stall produces no warning";
 }
 
 /// What a mistake changes in a script: the text that stands there once, and what stands there instead.
@@ -342,7 +346,7 @@ mod tests {
     #[test]
     fn every_invariant_of_the_core_has_a_fault_that_proves_it() {
         let proved: BTreeSet<u8> = Mutant::ALL.iter().map(|mutant| mutant.invariants()[0]).collect();
-        let all: BTreeSet<u8> = (1..=65).collect();
+        let all: BTreeSet<u8> = (1..=68).collect();
         assert_eq!(proved, all);
     }
 }

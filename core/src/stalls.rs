@@ -14,6 +14,7 @@ use core::time::Duration;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Timer};
 use crate::id::{BrokerId, Id, SubId};
+use crate::mutant::Mutant;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
@@ -160,7 +161,9 @@ impl Stalls {
                 self.schedule(activity, cx);
             } else if let Some(stall) = self.stalls.get_mut(&activity).filter(|stall| stall.ended.is_none()) {
                 stall.reported = true;
-                cx.report(stall.failure.warning.clone());
+                if !cx.mutant(Mutant::StallUnreported) {
+                    cx.report(stall.failure.warning.clone());
+                }
             } else {
                 self.cancel(activity, cx);
             }

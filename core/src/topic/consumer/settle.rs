@@ -216,6 +216,9 @@ impl Consumer {
         let tell = tell.then_some(id);
         let Some(reader) = self.readers.get_mut(held.reader as usize) else { return };
         reader.held = reader.held.saturating_sub(1);
+        if cx.mutant(Mutant::OutageKeepsCredit) && !reader.session.is_ready() {
+            self.held += 1;
+        }
         reader.stir();
         if held.fenced {
             cx.stats.fenced += 1;

@@ -60,7 +60,9 @@ impl Consumer {
 
     /// Trims now if the broker reported that it is `full`, and otherwise makes sure that a trim is planned.
     pub(super) fn trim_if_due(&mut self, at: u32, full: bool, cx: &mut Cx<'_>) {
-        self.plan_trim(at, cx);
+        if !cx.mutant(Mutant::QuietNeverTrimmed) {
+            self.plan_trim(at, cx);
+        }
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         if !core::mem::replace(&mut reader.trims.retention_stored, true)
             && let (Some(broker), Some(eval)) = (reader.broker, self.retention.store(self.spec.topic.name()))

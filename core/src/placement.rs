@@ -98,6 +98,11 @@ impl Placement {
         }
     }
 
+    /// Records where a handshake has succeeded. Call it before [`Self::on_ready`].
+    pub(crate) fn on_address(&mut self, broker: BrokerId, address: &str, store: &str, cx: &mut Cx<'_>) {
+        self.homes.on_address(broker, address, store, cx);
+    }
+
     /// `store` names the data set: the same one keeps its keys wherever it is reached.
     pub(crate) fn on_ready(&mut self, broker: BrokerId, store: &str, cx: &mut Cx<'_>) {
         self.homes.name(broker, store, cx);
@@ -256,6 +261,17 @@ impl Placement {
     /// What a broker was sent has left.
     pub(crate) fn on_written(&mut self, broker: BrokerId) {
         self.router.close(broker);
+    }
+
+    /// Advances the rotation of calls past the brokers to avoid. If all are to be avoided, it stays where it was.
+    pub(crate) fn skip_for_call(&mut self, avoid: impl Fn(BrokerId) -> bool) {
+        for _ in 0..self.router.len() {
+            let mut next = self.next_call;
+            if !self.router.pick_by(&mut next).is_some_and(&avoid) {
+                return;
+            }
+            self.next_call = next;
+        }
     }
 
     /// The broker for the next call, in turn.

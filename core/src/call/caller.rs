@@ -32,6 +32,8 @@ use crate::topic::producer::is_passing;
 
 /// After a refusal, before answers are waited for again.
 const REST: Duration = Duration::from_secs(1);
+/// Time for the first read connection to a broker to open before calls prefer other brokers.
+const CONNECT: Duration = Duration::from_millis(500);
 /// Calls that have ended and may still stand in line, besides as many as there are.
 const TIDY: usize = 64;
 
@@ -131,11 +133,17 @@ impl Caller {
         false
     }
 
+    /// Whether answers cannot be read from a broker, so that a call placed there would probably time out.
+    pub(crate) fn is_unreadable(&self, broker: BrokerId, now: Mono) -> bool {
+        self.desks.get(broker).is_some_and(|desk| desk.rests_until.is_some() || (!desk.lane && desk.connect_by <= now))
+    }
+
     /// Gives the first call that waits to a broker. Its request leaves with others, when [`send`](Self::send) says so.
     pub(crate) fn place(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(id) = self.waiting.pop_front() else { return };
         let (Some(call), Some(desk)) = (self.calls.get_mut(id), self.desks.get_mut(broker)) else { return };
         if !core::mem::replace(&mut desk.opened, true) {
+            desk.connect_by = cx.now.mono + CONNECT;
             cx.effect(Effect::OpenReader { sub: SubId::CALLER, broker, name: self.connection.clone() });
         }
         let name = envelope::id_text(id.index(), id.generation());
@@ -315,6 +323,7 @@ impl Caller {
     pub(crate) fn on_reader_lost(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(desk) = self.desks.get_mut(broker) {
             desk.lane = false;
+            desk.connect_by = cx.now.mono;
             desk.inbox = channel(&mut self.names);
             self.on_broker_unready(broker, cx);
         }

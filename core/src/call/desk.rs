@@ -36,6 +36,8 @@ pub(super) struct Desk {
     pub(super) opened: bool,
     /// It is there.
     pub(super) lane: bool,
+    /// The first connection attempt counts as failed from this time.
+    pub(super) connect_by: Mono,
     pub(super) inbox: Key,
     channels: BTreeMap<Key, CallId>,
     /// Calls that are under way there.
@@ -73,6 +75,7 @@ impl Desk {
             at,
             opened: false,
             lane: false,
+            connect_by: Mono::NEVER,
             inbox,
             channels: BTreeMap::new(),
             calls: 0,

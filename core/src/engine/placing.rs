@@ -51,6 +51,7 @@ impl Engine {
     /// Finds brokers for calls that wait for one.
     pub(super) fn place_calls(&mut self) {
         while self.caller.has_waiting() {
+            self.placement.skip_for_call(|broker| self.caller.is_unreadable(broker, self.now.mono));
             let (placement, mut cx) = self.lend_placement();
             let Some(broker) = placement.pick_for_call(&mut cx) else { break };
             let (caller, mut cx) = self.lend_caller();

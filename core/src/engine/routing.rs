@@ -227,6 +227,7 @@ impl Engine {
         // A standby must not enter the rotation even for a moment.
         self.route();
         let (placement, mut cx) = self.lend_placement();
+        placement.on_address(broker, &at.to_string(), identity.store_id(), &mut cx);
         placement.on_ready(broker, identity.store_id(), &mut cx);
         self.tell_why_no_sends(broker);
         let (producer, mut cx) = self.lend_producer();

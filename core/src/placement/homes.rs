@@ -31,6 +31,8 @@ struct Home {
     state: State,
     /// The broker's share in rendezvous hashing.
     seed: u64,
+    /// The hash of the address at which it joined or was last ready.
+    address: u64,
     timer: Option<TimerSlot>,
 }
 
@@ -78,10 +80,37 @@ impl Homes {
     pub(super) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
         let strict = cx.config.placement == Placement::Strict;
         let state = if strict { State::Late } else { State::Untried };
-        self.brokers.insert(broker, Home { state, seed: fnv1a(address.as_bytes()), timer: None });
+        let address = fnv1a(address.as_bytes());
+        self.brokers.insert(broker, Home { state, seed: address, address, timer: None });
         self.count(state, 1);
         if strict {
             self.spread.add(broker);
+        }
+    }
+
+    /// A member is ready at `address`. If a different store answers there and the previous address has just become a
+    /// member of its own, the keys go on waiting for that member until their original deadline.
+    pub(super) fn on_address(&mut self, broker: BrokerId, address: &str, store: &str, cx: &mut Cx<'_>) {
+        let Some(home) = self.brokers.get_mut(broker) else { return };
+        let previous = core::mem::replace(&mut home.address, fnv1a(address.as_bytes()));
+        let seed = home.seed;
+        if home.state != State::Away || home.address == previous || seed == fnv1a(store.as_bytes()) {
+            return;
+        }
+        let Some((slot, deadline)) = home.timer.and_then(|slot| Some((slot, cx.timers.deadline(slot)?))) else {
+            return;
+        };
+        let found = self.brokers.iter_mut().find(|(_, home)| home.state == State::Untried && home.address == previous);
+        let Some((successor, home)) = found else { return };
+        // The two swap states, so the counts stay correct and no key moves.
+        (home.state, home.seed) = (State::Away, seed);
+        let timer = *home.timer.get_or_insert_with(|| cx.timers.register(Timer::Home(successor)));
+        cx.timers.arm(timer, deadline);
+        cx.timers.disarm(slot);
+        self.spread.remove(broker);
+        self.spread.add(successor);
+        if let Some(home) = self.brokers.get_mut(broker) {
+            home.state = State::Untried;
         }
     }
 

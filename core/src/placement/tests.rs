@@ -216,3 +216,35 @@ fn news_say_whose_keys_moved() {
     assert_eq!(news.joined, [home]);
     assert!(world.placement.has_moved(7, other, &news));
 }
+
+#[test]
+fn keys_keep_waiting_for_a_store_that_is_split_off_from_its_member() {
+    let mut world = World::ready();
+    let keys: alloc::vec::Vec<u64> = (0..100).filter(|key| world.pick(Some(*key)) == Some(id(0))).collect();
+    world.lose(id(0));
+    world.pass(3);
+    world.with(|placement, cx| {
+        placement.join(id(3), "10.0.0.0:6379", cx);
+        placement.on_address(id(0), "10.0.0.9:6379", "other", cx);
+        placement.on_ready(id(0), "other", cx);
+    });
+    world.pass(2);
+    // Like any newcomer, the other store takes its share at once.
+    assert!(keys.iter().all(|key| world.pick(Some(*key)).is_none_or(|home| home == id(0))));
+    assert!(keys.iter().any(|key| world.pick(Some(*key)).is_none()));
+    world.pass(1);
+    assert!(keys.iter().all(|key| world.pick(Some(*key)).is_some()));
+}
+
+#[test]
+fn calls_skip_unreadable_brokers_unless_all_are() {
+    let mut world = World::ready();
+    let mut picks = |avoid: fn(BrokerId) -> bool| {
+        [(); 4].map(|()| {
+            world.placement.skip_for_call(avoid);
+            world.with(Placement::pick_for_call).unwrap().index()
+        })
+    };
+    assert_eq!(picks(|broker| broker == id(1)), [0, 2, 0, 2]);
+    assert_eq!(picks(|_| true), [0, 1, 2, 0]);
+}

@@ -94,6 +94,12 @@ impl Consuming {
             }
             What::Forgot(_) => {
                 self.acked.retain(|(spot, _), _| spot.broker != broker);
+                // A clone inherits the deliveries of its original.
+                let inherited =
+                    self.given.iter().filter(|(spot, _)| Some(spot.broker) == scene.ledger.original_of(broker));
+                let inherited: Vec<_> =
+                    inherited.map(|(spot, group)| (Spot { broker, ..spot.clone() }, *group)).collect();
+                self.given.extend(inherited);
             }
             What::Changed(change) if !is_recovering(scene.ledger, broker) => {
                 self.see_change(broker, change, scene, verdict);

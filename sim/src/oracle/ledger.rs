@@ -190,6 +190,11 @@ impl Ledger {
         })
     }
 
+    /// The broker whose disk `broker` was cloned from.
+    pub(super) fn original_of(&self, broker: u32) -> Option<u32> {
+        self.clones().find(|(_, clone)| *clone == broker).map(|(original, _)| original)
+    }
+
     /// An accepted message of a living process that is not resolved.
     #[must_use]
     pub fn unresolved(&self) -> Option<(Item, u32)> {

@@ -94,7 +94,13 @@ impl Oracle for Retrying {
                 }
             }
             (Host::Broker(broker), What::Executed { .. }) => drop(self.moved.remove(&broker)),
-            (Host::Broker(broker), What::Forgot(_)) => self.forget(|spot| spot.broker == broker),
+            (Host::Broker(broker), What::Forgot(_)) => {
+                self.forget(|spot| spot.broker == broker);
+                if let Some(original) = scene.ledger.original_of(broker) {
+                    let inherited = self.put_away.clone().into_iter().filter(|((of, ..), _)| *of == original);
+                    self.put_away.extend(inherited.map(|((_, key, item, n), put)| ((broker, key, item, n), put)));
+                }
+            }
             (Host::Broker(broker), What::Changed(change)) if !is_recovering(scene.ledger, broker) => {
                 self.see_change(broker, change, scene, verdict);
             }

@@ -61,6 +61,12 @@ impl Oracle for Scheduling {
                     *clock += by_ms;
                 }
             }
+            (Host::Broker(broker), What::Forgot(_)) => {
+                if let Some(original) = scene.ledger.original_of(broker) {
+                    let inherited = self.put.clone().into_iter().filter(|((of, ..), _)| *of == original);
+                    self.put.extend(inherited.map(|((_, key, id), put)| ((broker, key, id), put)));
+                }
+            }
             (Host::Broker(broker), What::Executed { .. }) => drop(self.moved.remove(&broker)),
             (Host::Broker(broker), What::Changed(change)) if !is_recovering(scene.ledger, broker) => match &**change {
                 Change::Added { key, fields, .. } => self.added(broker, key, fields, scene, verdict),

@@ -34,6 +34,9 @@ pub struct Extensions {
     /// In full fidelity, consumer loops await each receipt before they take the next message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub await_receipts: bool,
+    /// Together with `await_receipts`: topic and list consumers leave `in_flight` unset, so the client sizes the prefetch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub default_prefetch: bool,
 }
 
 /// A fault of one broker that lasts to the end of the run.
@@ -62,9 +65,16 @@ pub enum PermanentKind {
     MemoryLimit(u64),
     /// Read connections are closed and refused, as at `maxclients`. Command connections still work.
     ReadsRefused,
-    /// The broker gets the store id of the broker with this index, as from a disk image that holds no messages.
+    /// The broker gets a copy of the disk of the broker with this index: store id, messages and leases.
     /// Ignored unless the clone starts after the fault.
     CloneOf(u32),
+}
+
+impl Extensions {
+    /// Whether consumers set `in_flight`. A loop that spawns its handlers has no other limit.
+    pub(crate) fn sets_in_flight(&self) -> bool {
+        !(self.await_receipts && self.default_prefetch)
+    }
 }
 
 impl PermanentFault {

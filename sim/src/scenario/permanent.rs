@@ -68,7 +68,9 @@ pub(super) fn draw(seed: u64, for_ms: u64) -> ExtendedPlan {
         }
     }
     restart(rng, &mut plan);
-    ExtendedPlan { plan, extensions: Extensions { permanent_faults, await_receipts: rng.chance(500_000) } }
+    let await_receipts = rng.chance(500_000);
+    let default_prefetch = await_receipts && rng.chance(500_000);
+    ExtendedPlan { plan, extensions: Extensions { permanent_faults, await_receipts, default_prefetch } }
 }
 
 fn knobs(rng: &mut Rng) -> Knobs {

@@ -219,7 +219,7 @@ impl BrokerHost {
     }
 
     /// The data set is another one now: the old one is gone, the new one is told from its beginning.
-    fn replace(&mut self, k: &mut Kernel, by: Broker, forgotten: u64) {
+    pub(super) fn replace(&mut self, k: &mut Kernel, by: Broker, forgotten: u64) {
         let host = Host::Broker(self.index);
         k.see(host, What::Forgot(forgotten));
         for (key, item) in self.model.db().items() {

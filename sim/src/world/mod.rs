@@ -25,7 +25,7 @@ pub(crate) use app::{call_of, item_pushed};
 pub use net::{broker_address, broker_at, service_address};
 
 use crate::oracle::Judge;
-use crate::plan::Plan;
+use crate::plan::{Fidelity, Plan};
 use crate::report::{Report, Tail};
 use crate::seen::{Host, Line, Phase, Seen, TraceHash, What};
 use broker::BrokerHost;
@@ -342,9 +342,11 @@ impl World {
             }
             Phase::Liveness => {
                 let nobody_calls = !(self.k.is_calling() && self.k.plan.has_calls_at(self.k.at));
+                // Only a driver bounds the wait for a receipt. A bare engine keeps it open until the broker returns.
+                let receipts_stay_open = self.k.has_permanent_faults() && self.k.plan.fidelity == Fidelity::Fast;
                 let settled = nobody_calls
                     && self.judge.is_settled()
-                    && self.services.iter().all(|host| host.is_settled(&self.k.plan));
+                    && (receipts_stay_open || self.services.iter().all(|host| host.is_settled(&self.k.plan)));
                 if settled || self.k.at >= self.bound {
                     if !settled {
                         self.judge.late(self.k.at, &self.k.plan);

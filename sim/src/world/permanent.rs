@@ -1,13 +1,12 @@
 //! Starts the faults that never heal.
 
 use bytes::Bytes;
-use flota_core::key::STORE;
 
 use super::World;
 use super::faults::lines_between;
 use super::kernel::Event;
 use super::net::Toward;
-use crate::broker::{ClientId, Logged, Object};
+use crate::broker::ClientId;
 use crate::plan::{Extensions, Fault, PermanentFault, PermanentKind, Trouble};
 use crate::seen::{Host, What};
 
@@ -50,7 +49,7 @@ impl World {
                 self.record_fault(at_ms, Trouble::BrokerCrowded { broker });
                 self.refuse_reads(broker);
             }
-            PermanentKind::CloneOf(source) => self.copy_store_id(source, broker),
+            PermanentKind::CloneOf(source) => self.copy_disk(source, broker),
         }
     }
 
@@ -72,13 +71,9 @@ impl World {
         });
     }
 
-    fn copy_store_id(&mut self, source: u32, clone: u32) {
-        let mut items = self.brokers.get(source as usize).into_iter().flat_map(|host| host.model.db().items());
-        let id = items.find(|(key, _)| *key == STORE.as_bytes()).map(|(_, item)| item.object.clone());
-        drop(items);
-        let Some(Object::Str(id)) = id else { return };
-        let args = vec![Bytes::from_static(b"SET"), Bytes::from_static(STORE.as_bytes()), id];
-        self.with_broker(clone, |host, k| host.model.apply(&Logged { at: host.clock(k.at), args }));
+    fn copy_disk(&mut self, source: u32, clone: u32) {
+        let Some(image) = self.brokers.get(source as usize).map(|host| host.model.clone()) else { return };
+        self.with_broker(clone, |host, k| host.replace(k, image, 0));
     }
 }
 

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use crate::oracle::track::seconds;
 use crate::oracle::{Scene, Verdict};
-use crate::plan::{Fault, PermanentFault, Plan, Trouble};
+use crate::plan::{Fault, PermanentFault, PermanentKind, Plan};
 use crate::seen::{CallEnd, Host, Item, Phase, What};
 
 /// Time to finish all work after the last send: detection, moving keys, a lease, claims and retries.
 const FINISH_MS: u64 = 30_000;
-/// Extra time for list messages whose holder or reply was lost. A sweep returns them after 90 s.
+/// Extra time for list messages held by a dead process or on a clone. A sweep returns them after 90 s.
 const LIST_RECOVERY_MS: u64 = 100_000;
 /// Calls that start this long after the last fault must be answered.
 const DETECTION_MS: u64 = 15_000;
@@ -28,11 +28,12 @@ pub(super) struct Isolation {
 
 impl Isolation {
     pub(super) fn new(faults: &[PermanentFault], plan: &Plan) -> Self {
-        let interrupts = plan.faults.iter().any(|fault| !matches!(fault.what, Trouble::ScriptFlush { .. }));
+        let interrupts =
+            !plan.faults.is_empty() || faults.iter().any(|fault| matches!(fault.kind, PermanentKind::CloneOf(_)));
         let recovery_ms = if interrupts && plan.work.iter().any(|work| work.list) { LIST_RECOVERY_MS } else { 0 };
         let healed = plan.faults.iter().map(Fault::until_ms).map(|ms| ms.min(plan.heal_at_ms));
         let last_fault_ms = faults.iter().map(|fault| fault.at_ms).chain(healed).max().unwrap_or(0);
-        let is_limit = |fault: &&PermanentFault| matches!(fault.kind, crate::plan::PermanentKind::MemoryLimit(_));
+        let is_limit = |fault: &&PermanentFault| matches!(fault.kind, PermanentKind::MemoryLimit(_));
         Self {
             limited: faults.iter().filter(is_limit).map(|fault| fault.broker).collect(),
             any_healthy: (0..plan.brokers.len() as u32).any(|broker| faults.iter().all(|fault| fault.broker != broker)),
@@ -83,6 +84,9 @@ impl Isolation {
         let readable = |broker| ledger.stays_readable(broker);
         if let Some((item, service)) = ledger.unresolved().filter(|_| self.any_healthy) {
             return Some((Host::Service(service), format!("the send of {item} is unresolved")));
+        }
+        if let Some((service, number)) = self.calls.first() {
+            return Some((Host::Service(*service), format!("call {number} is unanswered")));
         }
         if let Some(owed) = ledger.ears.owed_at(readable) {
             let text =

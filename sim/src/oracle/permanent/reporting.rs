@@ -68,6 +68,8 @@ impl Reporting {
         let stall = self.stalls.entry((service, fault.broker)).or_default();
         let problem = match said.code() {
             "recovered" if can_recover(fault.kind) => return stall.warnings.clear(),
+            // A configured clone was unavailable until it started.
+            "recovered" if matches!(fault.kind, PermanentKind::CloneOf(_)) => return,
             "recovered" if !stall.warnings.is_empty() => "a recovery is reported while the fault lasts",
             code if !codes(fault.kind).contains(&code) => return,
             _ if said.remedy().is_none() => "the warning names no remedy",

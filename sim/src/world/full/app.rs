@@ -89,6 +89,8 @@ impl App {
         let knobs = self.outside.state().k.plan.knobs.clone();
         let partitions = self.outside.state().k.plan.partitions;
         let group = group(&self.client, partitions, &knobs, &consume);
+        let sets_in_flight = self.outside.state().k.extensions.sets_in_flight();
+        let group = if sets_in_flight { group.in_flight(consume.in_flight) } else { group };
         loop {
             if self.outside.state().stopping {
                 return;
@@ -244,7 +246,6 @@ fn group(client: &Client, partitions: u32, knobs: &Knobs, consume: &Consume) -> 
     };
     let group = topic
         .group(&Plan::group(consume.group))
-        .in_flight(consume.in_flight)
         .claim_after(Duration::from_millis(knobs.claim_idle_ms))
         .claim_period(Duration::from_millis(knobs.claim_period_ms))
         .max_deliveries(knobs.max_deliveries)

@@ -37,9 +37,10 @@ impl App {
             .client
             .list(&Plan::list(takes.list))
             .owner(&owner)
-            .in_flight(takes.in_flight)
             .handler_timeout(Duration::from_millis(knobs.handler_timeout_ms))
             .retry_after(Duration::from_millis(knobs.retry_base_ms));
+        let sets_in_flight = self.outside.state().k.extensions.sets_in_flight();
+        let list = if sets_in_flight { list.in_flight(takes.in_flight) } else { list };
         let list = if takes.at_most_once { list.at_most_once() } else { list };
         while !self.outside.state().stopping && self.take_for(taker, &list, &takes, period_us).await.is_some() {
             self.outside.sleep(period_us).await;

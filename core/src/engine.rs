@@ -668,8 +668,12 @@ impl Engine {
         }
         // Only the operations on the way still matter: what was sent may have happened.
         while let Some(effect) = self.effects.pop_front() {
-            if let Effect::Orphan { broker, route: route @ (Route::Op(_) | Route::Ask(_)), sent } = effect {
-                self.on_orphan(broker, route, sent);
+            match effect {
+                Effect::Orphan { broker, route: route @ (Route::Op(_) | Route::Ask(_)), sent } => {
+                    self.on_orphan(broker, route, sent)
+                }
+                Effect::Report(diagnostic) => self.diagnostics.push(*diagnostic),
+                _ => {}
             }
         }
         let (producer, mut cx) = self.lend_producer();
@@ -682,7 +686,11 @@ impl Engine {
         caller.abandon(&mut cx);
         let (servers, mut cx) = self.lend_servers();
         servers.abandon(&mut cx);
-        self.effects.clear();
+        while let Some(effect) = self.effects.pop_front() {
+            if let Effect::Report(diagnostic) = effect {
+                self.diagnostics.push(*diagnostic);
+            }
+        }
         self.stalls.finish().for_each(|recovery| self.diagnostics.push(recovery));
         // Nothing that was put in before is of any consequence now.
         self.unflushed = false;

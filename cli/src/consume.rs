@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use self::worker::Worker;
 use crate::args::{ConsumeArgs, From, OrderBy};
-use crate::each::{Printed, Source, each};
+use crate::each::{PREFETCH, Printed, Source, each, max_within};
 use crate::error::{End, Failure, Outcome};
 use crate::exec::{Exec, Output};
 use crate::fleet::{Addresses, Fleet};
@@ -21,8 +21,6 @@ use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
 
 const CLAIM_PERIOD: Duration = Duration::from_secs(5);
-/// The default of `--in-flight` without `--exec`.
-const IN_FLIGHT: u32 = 64;
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let mut signals = Signals::new()?;
@@ -49,12 +47,10 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
         From::Start => Start::Oldest,
         From::Now => Start::Now,
     };
-    // More than it may take would only be given back.
-    let most = args.max.and_then(|max| u32::try_from(max).ok()).unwrap_or(u32::MAX);
     let group = fleet.client.topic(&args.topic).group(&args.group);
     let group = group
         .start(start)
-        .in_flight(in_flight(args).min(most))
+        .concurrency(args.concurrency)
         .max_deliveries(args.max_deliveries)
         .on_retry(if args.block_retries { Retry::Block } else { Retry::Requeue });
     let group = match args.claim_after {
@@ -62,6 +58,7 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
         Some(silence) => group.claim_after(silence).claim_period(silence.min(CLAIM_PERIOD)),
         None => group,
     };
+    let group = in_flight(args).map_or(group.clone(), |limit| group.in_flight(limit));
     let group = if args.partitioned { group.partitioned() } else { group };
     let group = match args.order {
         Some(OrderBy::Key) => group.order(Order::Key),
@@ -74,14 +71,12 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
         .map_err(|why| Failure::new("subscribe", format!("cannot consume {} as {}: {why}", args.topic, args.group)))
 }
 
-fn in_flight(args: &ConsumeArgs) -> u32 {
-    args.in_flight.unwrap_or(match (&args.exec, args.order) {
-        (None, _) => IN_FLIGHT,
-        // Messages that wait behind their key count too, and no other worker could take them.
-        (Some(_), Some(_)) if args.concurrency > 1 || args.block_retries => args.concurrency.max(IN_FLIGHT),
-        // Prefetched messages would wait here while other workers are idle.
-        (Some(_), _) => args.concurrency,
-    })
+/// The fixed limit on messages in flight. Without one, prefetch adapts to the concurrency and speed of the consumer.
+fn in_flight(args: &ConsumeArgs) -> Option<u32> {
+    match args.in_flight {
+        Some(limit) => Some(max_within(args.max, limit).unwrap_or(limit)),
+        None => max_within(args.max, if args.exec.is_some() { args.concurrency } else { PREFETCH }),
+    }
 }
 
 /// One member of the group.

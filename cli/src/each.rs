@@ -10,6 +10,8 @@ use crate::idle;
 use crate::printer::{self, Printer};
 use crate::signal::Signals;
 
+/// The most messages that a subscription prefetches by default.
+pub(crate) const PREFETCH: u32 = 64;
 /// How long a line that is being written may take after a signal.
 const LAST_LINE: Duration = Duration::from_secs(1);
 
@@ -33,6 +35,11 @@ pub(crate) enum Printed {
     Yes,
     No,
     Undecodable,
+}
+
+/// `--max` as a limit on messages in flight, if it is at most `limit`. Any further messages would only be released again.
+pub(crate) fn max_within(max: Option<u64>, limit: u32) -> Option<u32> {
+    u32::try_from(max?).ok().filter(|max| *max <= limit)
 }
 
 /// Prints until `max` messages were taken, none came for `idle`, a signal arrives or standard output fails.

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::args::PopArgs;
-use crate::each::{Printed, Source, each};
+use crate::each::{PREFETCH, Printed, Source, each, max_within};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{Addresses, Fleet};
 use crate::output;
@@ -14,15 +14,11 @@ use crate::push::list;
 use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
 
-/// Messages that are asked for at a time.
-const IN_FLIGHT: u32 = 64;
-
 pub(crate) async fn run(args: &PopArgs) -> Outcome {
     let mut signals = Signals::new()?;
     let fleet = Fleet::connect(&args.of.fleet).await?;
-    // More than it may take would only be given back.
-    let most = args.max.and_then(|max| u32::try_from(max).ok()).unwrap_or(u32::MAX);
-    let subscribed = list(&fleet, &args.of).in_flight(IN_FLIGHT.min(most)).subscribe().await;
+    let list = list(&fleet, &args.of);
+    let subscribed = max_within(args.max, PREFETCH).map_or(list.clone(), |max| list.in_flight(max)).subscribe().await;
     let mails =
         subscribed.map_err(|why| Failure::new("subscribe", format!("cannot take from {}: {why}", args.of.list)))?;
     let mut queue =

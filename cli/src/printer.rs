@@ -85,19 +85,36 @@ impl Printer {
 
 /// Resolves when standard output is closed. Until then, warns once about each stall and once about its end.
 pub(crate) async fn closed() -> io::Error {
-    let mut reported = false;
+    let mut stall = Stall { reported: false };
     while !STDOUT.is_closed() {
-        let stalled = STDOUT.blocked_for() >= STALL_WARNING;
-        match (std::mem::replace(&mut reported, stalled), stalled) {
-            (false, true) => {
-                tracing::warn!("standard output is not being read, so messages wait: check the program that reads it")
-            }
-            (true, false) => tracing::warn!("recovered: standard output is being read again"),
-            _ => {}
-        }
+        stall.report_change();
         sleep(5 * POLL).await;
     }
     io::ErrorKind::BrokenPipe.into()
+}
+
+struct Stall {
+    reported: bool,
+}
+
+impl Stall {
+    fn report_change(&mut self) {
+        let stalled = STDOUT.blocked_for() >= STALL_WARNING;
+        match (std::mem::replace(&mut self.reported, stalled), stalled) {
+            (false, true) => {
+                tracing::warn!("standard output is not being read, so messages wait: check the program that reads it");
+            }
+            (true, false) if !STDOUT.is_closed() => tracing::warn!("recovered: standard output is being read again"),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Stall {
+    /// The command may finish right after a recovery.
+    fn drop(&mut self) {
+        self.report_change();
+    }
 }
 
 pub(crate) fn write_failure(error: &io::Error) -> Failure {

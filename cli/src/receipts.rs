@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::error::End;
 use crate::fleet::{CLOSE, Fleet};
-use crate::output::{count, one_line};
+use crate::output::one_line;
 use crate::signal::Signals;
 
 /// How long the exit waits for brokers to confirm the last settlements.
@@ -24,7 +24,7 @@ pub(crate) struct Receipts {
 
 struct Queue {
     receipts: mpsc::UnboundedSender<(String, Receipt)>,
-    unconfirmed: JoinHandle<u64>,
+    task: JoinHandle<()>,
 }
 
 impl Receipts {
@@ -34,23 +34,20 @@ impl Receipts {
 
     /// Warns later if the settlement of message `id` does not take effect.
     pub(crate) fn track(&mut self, broker: String, id: String, receipt: Receipt) {
-        let queue = self.queues.entry(broker).or_insert_with(|| {
+        let queue = self.queues.entry(broker).or_insert_with_key(|broker| {
             let (receipts, receiver) = mpsc::unbounded_channel();
-            Queue { receipts, unconfirmed: tokio::spawn(confirm(receiver)) }
+            Queue { receipts, task: tokio::spawn(confirm(broker.clone(), receiver)) }
         });
         // The task runs until the sender is dropped.
         let _ = queue.receipts.send((id, receipt));
     }
 
-    /// Closes the client, which resolves every receipt, and warns about unconfirmed settlements.
+    /// Closes the client, which resolves every receipt, and waits for the last warnings.
     pub(crate) async fn close(self, fleet: &Fleet) {
         let _ = fleet.client.clone().close(CLOSE).await;
-        for (broker, Queue { receipts, unconfirmed }) in self.queues {
+        for Queue { receipts, task } in self.queues.into_values() {
             drop(receipts);
-            if let Ok(unconfirmed @ 1..) = unconfirmed.await {
-                let messages = count(unconfirmed, "handled message");
-                tracing::warn!("{broker} did not confirm {messages} in time, which may be delivered again");
-            }
+            let _ = task.await;
         }
     }
 }
@@ -63,18 +60,16 @@ pub(crate) async fn settled(close: impl Future, signals: &mut Signals) -> End {
     }
 }
 
-/// Returns how many settlements were not confirmed.
-async fn confirm(mut receipts: mpsc::UnboundedReceiver<(String, Receipt)>) -> u64 {
-    let mut unconfirmed = 0;
+async fn confirm(broker: String, mut receipts: mpsc::UnboundedReceiver<(String, Receipt)>) {
     while let Some((id, receipt)) = receipts.recv().await {
         match receipt.await {
-            Ok(Settled::Ok) => {}
+            // The client keeps trying, and reports those that are still unconfirmed when the subscription ends.
+            Ok(settled) if settled.is_unconfirmed() => {}
+            Ok(Settled::Ok) | Err(_) => {}
             Ok(Settled::Fenced) => {
                 tracing::warn!("{} was taken over by another consumer while it was handled here", one_line(&id))
             }
-            Ok(Settled::Lost(why)) => tracing::warn!("cannot settle {}: {why}", one_line(&id)),
-            Err(_) => unconfirmed += 1,
+            Ok(Settled::Lost(why)) => tracing::warn!("{broker}: cannot settle {}: {why}", one_line(&id)),
         }
     }
-    unconfirmed
 }

@@ -21,8 +21,6 @@ pub(crate) async fn run(args: &ServeArgs) -> Outcome {
     let service = fleet
         .client
         .service(&args.service)
-        // More than can be handled at once is better off with other servers.
-        .in_flight(args.concurrency)
         .concurrency(args.concurrency)
         .handler_timeout(args.handler_timeout + ANSWER)
         .grace(args.handler_timeout + ANSWER);

@@ -88,8 +88,7 @@ pub(crate) struct ConsumeArgs {
     /// A message that is tried again holds up its key or partition instead of letting others pass
     #[arg(long, requires = "order")]
     pub(crate) block_retries: bool,
-    /// The most messages fetched and not yet settled [default: 64; with --exec, --concurrency, but at least 64 if --order
-    /// is combined with --concurrency or --block-retries]
+    /// The most messages fetched and not yet settled [default: --concurrency plus 10 ms of work]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) in_flight: Option<u32>,
     /// Where a new group starts; an existing one goes on where it is

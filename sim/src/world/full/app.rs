@@ -251,6 +251,8 @@ fn group(client: &Client, partitions: u32, knobs: &Knobs, consume: &Consume) -> 
         .max_deliveries(knobs.max_deliveries)
         .handler_timeout(Duration::from_millis(knobs.handler_timeout_ms))
         .retry(Duration::from_millis(knobs.retry_base_ms), Duration::from_millis(knobs.retry_cap_ms));
+    // 64 is a stream's default limit. Leaving it unset exercises the adaptive prefetch window.
+    let group = if consume.in_flight == 64 { group } else { group.in_flight(consume.in_flight) };
     let group = if knobs.dedupe { group.dedupe(config::DEDUPE) } else { group };
     let Some(exclusive) = consume.exclusive else {
         return if knobs.per_key > 0 { group.per_key(knobs.per_key) } else { group };

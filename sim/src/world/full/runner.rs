@@ -21,7 +21,7 @@ impl App {
             let running = Running::new(&self.outside, received.hand);
             self.clone().supervised(job, received, running, consume.handler_us)
         };
-        let run = group.clone().concurrency(consume.in_flight).grace(grace).run(handler);
+        let run = group.clone().in_flight(consume.in_flight).concurrency(consume.in_flight).grace(grace).run(handler);
         let stopper = run.stopper();
         let mut run = pin!(run);
         self.outside.see(What::Subscribed(sub));

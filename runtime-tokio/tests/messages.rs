@@ -105,9 +105,9 @@ async fn an_expired_message_is_not_handled_unless_it_is_a_replayed_dead_letter()
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
     let offers = client.topic("offers");
-    within(offers.send(Message::new("old").expires(Duration::from_millis(1)))).await.unwrap();
+    within(offers.send(Message::new("old").expires(Duration::from_secs(1)))).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
     within(offers.send(Message::new("new").expires(Duration::from_secs(2)))).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(20)).await;
     let mut jobs = within(offers.group("all").subscribe()).await.unwrap();
     let job = within(jobs.next()).await.unwrap();
     assert_eq!(job.body(), b"new");

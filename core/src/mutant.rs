@@ -204,7 +204,7 @@ mutants! {
     DriverDropsDelivery, "driver-drops-delivery", [44, 19], "of the deliveries of one burst the driver hands out the last";
     DriverSentUnreported, "driver-sent-unreported", [6, 2, 44], "the driver does not report what it has written";
     // ---- permanent faults ----
-    OutageKeepsCredit, "outage-keeps-credit", [66], "a verdict for an unavailable broker does not free its credit";
+    OutageKeepsCredit, "outage-keeps-credit", [66], "a verdict for an unavailable broker takes up all credit of its subscription";
     QuietNeverTrimmed, "quiet-never-trimmed", [67], "a stream is trimmed only after an acknowledgement";
     StallUnreported, "stall-unreported", [68], "a lasting stall produces no warning";
 }

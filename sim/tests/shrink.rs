@@ -3,9 +3,9 @@
 #![cfg(feature = "mutants")]
 
 use flota_core::mutant::Mutant;
-use flota_sim::plan::{Fault, Trouble, Way};
-use flota_sim::scenario::Scenario;
-use flota_sim::shrink::shrink;
+use flota_sim::plan::{ExtendedPlan, Fault, PermanentFault, PermanentKind, Trouble, Way};
+use flota_sim::scenario::{AnyScenario, Scenario};
+use flota_sim::shrink::{shrink, shrink_extended};
 use flota_sim::{Plan, Trial};
 
 /// The first plan that fails, and what is left of it.
@@ -77,4 +77,18 @@ fn two_faults_in_order_are_found_and_kept() {
         one.faults.remove(left_out);
         assert_eq!(Trial::run(one).failed(), None, "both faults are needed");
     }
+}
+
+#[test]
+fn shrinking_keeps_the_permanent_fault_that_a_failure_needs() {
+    let mut plan = AnyScenario::Permanent.draw(0, 2_000);
+    plan.plan.knobs.mutant = Some(Mutant::StallUnreported.name().to_string());
+    plan.plan.brokers.iter_mut().for_each(|broker| broker.interval_ms = 0);
+    let dead = PermanentFault::new(3_000, 0, PermanentKind::ProcessDead);
+    plan.extensions.permanent_faults = vec![PermanentFault::new(3_000, 1, PermanentKind::MemoryLimit(1 << 30)), dead];
+    let fails = |plan: &ExtendedPlan| Trial::extended(plan, |_| {}).failed();
+    let small = shrink_extended(plan, fails);
+    assert_eq!(fails(&small), Some(68));
+    assert_eq!(small.extensions.permanent_faults, [dead]);
+    assert_eq!(small.plan.items(), 2, "one broker and one service");
 }

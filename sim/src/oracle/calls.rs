@@ -38,6 +38,8 @@ impl Oracle for Calling {
                 let fault = scene.plan.faults.get(*index as usize);
                 self.troubled |= fault.is_none_or(|fault| !matches!(fault.what, Trouble::ServiceStop { .. }));
             }
+            // A restored or cloned disk may hold requests that were already taken.
+            (Host::Broker(_), What::Forgot(_)) => self.troubled = true,
             (Host::Service(service), What::Born(life)) => drop(self.lives.insert(service, *life)),
             (Host::Service(service), What::Stopping { grace_us }) => {
                 // Its clock may be faster.

@@ -141,7 +141,7 @@ fn subscribe(rng: &mut Rng, pattern: Pattern, plan: &mut Plan) {
         sender.calls.push(Calls { service: 0, every_ms, timeout_ms: Calls::PATIENCE_MS, own_channels });
     }
     for service in consumers {
-        let (in_flight, handler_us) = (*rng.pick(&[1, 1, 2, 4, 16]), *rng.pick(&[1_000, 20_000, 80_000]));
+        let (in_flight, handler_us) = (*rng.pick(&[1, 1, 2, 4, 16]), *rng.pick(&[2_000, 40_000, 80_000]));
         match pattern {
             Pattern::Topic => {
                 let group = u8::from(rng.chance(200_000));
@@ -157,7 +157,7 @@ fn subscribe(rng: &mut Rng, pattern: Pattern, plan: &mut Plan) {
 fn work(rng: &mut Rng, pattern: Pattern, faults: &[PermanentFault], plan: &mut Plan) {
     let mut times: Vec<u64> = (0..STEADY).map(|_| rng.between(2_000, plan.heal_at_ms - 1)).collect();
     for fault in faults {
-        times.extend((0..BURST).map(|_| fault.at_ms - rng.below(150)));
+        times.extend((0..BURST).map(|_| fault.at_ms - rng.below(60)));
     }
     for at_ms in times {
         plan.work.push(Work {

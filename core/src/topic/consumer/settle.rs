@@ -217,7 +217,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(held.reader as usize) else { return };
         reader.held = reader.held.saturating_sub(1);
         if cx.mutant(Mutant::OutageKeepsCredit) && !reader.session.is_ready() {
-            self.held += 1;
+            self.held = self.held.saturating_add(self.spec.in_flight);
         }
         reader.stir();
         if held.fenced {

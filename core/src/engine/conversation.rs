@@ -143,6 +143,7 @@ conversations! {
     keys_departed
     keys_move
     keys_parked
+    keys_split
     keys_strict
     keys_wait
     kill_refused

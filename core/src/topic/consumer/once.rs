@@ -14,6 +14,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::reader::partition_of;
@@ -322,16 +323,18 @@ impl Consumer {
     /// The two brokers that know of a message, the better one first; as many as are there.
     fn keepers(&self, message: MessageId) -> [Option<u32>; 2] {
         let hash = fnv1a(&message.0).rotate_left(32);
-        let mut best: [Option<(u64, u32)>; 2] = [None, None];
+        let mut best: [Option<(u64, Reverse<i64>, u32)>; 2] = [None, None];
         for (reader, at) in self.readers.iter().zip(0u32..).filter(|(reader, _)| reader.session.is_ready()) {
-            let weight = (fnv1a(&(fnv1a(reader.session.identity().store_id().as_bytes()) ^ hash).to_le_bytes()), at);
+            let share = fnv1a(&(fnv1a(reader.session.identity().store_id().as_bytes()) ^ hash).to_le_bytes());
+            // A clone has its original's share. The older server has the current claims, and must win in every process.
+            let weight = (share, Reverse(reader.session.started_ms()), at);
             if best[0].is_none_or(|first| weight > first) {
                 best = [Some(weight), best[0]];
             } else if best[1].is_none_or(|second| weight > second) {
                 best[1] = Some(weight);
             }
         }
-        best.map(|keeper| keeper.map(|(_, at)| at))
+        best.map(|keeper| keeper.map(|(.., at)| at))
     }
 
     fn check(&mut self, place: Spot) -> Option<&mut Check> {

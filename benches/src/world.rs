@@ -1,12 +1,12 @@
 //! Engines in the state that a measurement starts from, and brokers that play along.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use flota_core::command::{Arg, Command};
-use flota_core::config::Config;
+use flota_core::config::{Config, Endpoint};
 use flota_core::engine::{Engine, Incarnation};
 use flota_core::id::{ConnId, DeliveryId, Id};
 use flota_core::op::{Op, Policy, Send, Sub, Verdict};
@@ -35,6 +35,8 @@ pub struct World {
     wakes: Option<Mono>,
     deliveries: Vec<DeliveryId>,
     bursts: Bursts,
+    /// The server behind each connection.
+    servers: BTreeMap<ConnId, Endpoint>,
 }
 
 /// Sends of bursts whose answers are awaited, in their order.
@@ -67,6 +69,7 @@ impl World {
             wakes: None,
             deliveries: Vec::new(),
             bursts: Bursts::default(),
+            servers: BTreeMap::new(),
         };
         world.settle();
         (0..2 * brokers).for_each(|_| world.send_one());
@@ -139,7 +142,9 @@ impl World {
                     if matches!(command, Command::Add(_)) {
                         self.bursts.sent += 1;
                     } else {
-                        self.bursts.others.push_back((self.bursts.sent, usual_answer(conn, &command)));
+                        self.bursts
+                            .others
+                            .push_back((self.bursts.sent, usual_answer(conn, &self.servers[&conn], &command)));
                     }
                 }
                 other => panic!("commands are expected, not {other:?}"),
@@ -263,7 +268,10 @@ impl World {
                     self.wakes = until;
                     return events;
                 }
-                Output::Dial { conn, .. } => self.engine.handle_connected(self.now, conn),
+                Output::Dial { conn, to } => {
+                    self.servers.insert(conn, to);
+                    self.engine.handle_connected(self.now, conn);
+                }
                 Output::Send { conn, command } => self.open.push_back((conn, command, self.now.mono)),
                 Output::Event(event) => {
                     events += 1;
@@ -277,7 +285,7 @@ impl World {
     }
 
     fn play(&mut self, conn: ConnId, command: Command) {
-        let reply = usual_answer(conn, &command);
+        let reply = usual_answer(conn, &self.servers[&conn], &command);
         self.engine.handle_reply(self.now, conn, reply);
     }
 }
@@ -293,17 +301,16 @@ fn blocks(command: &Command) -> Option<Duration> {
 }
 
 /// What a healthy broker says to a command.
-fn usual_answer(conn: ConnId, command: &Command) -> Reply {
+fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
     let mut build = ReplyBuilder::new();
-    let this = conn.index();
     match command {
         Command::Hello(_) => build.map(1).bulk(b"proto").int(3),
-        Command::ClientId => build.int(i64::from(this) + 1),
+        Command::ClientId => build.int(i64::from(conn.index()) + 1),
         Command::Info => {
-            build.bulk(format!("run_id:run-{this}\r\nredis_version:7.2.0\r\nrole:master\r\nloading:0\r\n").as_bytes())
+            build.bulk(format!("run_id:run-{server}\r\nredis_version:7.2.0\r\nrole:master\r\nloading:0\r\n").as_bytes())
         }
         Command::NameStore(_) => build.nil(),
-        Command::ReadStore => build.bulk(format!("store-{this}").as_bytes()),
+        Command::ReadStore => build.bulk(format!("store-{server}").as_bytes()),
         Command::Time => build.array(2).bulk(b"1700000000").bulk(b"0"),
         Command::Ping => build.status("PONG"),
         Command::Ack(ack) => build.int(ack.ids.len() as i64),

@@ -149,3 +149,21 @@ async fn the_first_stream_misses_nothing() {
         assert_eq!(within(diagnostics.next()).await.unwrap().code(), code);
     }
 }
+
+#[tokio::test]
+async fn a_departed_dead_broker_does_not_hide_an_empty_fleet() {
+    if !redis_is_there() {
+        return;
+    }
+    let (mut server, port) = (Redis::start(), free_udp_port());
+    let client = connect_with(discovery(port)).await.unwrap();
+    let announcer = support::Announcer::start(server.address, port, 1, Duration::from_secs(1));
+    within(client.topic("t").send("held")).await.unwrap();
+    let mut jobs = client.topic("t").group("g").subscribe().await.unwrap();
+    let _held = within(jobs.next()).await.unwrap();
+    server.kill();
+    announcer.down();
+    within(client.until(|fleet| fleet.iter().any(|broker| broker.leaving && !broker.ready))).await.unwrap();
+    let stalls = client.stalls().await.unwrap();
+    assert!(stalls.iter().any(|stall| stall.code() == "no_broker"), "{stalls:?}");
+}

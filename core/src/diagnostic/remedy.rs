@@ -3,7 +3,8 @@
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::ErrorClass;
 
-pub(crate) const MEMORY: &str = "add consumers or brokers, or raise maxmemory; `flota topics` shows the backlog";
+pub(crate) const MEMORY: &str =
+    "add consumers or brokers, raise maxmemory, or lower retention (--keep for channels); see `flota topics`";
 
 pub(crate) fn for_connection(why: &Unready) -> &'static str {
     if why.detail.contains("max number of clients") {

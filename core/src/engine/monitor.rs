@@ -77,7 +77,8 @@ impl Engine {
         if self.fleet.iter().any(|(broker, member)| !member.is_leaving() && !self.draining.is_marked(broker)) {
             return self.succeeded(Activity::Discover, Step::Work);
         }
-        let is_empty = self.fleet.iter().next().is_none();
+        // A departed broker that may hold messages stays a member for minutes, even if it is unreachable.
+        let is_empty = !self.fleet.iter().any(|(broker, _)| self.links.is_connected(broker));
         let sends = !(self.producer.is_idle() && self.caller.is_idle());
         let consumes = !(self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty());
         let is_wanted = sends || (is_empty && (consumes || !self.broadcasts.is_empty()));

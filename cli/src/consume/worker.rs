@@ -141,9 +141,10 @@ impl Handler {
             Some(Exit::Failed { reason, .. }) => {
                 let (topic, limit) = (job.topic(), self.max_deliveries);
                 if job.attempt() < limit {
-                    tracing::warn!("{id} will be tried again: {reason}");
+                    tracing::warn!(code = "handler_failed", "{id} will be tried again: {reason}");
                 } else {
                     tracing::warn!(
+                        code = "dead_lettered",
                         "{id} is a dead letter after {limit} deliveries: {reason}; see flota dlq show {topic} {id}"
                     );
                 }

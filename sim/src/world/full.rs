@@ -49,6 +49,8 @@ pub(crate) struct FullService {
     driver_polled: bool,
     /// An event that polls is on its way.
     polls_soon: bool,
+    /// While tasks are runnable: the true time by which all of them are polled, however many rounds that takes.
+    poll_by: Option<u64>,
     pub(crate) stopped: bool,
 }
 
@@ -101,6 +103,7 @@ impl FullService {
             driver,
             driver_polled: false,
             polls_soon: false,
+            poll_by: None,
             stopped: false,
         };
         Ok((service, client))
@@ -273,6 +276,7 @@ impl FullService {
         }
         self.polls_soon = true;
         let us = if k.hosts.chance(k.plan.network.batch) { k.hosts.below(POLL_DELAY_US) } else { 0 };
+        let us = us.min(self.poll_by.get_or_insert(k.at + POLL_DELAY_US).saturating_sub(k.at));
         k.after(us, Event::EndTurn { service: self.index, life: self.life });
     }
 
@@ -289,6 +293,9 @@ impl FullService {
             k.see(self.host(), What::Stopped);
         }
         self.see_turn(k, clock);
+        if !self.executor.has_work() {
+            self.poll_by = None;
+        }
         self.look(k);
         true
     }

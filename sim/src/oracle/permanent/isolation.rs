@@ -53,7 +53,8 @@ impl Isolation {
                 verdict.fail(66, scene.at, host, || format!("sending {item} failed despite a healthy broker: {error}"));
             }
             What::Called { number, patient: true, to } if scene.at >= self.calls_from => {
-                if scene.plan.services.iter().flat_map(|service| &service.serves).any(|serves| serves.service == *to) {
+                let mut served = scene.plan.services.iter().flat_map(|service| &service.serves);
+                if served.any(|serves| serves.service == *to) {
                     self.calls.insert((service, *number));
                 }
             }

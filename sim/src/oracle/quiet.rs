@@ -39,7 +39,7 @@ struct Link {
     unsent: u32,
     /// Commands without an answer.
     unanswered: u32,
-    /// It is for commands: on no other one is a broker asked what it is.
+    /// Whether this is the command connection. Only its handshake sends `TIME`.
     commands: bool,
     /// When the last of them was answered.
     answered: u64,
@@ -157,7 +157,7 @@ impl Quiet {
                 if let Some(link) = self.open.get_mut(line.0) {
                     link.unsent += 1;
                     link.unanswered += 1;
-                    link.commands |= matches!(command, Word::Other("INFO"));
+                    link.commands |= matches!(command, Word::Other("TIME"));
                     links.unsent.insert(*line);
                     if matches!(command, Word::ReadGroup | Word::Read) {
                         links.readers.insert(*line);

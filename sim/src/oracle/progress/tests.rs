@@ -25,7 +25,7 @@ fn bench() -> Bench {
 
 /// On the connection for commands.
 fn handshake(bench: &mut Bench, line: u32) {
-    bench.service(What::Wrote { line: Line(line), command: Word::Other("INFO"), bytes: 14 });
+    bench.service(What::Wrote { line: Line(line), command: Word::Other("TIME"), bytes: 14 });
     bench.service(What::Sent(Line(line), 1));
     bench.service(What::Replied(Line(line)));
 }

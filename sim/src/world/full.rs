@@ -49,9 +49,15 @@ pub(crate) struct FullService {
     driver_polled: bool,
     /// An event that polls is on its way.
     polls_soon: bool,
-    /// While tasks are runnable: the true time by which all of them are polled, however many rounds that takes.
-    poll_by: Option<u64>,
+    burst: Option<Burst>,
     pub(crate) stopped: bool,
+}
+
+/// Consecutive rounds of polls, which share one scheduling delay.
+struct Burst {
+    /// The true time by which all runnable tasks are polled.
+    until: u64,
+    polls: usize,
 }
 
 impl FullService {
@@ -103,7 +109,7 @@ impl FullService {
             driver,
             driver_polled: false,
             polls_soon: false,
-            poll_by: None,
+            burst: None,
             stopped: false,
         };
         Ok((service, client))
@@ -276,7 +282,9 @@ impl FullService {
         }
         self.polls_soon = true;
         let us = if k.hosts.chance(k.plan.network.batch) { k.hosts.below(POLL_DELAY_US) } else { 0 };
-        let us = us.min(self.poll_by.get_or_insert(k.at + POLL_DELAY_US).saturating_sub(k.at));
+        let burst = self.burst.get_or_insert(Burst { until: k.at + POLL_DELAY_US, polls: 0 });
+        let us = us.min(burst.until.saturating_sub(k.at));
+        burst.polls += POLLS as usize;
         k.after(us, Event::EndTurn { service: self.index, life: self.life });
     }
 
@@ -293,9 +301,8 @@ impl FullService {
             k.see(self.host(), What::Stopped);
         }
         self.see_turn(k, clock);
-        if !self.executor.has_work() {
-            self.poll_by = None;
-        }
+        self.burst
+            .take_if(|burst| !self.executor.has_work() || burst.polls > self.executor.len() * BURST_POLLS_PER_TASK);
         self.look(k);
         true
     }
@@ -376,3 +383,5 @@ const DATAGRAMS: usize = 4_096;
 const POLL_DELAY_US: u64 = 200;
 /// Polls in one moment.
 const POLLS: u32 = 64;
+/// Ends a burst. Without a limit, a task that always wakes itself would stop the simulated clock.
+const BURST_POLLS_PER_TASK: usize = 16;

@@ -51,6 +51,11 @@ impl Executor {
         number
     }
 
+    /// The number of unfinished tasks.
+    pub(super) fn len(&self) -> usize {
+        self.tasks.len()
+    }
+
     /// Whether a task wants to be polled.
     pub(super) fn is_woken(&self, number: u64) -> bool {
         self.woken.set().contains(&number)

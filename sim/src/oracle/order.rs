@@ -49,8 +49,18 @@ struct Sender {
     members: Members,
     /// Whether each broker can take messages, by the service's clock.
     able: BTreeMap<Address, Able>,
-    /// Where the last message of each key went, and when.
-    last: BTreeMap<u8, (Address, u64)>,
+    /// The last message of each key.
+    last: BTreeMap<u8, Sent>,
+}
+
+/// A message that was written to a broker. Times are by the service's clock.
+#[derive(Clone, Copy)]
+struct Sent {
+    to: Address,
+    /// The earliest time at which the producer could choose that broker. The message may then have waited for the topic's
+    /// registration there.
+    placed: u64,
+    written: u64,
 }
 
 #[derive(Default)]
@@ -169,16 +179,22 @@ impl Sender {
         if let News::Wrote(line, Word::Add(Some(item))) = scene.lines.news()
             && let Some(wire) = scene.lines.get(*line)
             && let Some(key) = scene.plan.work.get(item.0 as usize).and_then(|work| work.key)
-            && let Some((before, at)) = self.last.insert(key, (wire.to, now))
-            && before != wire.to
+            && let Some(before) = self.last.insert(key, self.sent(service, *item, wire.to, now, scene))
+            && before.to != wire.to
         {
             verdict.mark("a key moved to another broker");
-            let broker = before.v4().and_then(|to| broker_at(&Endpoint::Ip(to.into()), scene.plan.brokers.len()));
+            let broker = before.to.v4().and_then(|to| broker_at(&Endpoint::Ip(to.into()), scene.plan.brokers.len()));
             let store = broker.and_then(|broker| stores.get(&broker));
-            if store.is_none_or(|store| mono_us(scene.plan, service, store.changed_at) < at) {
-                self.moved(*item, (before, at), wire.to, now, seen, verdict);
+            if store.is_none_or(|store| mono_us(scene.plan, service, store.changed_at) < before.written) {
+                self.moved(*item, before, wire.to, now, seen, verdict);
             }
         }
+    }
+
+    fn sent(&self, service: u32, item: Item, to: Address, written: u64, scene: &Scene<'_>) -> Sent {
+        let accepted = scene.ledger.items.get(item.0 as usize).and_then(|state| state.accepted);
+        let accepted = accepted.map_or(written, |(at, _)| mono_us(scene.plan, service, at));
+        Sent { to, placed: accepted.max(self.able.get(&to).map_or(written, |able| able.came)), written }
     }
 
     fn note_able(&mut self, address: Address, now: u64) {
@@ -194,7 +210,7 @@ impl Sender {
     fn moved(
         &self,
         item: Item,
-        (before, last): (Address, u64),
+        Sent { to: before, placed, written }: Sent,
         to: Address,
         now: u64,
         seen: &Seen,
@@ -202,8 +218,8 @@ impl Sender {
     ) {
         let Some(&Able { now: false, since, came }) = self.able.get(&before) else { return };
         // Whoever was back meanwhile may have had other data, and with it other keys.
-        let is_member = self.members.at(before).next().is_some() && came <= last;
-        let has_come = self.able.get(&to).is_some_and(|able| able.came + REHOME_US + TURN_US >= last);
+        let is_member = self.members.at(before).next().is_some() && came <= written;
+        let has_come = self.able.get(&to).is_some_and(|able| able.came + REHOME_US + TURN_US >= placed);
         if is_member && !has_come && now + TURN_US < since + REHOME_US {
             verdict.fail(55, seen.at, seen.host, || {
                 format!(

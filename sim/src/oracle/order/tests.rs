@@ -111,6 +111,24 @@ fn a_key_may_leave_for_a_broker_that_has_come() {
 }
 
 #[test]
+fn a_key_may_leave_for_a_broker_that_came_while_its_last_message_waited_to_be_written() {
+    for (placed_later, violated) in [(false, vec![]), (true, vec![55])] {
+        let mut bench = bench(false);
+        tell(&mut bench, 1, unready());
+        tell(&mut bench, 1, BrokerChange::Ready);
+        bench.at += 7_000_000;
+        if placed_later {
+            tell(&mut bench, 0, unready());
+            tell(&mut bench, 0, BrokerChange::Ready);
+        }
+        write(&mut bench, 0, 0);
+        tell(&mut bench, 0, unready());
+        write(&mut bench, 1, 1);
+        assert_eq!(bench.violated(), violated);
+    }
+}
+
+#[test]
 fn a_key_may_leave_a_broker_that_restarted_without_its_store_id() {
     for (lost_commands, violated) in [(1, vec![55]), (u64::MAX, vec![])] {
         let mut bench = bench(false);

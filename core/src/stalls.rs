@@ -71,6 +71,8 @@ struct Stall {
     /// The latest cause, with the time of the first.
     failure: Failure,
     ended: Option<Mono>,
+    /// How long after its end the stall counts as over.
+    stable: Duration,
     reported: bool,
 }
 
@@ -98,7 +100,9 @@ impl Stalls {
     }
 
     pub(crate) fn on_failure(&mut self, activity: Activity, failure: Failure, cx: &mut Cx<'_>) {
-        let mut stall = Stall { failure, ended: None, reported: false };
+        // A new connection does not prove that reads are answered, and another timeout takes as long to show as this one.
+        let stable = STABLE + cx.now.mono.since(failure.since);
+        let mut stall = Stall { failure, ended: None, stable, reported: false };
         if let Some(old) = self.remove(activity)
             && (old.reported || old.ended.is_none_or(|ended| stall.failure.since < ended + STABLE))
         {
@@ -114,9 +118,17 @@ impl Stalls {
     }
 
     pub(crate) fn on_success(&mut self, activity: Activity, step: Step, cx: &mut Cx<'_>) {
+        let is_due = self.is_due(activity, cx.now.mono);
         let Some(stall) = self.stalls.get_mut(&activity).filter(|stall| stall.ended.is_none()) else { return };
         if step == Step::Work || step == stall.failure.step {
+            // A timeout is already overdue when it is detected, and a redial can succeed before the timer fires.
+            if is_due {
+                stall.report(cx);
+            }
             stall.ended = Some(cx.now.mono);
+            if step != Step::Dial {
+                stall.stable = STABLE;
+            }
             self.open -= 1;
             self.schedule(activity, cx);
         }
@@ -157,13 +169,10 @@ impl Stalls {
     pub(crate) fn on_timer(&mut self, cx: &mut Cx<'_>) {
         // `Connect` sorts first, so an outage that is over is removed before the stalls that it hid are examined.
         for activity in self.stalls.keys().copied().collect::<Vec<_>>() {
-            if self.deadline(activity).is_none_or(|at| at > cx.now.mono) {
+            if !self.is_due(activity, cx.now.mono) {
                 self.schedule(activity, cx);
             } else if let Some(stall) = self.stalls.get_mut(&activity).filter(|stall| stall.ended.is_none()) {
-                stall.reported = true;
-                if !cx.mutant(Mutant::StallUnreported) {
-                    cx.report(stall.failure.warning.clone());
-                }
+                stall.report(cx);
             } else {
                 self.cancel(activity, cx);
             }
@@ -175,11 +184,15 @@ impl Stalls {
         self.timer == Some(slot)
     }
 
+    fn is_due(&self, activity: Activity, now: Mono) -> bool {
+        self.deadline(activity).is_some_and(|at| at <= now)
+    }
+
     /// When a stall is to be reported, or removed after its end.
     fn deadline(&self, activity: Activity) -> Option<Mono> {
-        let stall = self.stalls.get(&activity)?;
+        let stall = self.stalls.get(&activity).filter(|_| self.threshold != Duration::MAX)?;
         match (stall.ended, activity) {
-            (Some(ended), _) => Some(ended + STABLE),
+            (Some(ended), _) => Some(ended + stall.stable),
             _ if stall.reported || self.outage(activity).is_some() => None,
             // Services expire a silent broker within seconds, so the announcer does not wait.
             (None, Activity::Announce(_)) => Some(stall.failure.since),
@@ -208,7 +221,7 @@ impl Stalls {
     fn schedule(&mut self, activity: Activity, cx: &mut Cx<'_>) {
         /// Each expiry scans all stalls. This spacing bounds the cost when thousands of brokers fail together.
         const SPACING: Duration = Duration::from_millis(100);
-        if let Some(at) = self.deadline(activity).filter(|_| self.threshold != Duration::MAX) {
+        if let Some(at) = self.deadline(activity) {
             let timer = *self.timer.get_or_insert_with(|| cx.timers.register(Timer::Stalls));
             cx.timers.arm_no_later(timer, at.max(cx.now.mono + SPACING));
         }
@@ -224,6 +237,13 @@ impl Stalls {
 impl Stall {
     fn has_ended(&self) -> bool {
         self.ended.is_some()
+    }
+
+    fn report(&mut self, cx: &mut Cx<'_>) {
+        self.reported = true;
+        if !cx.mutant(Mutant::StallUnreported) {
+            cx.report(self.failure.warning.clone());
+        }
     }
 
     /// The recovery to report, if the stall was reported and has ended.

@@ -11,10 +11,12 @@ use crate::timers::Timers;
 enum Input {
     /// A failed dial. The text is both code and remedy.
     Fail(Activity, &'static str),
+    /// A connection that was closed after this many milliseconds of silence.
+    TimeOut(Activity, u64),
     Succeed(Activity, Step),
     Forget,
 }
-use Input::{Fail, Forget, Succeed};
+use Input::{Fail, Forget, Succeed, TimeOut};
 
 fn broker() -> BrokerId {
     BrokerId::from_parts(0, 0)
@@ -41,6 +43,10 @@ fn reports(inputs: &[(u64, Input)]) -> Vec<(u64, &'static str)> {
                 Fail(activity, cause) => {
                     let warning = Diagnostic::warning(cause, "").with_broker("a:1".parse().ok()).with_remedy(cause);
                     stalls.on_failure(activity, Failure { step: Step::Dial, since: now.mono, warning }, cx);
+                }
+                TimeOut(activity, silent_ms) => {
+                    let (since, warning) = (Mono((ms - silent_ms) * 1_000), Diagnostic::warning("timeout", ""));
+                    stalls.on_failure(activity, Failure { step: Step::Dial, since, warning }, cx);
                 }
                 Succeed(activity, step) => stalls.on_success(activity, step, cx),
                 Forget => stalls.forget(broker(), cx),
@@ -80,6 +86,18 @@ fn an_outage_is_reported_once_with_its_latest_cause() {
 fn flapping_is_one_stall() {
     let flap = |n: u64| [(n * 700, Fail(connect(), "down")), (n * 700 + 500, Succeed(connect(), Step::Work))];
     assert_eq!(reports(&(0..20).flat_map(flap).collect::<Vec<_>>()), [(5_000, "down"), (14_800, "recovered")]);
+}
+
+#[test]
+fn reads_that_time_out_on_each_new_connection_are_one_stall() {
+    for (silent_ms, warned, recovered) in [(5_000, 5_200, 26_500), (3_000, 6_300, 16_500)] {
+        let round = |n: u64| {
+            let at = n * (silent_ms + 100);
+            [(at, TimeOut(read(), silent_ms)), (at + 100, Succeed(read(), Step::Dial))]
+        };
+        let inputs: Vec<_> = (1..=4).flat_map(round).collect();
+        assert_eq!(reports(&inputs), [(warned, "timeout"), (recovered, "recovered")]);
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod placing;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod property;
 mod routing;
+mod shutdown;
 mod subscriptions;
 mod timing;
 #[cfg(any(test, fuzzing))]
@@ -47,7 +48,9 @@ use crate::list::consumer::Lists;
 use crate::mutant::Mutant;
 use crate::op::{Listen, Op, Reject, Rejected, Stale, Sub, Verdict};
 use crate::options::Options;
-use crate::output::{Closed, Event, Output, Unready, WaitReason};
+#[cfg(doc)]
+use crate::output::Event;
+use crate::output::{Closed, Output, Unready, WaitReason};
 use crate::placement::Placement;
 use crate::reply::Reply;
 use crate::rng::Seed;
@@ -442,42 +445,6 @@ impl Engine {
         self.with(now, |engine, _| engine.broadcasts.taken(listener, messages));
     }
 
-    /// Stops: nothing new is accepted, consumers end, what is in flight has `grace`. [`Event::Stopped`] follows.
-    pub fn shutdown(&mut self, now: Now, grace: Duration) {
-        self.shutdown_by(now, now.mono.max(self.now.mono) + grace);
-    }
-
-    /// Stops with a grace period that ends, or has ended, at `until`.
-    pub(crate) fn shutdown_by(&mut self, now: Now, until: Mono) {
-        self.with(now, |engine, now| {
-            if engine.life != Life::Running {
-                return;
-            }
-            let grace = until.since(now.mono);
-            let slot = engine.timers.register(Timer::Shutdown);
-            // Consumers keep the grace for handlers and need a moment more for their last words.
-            if !engine.config.is_mutant(Mutant::StopNever) {
-                engine.timers.arm(slot, (until + LAST_WORDS).max(now.mono));
-            }
-            engine.life = Life::Stopping(slot);
-            let (producer, mut cx) = engine.lend_producer();
-            producer.stop(&mut cx);
-            let (consumers, mut cx) = engine.lend_consumers();
-            consumers.stop(grace, &mut cx);
-            let (lists, mut cx) = engine.lend_lists();
-            lists.stop(grace, &mut cx);
-            let (caller, mut cx) = engine.lend_caller();
-            caller.stop(&mut cx);
-            let (servers, mut cx) = engine.lend_servers();
-            servers.stop(grace, &mut cx);
-            let (broadcasts, mut cx) = engine.lend_broadcasts();
-            broadcasts.stop(&mut cx);
-            if let Some((announcer, mut cx)) = engine.lend_announcer() {
-                announcer.on_stop(&mut cx);
-            }
-        });
-    }
-
     // ---- the engine speaks ----
 
     /// The next thing to do. Drain it until [`Output::Wait`].
@@ -648,55 +615,6 @@ impl Engine {
             self.finish_if_idle();
         }
     }
-
-    fn finish_if_idle(&mut self) {
-        let nobody_serves = self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty();
-        let is_idle = self.producer.is_idle() && self.caller.is_idle() && nobody_serves;
-        if is_idle || self.config.is_mutant(Mutant::StopsAtOnce) {
-            self.finish();
-        }
-    }
-
-    fn finish(&mut self) {
-        if self.life == Life::Stopped {
-            return;
-        }
-        let all: alloc::vec::Vec<BrokerId> = self.fleet.iter().map(|(id, _)| id).collect();
-        for broker in all {
-            let (links, mut cx) = self.lend_links();
-            links.close(broker, &mut cx);
-        }
-        // Only the operations on the way still matter: what was sent may have happened.
-        while let Some(effect) = self.effects.pop_front() {
-            match effect {
-                Effect::Orphan { broker, route: route @ (Route::Op(_) | Route::Ask(_)), sent } => {
-                    self.on_orphan(broker, route, sent)
-                }
-                Effect::Report(diagnostic) => self.diagnostics.push(*diagnostic),
-                _ => {}
-            }
-        }
-        let (producer, mut cx) = self.lend_producer();
-        producer.abandon(&mut cx);
-        let (consumers, mut cx) = self.lend_consumers();
-        consumers.abandon(&mut cx);
-        let (lists, mut cx) = self.lend_lists();
-        lists.abandon(&mut cx);
-        let (caller, mut cx) = self.lend_caller();
-        caller.abandon(&mut cx);
-        let (servers, mut cx) = self.lend_servers();
-        servers.abandon(&mut cx);
-        while let Some(effect) = self.effects.pop_front() {
-            if let Effect::Report(diagnostic) = effect {
-                self.diagnostics.push(*diagnostic);
-            }
-        }
-        self.stalls.finish().for_each(|recovery| self.diagnostics.push(recovery));
-        // Nothing that was put in before is of any consequence now.
-        self.unflushed = false;
-        self.life = Life::Stopped;
-        self.out.push_back(Output::Event(Event::Stopped));
-    }
 }
 
 impl core::fmt::Debug for Engine {
@@ -708,6 +626,3 @@ impl core::fmt::Debug for Engine {
             .finish_non_exhaustive()
     }
 }
-
-/// How long consumers may need for their last words after the grace.
-const LAST_WORDS: Duration = Duration::from_secs(3);

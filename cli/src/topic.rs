@@ -77,6 +77,7 @@ async fn delete(args: &DeleteArgs) -> Outcome {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.settled().await?;
         let mut marked = Marked::new(&fleet);
+        warn_if_channel(&fleet, &args.topic).await;
         let done = if args.yes {
             remove(&mut marked, args).await.and_then(|()| marked.require_all())
         } else {
@@ -86,6 +87,15 @@ async fn delete(args: &DeleteArgs) -> Outcome {
         done.map(|()| End::Done)
     })
     .await
+}
+
+/// `flota topics` lists channels too, so an operator may expect `topic delete` to free their memory.
+async fn warn_if_channel(fleet: &Fleet, name: &str) {
+    // Only a hint: a user without access to channels can still delete a topic.
+    if fleet.client.admin().allow_partial().channels(Some(name)).await.is_ok_and(|channels| !channels.is_empty()) {
+        let stream = flota_core::key::broadcast(name);
+        tracing::warn!("this command does not delete the channel {name}; run `DEL {}` on each broker", stream.as_str());
+    }
 }
 
 async fn remove(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {

@@ -67,3 +67,19 @@ fn a_topic_is_deleted_with_everything_and_nothing_else_is() {
     let said = run(&at(&addresses, &["topic", "delete", "t", "--yes"]), b"").succeeded();
     assert!(said.text().contains("no broker had anything"), "{said:?}");
 }
+
+#[test]
+fn topic_delete_says_that_it_keeps_a_channel() {
+    if !redis_is_there() {
+        return;
+    }
+    let server = Redis::start();
+    let addresses = [server.address()];
+    run(&at(&addresses, &["publish", "c", "hello"]), b"").succeeded();
+
+    let said = run(&at(&addresses, &["topic", "delete", "c", "--yes"]), b"").succeeded();
+    assert!(said.err.contains("DEL stream:broadcast:c"), "{said:?}");
+    assert_eq!(server.ask(&["XLEN", "stream:broadcast:c"]), "1");
+    let said = run(&at(&addresses, &["topic", "delete", "t", "--yes"]), b"").succeeded();
+    assert!(!said.err.contains("channel"), "{said:?}");
+}

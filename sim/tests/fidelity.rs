@@ -16,6 +16,9 @@ fn plan(scenario: &str, seed: u64, fidelity: Fidelity) -> Plan {
 /// Shorter than usual: every test of the workspace runs these.
 const FOR_MS: u64 = 15_000;
 
+/// `.ci/nightly` runs more.
+const SEEDS: std::ops::Range<u64> = 0..10;
+
 fn run(scenario: &str, seed: u64, fidelity: Fidelity) -> Report {
     World::new(plan(scenario, seed, fidelity)).run()
 }
@@ -50,7 +53,7 @@ fn all_hold(scenario: &str, range: std::ops::Range<u64>) {
 #[test]
 fn without_faults_both_fidelities_lead_to_the_same_outcomes() {
     let mut differ = Vec::new();
-    for seed in seeds(0..40) {
+    for seed in seeds(SEEDS) {
         let compared = fidelity::compare(&fidelity::without_faults(plan("calm", seed, Fidelity::Fast)), |_| {});
         for report in [&compared.fast, &compared.full] {
             assert!(report.is_ok(), "{}", told(report));
@@ -73,22 +76,22 @@ fn the_same_seed_is_the_same_run() {
 
 #[test]
 fn everything_holds_in_the_swarm() {
-    all_hold("swarm", 0..40);
+    all_hold("swarm", SEEDS);
 }
 
 #[test]
 fn everything_holds_under_churn() {
-    all_hold("churn", 0..40);
+    all_hold("churn", SEEDS);
 }
 
 #[test]
 fn everything_holds_when_processes_crash() {
-    all_hold("crash", 0..40);
+    all_hold("crash", SEEDS);
 }
 
 #[test]
 fn everything_holds_through_partitions() {
-    all_hold("partition", 0..40);
+    all_hold("partition", SEEDS);
 }
 
 /// Reproduces: `FLOTA_SIM_SCENARIO=swarm FLOTA_SIM_SEEDS=7..8 cargo test … -- --ignored reproduce`.

@@ -26,6 +26,9 @@ pub(super) const WINDOW: usize = 96 * 1024;
 const RESUME: usize = WINDOW / 4;
 /// Where one lane is among many: as long as so many commands are unanswered, others wait for company.
 const BUSY: usize = 16;
+/// A partly written command of at least this size shows that the connection is alive. The socket buffer takes smaller
+/// commands even if the server is frozen, so their short writes must not postpone the response timeout.
+const LARGE: usize = 4 * 1024;
 /// What one read asks for.
 pub(super) const READ: usize = 64 * 1024;
 /// Reads of one lane in one round: others want their turn.
@@ -162,7 +165,9 @@ impl Traffic {
         let mut taken = false;
         let result = self.output.write(to, cx, |commands| {
             taken = true;
-            sent(commands);
+            if let Some(commands) = commands {
+                sent(commands);
+            }
         });
         if let Err(error) = result {
             self.broken = Some(Closed::from(&error));
@@ -287,8 +292,13 @@ impl Output {
         self.full || (self.gathers && self.sizes.len() >= BUSY)
     }
 
-    /// `taken` hears after each write how many more commands the stream has whole.
-    fn write(&mut self, stream: &mut impl Stream, cx: &mut Context<'_>, mut taken: impl FnMut(u64)) -> io::Result<()> {
+    /// Calls `taken` after each write, with the result of [`accepted`](Self::accepted).
+    fn write(
+        &mut self,
+        stream: &mut impl Stream,
+        cx: &mut Context<'_>,
+        mut taken: impl FnMut(Option<u64>),
+    ) -> io::Result<()> {
         self.encode();
         while self.at < self.bytes.len() {
             let from = self.bytes.get(self.at..).unwrap_or_default();
@@ -329,8 +339,9 @@ impl Output {
         }
     }
 
-    /// The stream has taken this many bytes. Returns how many commands that completes.
-    fn accepted(&mut self, bytes: usize) -> u64 {
+    /// The stream has taken this many bytes. Returns how many commands that completes: zero for a part of a [`LARGE`]
+    /// command, and `None` for a part of a small one.
+    fn accepted(&mut self, bytes: usize) -> Option<u64> {
         self.at += bytes;
         self.partly += bytes;
         self.unflushed = true;
@@ -342,7 +353,8 @@ impl Output {
             self.written += 1;
         }
         self.forget_written();
-        (self.written - before) as u64
+        let completed = (self.written - before) as u64;
+        (completed > 0 || self.sizes.get(self.written).is_some_and(|size| *size >= LARGE)).then_some(completed)
     }
 
     fn forget_written(&mut self) {

@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::{BUSY, Lane, Next, READ, WINDOW};
+use super::{BUSY, LARGE, Lane, Next, READ, WINDOW};
 use crate::command::Command;
 use crate::driver::fake::{Wakes, Wire, World};
 use crate::driver::net::Net;
@@ -62,12 +62,23 @@ fn a_command_counts_as_sent_when_its_last_byte_is_accepted() {
     let one = "*1\r\n$4\r\nPING\r\n".len();
     wire.ends().takes.extend([one - 1, 1, 3]);
     wire.ends().stuck = true;
-    assert_eq!(write(&mut lane), [0, 1, 0], "and a part of one is a sign of life");
+    assert_eq!(write(&mut lane), [1], "a part of a small command is no sign of life");
     assert_eq!(write(&mut lane), [0_u64; 0]);
     wire.unstick();
     assert_eq!(write(&mut lane), [1]);
     assert!(!lane.has_output());
     assert_eq!(wire.ends().written.concat(), b"*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPING\r\n");
+}
+
+#[test]
+fn each_part_of_a_large_command_is_a_sign_of_life() {
+    let (mut lane, wire) = open();
+    lane.send(command(LARGE));
+    wire.ends().takes.extend([1, 100]);
+    wire.ends().stuck = true;
+    assert_eq!(write(&mut lane), [0, 0]);
+    wire.unstick();
+    assert_eq!(write(&mut lane), [1]);
 }
 
 #[test]
@@ -204,7 +215,7 @@ fn an_answer_before_its_command_has_left_is_none() {
     lane.send(Command::Ping);
     wire.ends().takes.push_back(3);
     wire.ends().stuck = true;
-    assert_eq!(write(&mut lane), [0]);
+    assert_eq!(write(&mut lane), [0_u64; 0]);
     wire.say("+PONG\r\n");
     let (found, next) = replies(&mut lane);
     assert!(found.is_empty() && matches!(next, Next::Closed(why) if why.reason == ClosedReason::Protocol));

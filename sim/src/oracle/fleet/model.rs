@@ -491,6 +491,11 @@ impl Model {
             return Ok(());
         }
         if member.in_use == Some(address) {
+            // The member may have moved to another of its addresses earlier in this turn.
+            let dials = self.dials.extract_if(.., |to| self.addresses.get(to) == Some(&label)).collect();
+            self.apply_dials(dials);
+        }
+        if self.members.get(label).is_some_and(|member| member.in_use == Some(address)) {
             return Err("it is a member already");
         }
         // Another process than the member it was announced for.
@@ -588,9 +593,9 @@ impl Model {
         self.addresses.contains_key(&to)
     }
 
-    /// The turn is over: whose each dialled address is has been told by now.
-    fn move_on(&mut self) {
-        for to in std::mem::take(&mut self.dials) {
+    /// Makes each dialled address the one that its member uses.
+    fn apply_dials(&mut self, dials: Vec<Address>) {
+        for to in dials {
             let Some(label) = self.addresses.get(&to).copied() else { continue };
             let Some(member) = self.members.get_mut(label) else { continue };
             if member.in_use.as_ref() != Some(&to) {
@@ -682,7 +687,9 @@ impl Model {
 
     /// The turn is over: an event that should have been told and was not, and the address it is about.
     pub(super) fn unpaid(&mut self) -> Option<(Owed, Address)> {
-        self.move_on();
+        // A merge reports the new owner of an address after the dial, so dials wait for the end of the turn.
+        let dials = std::mem::take(&mut self.dials);
+        self.apply_dials(dials);
         let owed = std::mem::take(&mut self.owed);
         let (what, label) = owed.first()?;
         let address = self.members.get(*label)?.in_use?;

@@ -174,6 +174,22 @@ fn a_member_lives_as_long_as_any_of_its_addresses() {
 }
 
 #[test]
+fn an_address_becomes_a_member_only_after_its_member_has_moved_away() {
+    for (dials, violated) in [(&[true][..], &[][..]), (&[], &[12]), (&[true, false], &[12])] {
+        let mut bench = joined(10);
+        hear(&mut bench, &Say(1, 0, true, "up"));
+        turn(&mut bench, false);
+        for (second_address, line) in dials.iter().zip(1..) {
+            bench.service(What::HungUp(Line(line - 1)));
+            dial(&mut bench, line, address(0, *second_address));
+        }
+        tell(&mut bench, 1, 0, BrokerChange::Announced);
+        turn(&mut bench, false);
+        assert_eq!(bench.violated(), violated, "{dials:?}");
+    }
+}
+
+#[test]
 fn two_members_may_turn_out_to_be_one_server_and_no_others() {
     for (second, right) in [(address(0, true), true), (address(1, false), false)] {
         let mut bench = joined(10);

@@ -18,7 +18,7 @@ use super::{Oracle, Scene, Verdict};
 use crate::plan::{Fidelity, Plan};
 use crate::seen::{Host, Line, Seen, What, Word};
 use crate::world::{broker_address, broker_at};
-use model::{Expiry, Late, Model, Overdue, Owed, Rules, State, Taken};
+use model::{Expiry, Late, Model, Overdue, Owed, Rules, Taken};
 
 pub(super) struct Fleet {
     rules: Rules,
@@ -234,8 +234,7 @@ impl Listener {
             });
         }
         let Word::Add(Some(item)) = word else { return };
-        let Some(member) = self.model.as_ref().and_then(|model| model.member_at(wire.to)) else { return };
-        if member.state == State::Withdrawn {
+        if self.model.as_ref().is_some_and(|model| model.has_withdrawn(wire.to)) {
             verdict.fail(11, seen.at, seen.host, || {
                 format!("{item} is sent to {}, which has said goodbye and has not been announced since", wire.to)
             });

@@ -60,22 +60,22 @@ pub(super) struct Model {
 }
 
 #[derive(Default)]
-pub(super) struct Member {
+struct Member {
     places: Few<Address, Place>,
     /// The address it is dialled at.
-    pub(super) in_use: Option<Address>,
+    in_use: Option<Address>,
     shown: Option<Guid>,
-    pub(super) state: State,
+    state: State,
     /// When it last said goodbye, in microseconds of the process's own clock.
-    pub(super) down_us: Option<u64>,
+    down_us: Option<u64>,
     /// The last accepted announcement of any of its addresses.
-    pub(super) last_up_us: u64,
+    last_up_us: u64,
     /// When it is to be looked at, if at all.
     look_us: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum State {
+enum State {
     #[default]
     Present,
     Withdrawn,
@@ -613,8 +613,15 @@ impl Model {
         }
     }
 
-    pub(super) fn member_at(&self, address: Address) -> Option<&Member> {
-        self.members.get(*self.addresses.get(&address)?).map(AsRef::as_ref)
+    /// Whether the member at `address` had said goodbye when the engine produced its current output.
+    ///
+    /// A turn takes several inputs before its outputs are drained in order. Outputs ahead of the `Withdrawn` event come
+    /// from inputs ahead of the goodbye.
+    pub(super) fn has_withdrawn(&self, address: Address) -> bool {
+        self.addresses.get(&address).is_some_and(|label| {
+            self.members.get(*label).is_some_and(|member| member.state == State::Withdrawn)
+                && !self.owed.contains(&(Owed::Withdrawn, *label))
+        })
     }
 
     /// A turn ends in which time has passed: what has lapsed is gone; what should have been told by now.

@@ -128,6 +128,18 @@ fn who_said_goodbye_gets_nothing_until_it_is_back() {
 }
 
 #[test]
+fn a_send_placed_before_a_goodbye_may_come_out_in_the_same_turn() {
+    let send = What::Wrote { line: Line(0), command: Word::Add(Some(Item(0))), bytes: 100 };
+    let mut bench = joined(10);
+    hear(&mut bench, &Say(1, 0, false, "down"));
+    bench.service(send.clone());
+    tell(&mut bench, 0, 0, BrokerChange::Withdrawn);
+    assert_eq!(bench.violated(), NOTHING);
+    bench.service(send);
+    assert_eq!(bench.violated(), [11]);
+}
+
+#[test]
 fn a_goodbye_of_an_older_announcer_changes_nothing() {
     let mut bench = joined(10);
     hear(&mut bench, &Say(2, 0, false, "up"));

@@ -76,6 +76,8 @@ struct Outbox {
     line: Line,
     /// Bytes given in all.
     given: u64,
+    /// Where the first command that is not yet written whole begins.
+    begin: u64,
     /// Where each command that is not yet written whole ends.
     ends: Fleeting<u64>,
 }
@@ -358,7 +360,7 @@ impl FastService {
             cargo: Cargo::Values { commands: Fleeting::default(), replies: Fleeting::default() },
             inbox: Fleeting::default(),
         });
-        self.lines.insert(id.index(), Outbox { conn: id, line, given: 0, ends: Fleeting::default() });
+        self.lines.insert(id.index(), Outbox { conn: id, line, given: 0, begin: 0, ends: Fleeting::default() });
         k.see(self.host(), What::Dialled { conn: id, line, to: to.clone() });
         let us = k.latency() + k.latency();
         k.after(us, Event::Dial { line, tries: 0 });
@@ -405,11 +407,13 @@ impl FastService {
             k.ship(outbox.line, Toward::Broker, bytes);
             let written = k.net.get(outbox.line).map_or(0, |conn| conn.up.written);
             let mut whole = 0;
-            while outbox.ends.front().is_some_and(|end| *end <= written) {
+            while let Some(end) = outbox.ends.front().copied().filter(|end| *end <= written) {
                 outbox.ends.pop_front();
+                outbox.begin = end;
                 whole += 1;
             }
-            if whole > 0 {
+            let is_large = outbox.ends.front().is_some_and(|end| end - outbox.begin >= LARGE_COMMAND_BYTES);
+            if whole > 0 || (bytes > 0 && is_large) {
                 sent.push((id, outbox.line, whole));
             }
             if outbox.ends.is_empty() {
@@ -418,7 +422,9 @@ impl FastService {
         }
         let any = !sent.is_empty();
         for (id, line, whole) in sent {
-            k.see(self.host(), What::Sent(line, whole));
+            if whole > 0 {
+                k.see(self.host(), What::Sent(line, whole));
+            }
             self.recorder.input(&mut self.engine, now, Input::Sent(id, whole));
         }
         any
@@ -462,6 +468,8 @@ impl FastService {
     }
 }
 
+/// A partial write of a command of at least this size is reported to the engine, as rule 3 of its contract requires.
+const LARGE_COMMAND_BYTES: u64 = 4 * 1024;
 /// More than any turn can need: beyond it the engine talks to itself.
 const OUTPUTS_MAX: u32 = 1_000_000;
 /// Fleets of up to so many brokers are looked at around datagrams: each of a stranger, and every so many of a broker.

@@ -22,8 +22,9 @@
 //! 2. `Wait(Some(t))` means that there is nothing to do before `t` unless something happens.
 //!    [`Engine::handle_timeout`] may be called early, late or twice without harm.
 //! 3. The `Send`s of one connection are written in the order in which they come out; [`Engine::handle_sent`] counts
-//!    those that the kernel has taken. Where it has taken a part of one and no more, `handle_sent` says 0: a large body on a
-//!    slow network is not silence.
+//!    those that the kernel has taken. Pass 0 when it has taken only a part of a large command (4 KiB or more); this
+//!    postpones the response timeout on a slow link. Do not report parts of smaller commands: the kernel takes them even
+//!    if the broker is frozen.
 //! 4. An input that carries a dead [`ConnId`](id::ConnId) is ignored, because sockets report late by nature.
 //! 5. Nothing that a peer or a socket does makes a method fail. What the application asks for is refused at once, with
 //!    its argument given back, or answered later exactly once.

@@ -73,6 +73,9 @@ fn each_flaw_of_a_network_fails_a_check() {
     }
 }
 
+/// Turns a livelock into a test failure.
+const EVENTS_MAX: u64 = 20_000_000;
+
 /// Runs the suite in a world of its own.
 fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Failure> {
     let mut world = World::new(plan(seed));
@@ -82,7 +85,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Failure> {
     let mut host = Simulated(Rc::clone(&desk));
     let mut suite = pin!(conformance(&mut host));
     let mut clients = 0;
-    loop {
+    for _ in 0..EVENTS_MAX {
         while woken.0.swap(false, Ordering::Relaxed) {
             if let Poll::Ready(result) = suite.as_mut().poll(&mut Context::from_waker(&waker)) {
                 return result;
@@ -113,6 +116,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Failure> {
         world.k.seen.clear();
         desk.borrow_mut().ring(world.k.at);
     }
+    panic!("seed {seed}: the suite has not ended after {EVENTS_MAX} events");
 }
 
 /// Starts the next process, which is a client's.

@@ -228,14 +228,19 @@ fn next(state: &mut u64) -> u64 {
 }
 
 /// A third is no announcement, a third is one byte off the true one, a third names brokers that are not there.
-fn flood(shout: &Shout, datagrams: usize, truth: &[u8]) {
-    let mut state = 42;
-    for n in 0..datagrams {
+///
+/// Sends until `is_over` accepts the number of datagrams sent, and returns that number.
+fn flood(shout: &Shout, truth: &str, is_over: impl Fn(u64) -> bool) -> u64 {
+    // The first octet stays intact, so that only loopback addresses are announced.
+    let octet = truth.find("127.").unwrap();
+    let positions: Vec<usize> = (0..octet).chain(octet + 3..truth.len()).collect();
+    let (mut state, mut n) = (42, 0);
+    while !is_over(n) {
         let datagram = match n % 3 {
             0 => (0..next(&mut state) % 200).map(|_| next(&mut state) as u8).collect(),
             1 => {
-                let mut off = truth.to_vec();
-                let at = next(&mut state) as usize % off.len();
+                let mut off = truth.as_bytes().to_vec();
+                let at = positions[next(&mut state) as usize % positions.len()];
                 off[at] ^= 1 + (next(&mut state) % 255) as u8;
                 off
             }
@@ -247,12 +252,14 @@ fn flood(shout: &Shout, datagrams: usize, truth: &[u8]) {
             }
         };
         shout.say(&datagram);
+        n += 1;
     }
+    n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
-    const FLOOD: usize = 100_000;
+    const FLOOD: u64 = 100_000;
     if !redis_is_there() {
         return;
     }
@@ -263,7 +270,6 @@ async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
     config.limits.brokers = 1_200;
     let limits = config.limits.clone();
     let client = connect(config).await.unwrap();
-    let mut events = client.events();
     let _real = Announcer::start(real, port, 1, SECOND);
     within(client.ready()).await.unwrap();
     let silence = Instant::now();
@@ -277,25 +283,19 @@ async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
         async move { client.until(|fleet| !fleet.iter().any(|b| b.address == real.into() && b.ready)).await }
     });
 
-    // It begins shortly before the silent one's time is over, and lasts beyond it.
+    // The flood begins shortly before the silent broker is due to expire and lasts until it has expired. The driver's unit
+    // tests check how long a flood may postpone that, in datagrams.
     tokio::time::sleep_until((silence + Duration::from_millis(5_800)).into()).await;
     let begun = Instant::now();
-    let truth = format!("imq-broker\t00000001-0000-4000-8000-000000000000\tup\t{real}\t1\tplain").into_bytes();
-    let flooding = std::thread::spawn(move || {
-        flood(&shout, FLOOD, &truth);
-        Instant::now()
-    });
-    let expired = loop {
-        if let FleetEvent::Broker(event) = within(events.next()).await.unwrap()
-            && event.address == silent.into()
-            && let BrokerChange::Expired { silent_ms } = event.change
-        {
-            break silent_ms;
-        }
-    };
+    let truth = format!("imq-broker\t00000001-0000-4000-8000-000000000000\tup\t{real}\t1\tplain");
+    let (keep_flooding, stopped) = tokio::sync::watch::channel(());
+    let is_over = move |sent| sent >= FLOOD && stopped.has_changed().is_err();
+    let flooding = tokio::task::spawn_blocking(move || flood(&shout, &truth, is_over));
+    within(client.until(|fleet| !fleet.iter().any(|b| b.address == silent.into() && !b.leaving))).await.unwrap();
     let until_expired = silence.elapsed();
-    let sender = tokio::task::spawn_blocking(move || flooding.join().unwrap());
-    let flooded = within(sender).await.unwrap() - begun;
+    drop(keep_flooding);
+    let sent = within(flooding).await.unwrap();
+    let flooded = begun.elapsed();
     // The engine has seen all that the kernel has kept.
     let inspection = loop {
         let before = within(client.inspect()).await.unwrap();
@@ -308,8 +308,8 @@ async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
     let elapsed = silence.elapsed();
     let (stats, socket) = (&inspection.stats, inspection.socket.unwrap());
     println!(
-        "{FLOOD} datagrams in {flooded:?}: {} seen, {:?} dropped by the kernel (buffer {} bytes); {} members, {} dials in \
-         {elapsed:?}; malformed {}, too fast {}, full {}; the silent one expired after {silent_ms} ms ({until_expired:?})",
+        "{sent} datagrams in {flooded:?}: {} seen, {:?} dropped by the kernel (buffer {} bytes); {} members, {} dials in \
+         {elapsed:?}; malformed {}, too fast {}, full {}; the silent one expired after {until_expired:?}",
         stats.datagrams,
         socket.dropped,
         socket.receive_buffer_bytes,
@@ -318,11 +318,9 @@ async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
         stats.malformed.iter().sum::<u64>(),
         stats.too_fast,
         stats.fleet_full,
-        silent_ms = expired,
     );
-    assert!(stats.datagrams + socket.dropped.unwrap() >= FLOOD as u64);
-    assert!(expired <= 6_001 + 250, "{expired} ms");
-    assert!(until_expired <= Duration::from_millis(6_001 + 500), "{until_expired:?}");
+    assert!(stats.datagrams + socket.dropped.unwrap() >= sent);
+    assert!(until_expired >= 6 * SECOND, "expired early: {until_expired:?}");
     assert!(inspection.fleet.len() <= limits.brokers as usize);
     let newcomers =
         u64::from(limits.newcomers_burst) + u64::from(limits.newcomers_per_second) * (elapsed.as_secs() + 1);

@@ -43,6 +43,28 @@ fn an_announcement_that_has_arrived_is_heard_before_time_passes() {
 }
 
 #[test]
+fn a_flood_postpones_timers_for_a_bounded_number_of_datagrams() {
+    // The limit in `docs/threat-model.md`, and the most that one turn reads.
+    const LIMIT: u64 = 131_072;
+    const TURN: u64 = 8_192;
+    let (mut bench, client) = bench(Config { discovery: Some(Discovery::default()), ..Config::default() });
+    let from = "10.0.0.1:63000".parse().unwrap();
+    bench.world.announce(&up(1), from);
+    bench.settle();
+    let is_member = || client.fleet().iter().any(|broker| !broker.leaving);
+    assert!(is_member());
+
+    (0..2 * LIMIT).for_each(|_| bench.world.announce(b"junk", from));
+    bench.world.pass(Duration::from_millis(6_001));
+    while is_member() {
+        let heard = bench.driver.engine.stats().datagrams;
+        assert!(heard < LIMIT + 2 * TURN, "the silent broker is still a member after {heard} datagrams");
+        assert!(bench.turn().is_pending());
+        bench.world.pass(Duration::from_millis(1));
+    }
+}
+
+#[test]
 fn whoever_wakes_the_driver_after_a_stop_lets_no_time_pass() {
     let (mut bench, client) = acquainted();
     let mut sent = sending(&client, Policy::AtLeastOnce);

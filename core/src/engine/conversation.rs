@@ -115,6 +115,8 @@ conversations! {
     expired_unheard
     exclusive
     exclusive_lapsed
+    exclusive_new_store
+    exclusive_new_store_lapsed
     exclusive_heard_late
     exclusive_forgotten
     exclusive_once

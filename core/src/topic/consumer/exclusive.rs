@@ -150,6 +150,17 @@ impl Reader {
         Some(ends.since(now))
     }
 
+    /// Whether this reader still handles messages under a valid lease on the store that `new` replaced.
+    ///
+    /// A server that was flushed while no consumer ran gets a new store id after its next restart, but keeps the leases
+    /// granted in between. The first tick of `new` would release them.
+    fn delays_joining(&self, new: &Self, now: Mono) -> bool {
+        self.held > 0
+            && self.session.endpoint() == new.session.endpoint()
+            && !self.shares_data(new)
+            && self.belief_left(now).is_some_and(|left| !left.is_zero())
+    }
+
     /// Whether it neither has partitions there nor will have any.
     pub(super) fn owns_nothing(&self) -> bool {
         self.owned.as_ref().map_or(self.exclusive, |owned| owned.partitions.is_empty())
@@ -234,6 +245,9 @@ impl Consumer {
         if reader.owned.is_none() {
             if self.stop.is_some() {
                 // Nobody would say goodbye for it, and the others would leave it a share that nobody reads.
+                return;
+            }
+            if self.readers.iter().any(|old| old.delays_joining(reader, cx.now.mono)) {
                 return;
             }
             let before = (0..self.readers.len()).find(|of| {

@@ -32,7 +32,9 @@ use crate::demo;
 /// A fleet of plain Redis or Valkey servers as one message layer.
 #[derive(Debug, Parser)]
 #[command(name = "flota", version, propagate_version = true, max_term_width = 100)]
-#[command(after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage, 130 interrupted.")]
+#[command(after_help = "\
+A DURATION is a number with a unit, such as 500ms, 30s, 5m, 1h30m or 7d. A bare number is in seconds.
+Exit codes: 0 done, 1 failed, 2 wrong usage, 130 interrupted.")]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) logs: LogArgs,

@@ -128,6 +128,8 @@ pub mod mutant;
 pub mod op;
 pub mod options;
 pub mod output;
+#[cfg(feature = "std")]
+pub mod parse;
 mod placement;
 pub mod reply;
 pub mod rng;

@@ -43,8 +43,8 @@ pub(crate) struct SubscribeArgs {
     /// End after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// Exit after SECONDS without a message; the status is 1 if a broker cannot be read
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
+    /// Exit after DURATION without a message, such as 500ms or 30s; the status is 1 if a broker cannot be read
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,

@@ -22,8 +22,8 @@ pub(crate) struct AnnounceArgs {
     /// The address services shall dial; needed unless SELECTED_INTERFACES picks exactly one
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<Endpoint>,
-    /// Seconds between two announcements; default 1 [env: REDIS_BROADCAST_INTERVAL]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    /// Time between two announcements; default 1s [env: REDIS_BROADCAST_INTERVAL]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) interval: Option<Duration>,
     /// Where to; may be repeated; default 255.255.255.255:63000
     #[arg(long, value_name = "ADDR:PORT")]

@@ -35,8 +35,8 @@ pub(crate) struct FleetArgs {
     pub(crate) allow: Vec<Network>,
     #[command(flatten)]
     pub(crate) credentials: CredentialArgs,
-    /// How long to wait for a broker, in seconds; default 30 [env: IMQ_SEND_INIT_TIMEOUT, in ms]
-    #[arg(help_heading = FINDING, long, value_name = "SECONDS", value_parser = seconds)]
+    /// How long to wait for a broker, such as 500ms or 2m; default 30s [env: IMQ_SEND_INIT_TIMEOUT, in ms]
+    #[arg(help_heading = FINDING, long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) wait: Option<Duration>,
 }
 

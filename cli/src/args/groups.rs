@@ -4,8 +4,7 @@ use clap::{Args, Subcommand};
 use flota_core::driver::Position;
 
 use super::fleet::FleetArgs;
-use super::values::name;
-use crate::moment::position;
+use super::values::{name, position};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]

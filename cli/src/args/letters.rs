@@ -2,10 +2,10 @@
 
 use clap::{Args, Subcommand};
 use flota_core::driver::Moment;
+use flota_core::parse::moment;
 
 use super::fleet::FleetArgs;
 use super::values::name;
-use crate::moment::moment;
 
 #[derive(Debug, Args)]
 pub(crate) struct DlqArgs {

@@ -29,8 +29,8 @@ pub(crate) struct PushArgs {
     pub(crate) of: ListArgs,
     /// The message; without it each line of standard input is one, `-` is all of standard input as one
     pub(crate) body: Option<OsString>,
-    /// Deliver it so many seconds later; until then it waits on its broker
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    /// Delay delivery by DURATION, such as 30s or 2h; the message waits on its broker
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) delay: Option<Duration>,
     /// The queue that services are to answer to
     #[arg(long, value_name = "NAME")]
@@ -64,8 +64,8 @@ pub(crate) struct PopArgs {
     /// End after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// Exit after SECONDS without a message; the status is 1 if a broker cannot be read
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
+    /// Exit after DURATION without a message, such as 500ms or 30s; the status is 1 if a broker cannot be read
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
     /// Write one JSON object per message
     #[arg(long)]

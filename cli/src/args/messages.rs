@@ -21,11 +21,11 @@ pub(crate) struct SendArgs {
     /// How many partitions the topic has on every broker; without it, as many as others have given it
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) partitions: Option<u32>,
-    /// Deliver it so many seconds later; until then it waits on its broker
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    /// Delay delivery by DURATION, such as 30s or 2h; the message waits on its broker
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) delay: Option<Duration>,
-    /// Nobody handles it so many seconds after it was stored
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    /// Expire the message DURATION after it is stored, such as 10m; consumers skip expired messages
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) expires: Option<Duration>,
     /// Sent again with the same NAME it is the same message: groups that look out for copies handle it once
     #[arg(long, value_name = "NAME", requires = "body")]
@@ -94,20 +94,20 @@ pub(crate) struct ConsumeArgs {
     /// Where a new group starts; an existing one goes on where it is
     #[arg(long, value_enum, default_value_t = From::Start)]
     pub(crate) from: From,
-    /// Take over what a silent consumer holds after this many seconds [default: 30; 15 with --partitioned, at least 3]
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
+    /// Claim a silent consumer's messages after DURATION [default: 30s; 15s with --partitioned, at least 3s]
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) claim_after: Option<Duration>,
     /// Deliveries of one message before it becomes a dead letter
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max_deliveries: u32,
-    /// Handle a message once that was sent or stored more than once within so many seconds
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
+    /// Skip messages whose id this group has handled in the last DURATION, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) dedupe: Option<Duration>,
     /// End after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// Exit after SECONDS without a message; the status is 1 if a broker cannot be read
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
+    /// Exit after DURATION without a message, such as 500ms or 30s; the status is 1 if a broker cannot be read
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
     /// Run this command for each message
     #[arg(long, value_name = "CMD")]
@@ -115,8 +115,8 @@ pub(crate) struct ConsumeArgs {
     /// The most commands at once
     #[arg(long, value_name = "N", default_value_t = 1, requires = "exec", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) concurrency: u32,
-    /// Kill a command, and what it started, after this many seconds; the message is tried again
-    #[arg(long, value_name = "SECONDS", default_value = "25", requires = "exec", value_parser = positive_seconds)]
+    /// Kill a command and its descendants after DURATION, and retry the message
+    #[arg(long, value_name = "DURATION", default_value = "25s", requires = "exec", value_parser = positive_seconds)]
     pub(crate) handler_timeout: Duration,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
@@ -136,8 +136,8 @@ pub(crate) struct TailArgs {
     /// End after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// Exit after SECONDS without a message; the status is 1 if a broker cannot be read
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
+    /// Exit after DURATION without a message, such as 500ms or 30s; the status is 1 if a broker cannot be read
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,

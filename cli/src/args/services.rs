@@ -15,7 +15,7 @@ pub(crate) struct CallArgs {
     /// The request, as text; without it, or as `-`, it is all of standard input
     pub(crate) body: Option<OsString>,
     /// How long to wait for the answer, and for a broker before that
-    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = positive_seconds)]
     pub(crate) timeout: Duration,
     /// What sort of text the request is, as `application/json`
     #[arg(long, value_name = "TYPE")]
@@ -40,8 +40,8 @@ pub(crate) struct ServeArgs {
     /// The most commands at once
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) concurrency: u32,
-    /// Kill a command, and what it started, after this many seconds; its caller is told that it failed
-    #[arg(long, value_name = "SECONDS", default_value = "25", value_parser = positive_seconds)]
+    /// Kill a command and its descendants after DURATION, and return an error to the caller
+    #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = positive_seconds)]
     pub(crate) handler_timeout: Duration,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,

@@ -93,3 +93,33 @@ fn all_of_them_are_not_some_of_them() {
     assert!(parse(&["dlq", "drop", "t", "--group", "g"]).is_ok(), "a filter says which");
     assert!(parse(&["dlq", "drop", "t", "--group", "g", "--all"]).is_err(), "all of which?");
 }
+
+#[test]
+fn every_duration_flag_takes_units_and_shows_an_example() {
+    fn check(command: &clap::Command, flags: &mut usize) {
+        let duration = clap::builder::ValueParser::new(values::seconds).type_id();
+        for arg in command.get_arguments().filter(|arg| arg.get_value_parser().type_id() == duration) {
+            *flags += 1;
+            assert_eq!(arg.get_value_names().unwrap(), ["DURATION"], "{}", arg.get_id());
+            let help = format!("{} {:?}", arg.get_help().unwrap(), arg.get_default_values());
+            let is_example = |word: &str| word.ends_with(char::is_alphabetic) && values::seconds(word).is_ok();
+            assert!(help.split(|c: char| !c.is_alphanumeric()).any(is_example), "{help}");
+            let alone = clap::Arg::new("value").value_parser(arg.get_value_parser().clone());
+            let alone = clap::Command::new("flota").arg(alone);
+            for text in ["90", "90s", "1m 30s"] {
+                let parsed = alone.clone().get_matches_from(["flota", text]);
+                assert_eq!(parsed.get_one("value"), Some(&Duration::from_secs(90)), "{help}");
+            }
+        }
+        command.get_subcommands().for_each(|command| check(command, flags));
+    }
+    let mut flags = 0;
+    check(&Cli::command(), &mut flags);
+    assert!(flags > 30, "{flags}");
+}
+
+#[test]
+fn a_group_cannot_be_reset_to_the_future() {
+    assert!(values::position("2999-01-01").unwrap_err().contains("ahead"));
+    assert!(values::position("1900-01-01").is_ok());
+}

@@ -94,8 +94,8 @@ pub(crate) struct RetainArgs {
     /// At most so many messages are kept on each partition of each broker
     #[arg(long, value_name = "N", conflicts_with = "forever")]
     pub(crate) max_len: Option<u64>,
-    /// No message is kept for longer
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds, conflicts_with = "forever")]
+    /// Delete messages older than DURATION, such as 12h or 7d
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds, conflicts_with = "forever")]
     pub(crate) max_age: Option<Duration>,
     /// Nothing is removed
     #[arg(long)]

@@ -2,17 +2,32 @@
 
 use std::time::Duration;
 
+use flota_core::driver::{Moment, Position};
+use flota_core::parse;
+use flota_core::time::Wall;
 use flota_core::topic::is_name;
 
+use crate::output::wall_ms;
+
+/// A duration with units, or a bare number of seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| "not a number of seconds".to_string())?;
-    Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
+    parse::duration(text).map_err(|error| error.to_string())
 }
 
 pub(super) fn positive_seconds(text: &str) -> Result<Duration, String> {
     match seconds(text)? {
         Duration::ZERO => Err("must be more than 0".to_string()),
         seconds => Ok(seconds),
+    }
+}
+
+/// A group's read position, which cannot be in the future.
+pub(super) fn position(text: &str) -> Result<Position, String> {
+    match parse::position(text).map_err(|error| error.to_string())? {
+        Position::At(Moment::At(Wall(ms))) if u64::try_from(ms).is_ok_and(|ms| ms > wall_ms()) => {
+            Err("that time lies ahead; use `now` to skip all stored messages".to_string())
+        }
+        position => Ok(position),
     }
 }
 

@@ -487,7 +487,7 @@ impl ArgSink for Line<'_, '_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use alloc::format;
 
@@ -519,7 +519,7 @@ mod tests {
         }
     }
 
-    fn every_kind() -> Vec<Command> {
+    pub(crate) fn every_kind() -> Vec<Command> {
         let key = key::partition("t", 0);
         let id = StreamId { ms: 1, seq: 2 };
         let credentials = Arc::new(Credentials { user: "u".into(), password: "p".into() });
@@ -559,6 +559,9 @@ mod tests {
             Command::List(OnList::Push(key.clone(), Bytes::from("a"))),
             Command::List(OnList::Pop { from: key.clone(), block_ms: 2_050 }),
             Command::List(OnList::Take { from: key.clone(), to: key.clone(), block_ms: 2_000 }),
+            Command::List(OnList::TakeLeft { from: key.clone(), to: key.clone(), block_ms: 2_000 }),
+            Command::List(OnList::Left { from: alloc::vec![key.clone(), key.clone()], block_ms: 2_000 }),
+            Command::List(OnList::LeftMany(key.clone(), 5)),
             Command::List(OnList::Delete(alloc::vec![key.clone(), key])),
             Command::Eval(eval.clone(), By::Sha1),
             Command::Eval(eval, By::Text),

@@ -14,6 +14,7 @@ use crate::config::Timing;
 use crate::effect::Route;
 use crate::id::{BrokerId, SubId};
 use crate::list::OnList;
+use crate::namespace::Names;
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::Reply;
 use crate::script::Script;
@@ -95,6 +96,7 @@ pub(crate) struct Facts {
 struct Slot {
     route: Route,
     expect: Expect,
+    names: Option<Names>,
     block_ms: u32,
     /// A script, kept because the server may have forgotten it, and how it was named.
     script: Option<(Arc<Eval>, By)>,
@@ -104,6 +106,8 @@ struct Slot {
 pub(crate) struct Matched {
     pub(crate) route: Route,
     pub(crate) script: Option<(Arc<Eval>, By)>,
+    /// Where the reply has names that start with the namespace.
+    pub(crate) names: Option<Names>,
     /// Whether its shape is one this command can have.
     pub(crate) fits: bool,
 }
@@ -136,7 +140,14 @@ impl Conn {
         }
         let script = if let Command::Eval(eval, by) = command { Some((eval.clone(), *by)) } else { None };
         let block_ms = command.block_ms().unwrap_or(0);
-        self.slots.push_back(Slot { route, expect: Expect::of(command), block_ms, script });
+        self.slots.push_back(Slot { route, expect: Expect::of(command), names: None, block_ms, script });
+    }
+
+    /// Records where the reply to the last pushed command will have names that start with the namespace.
+    pub(crate) fn expect_names(&mut self, names: Option<Names>) {
+        if let Some(slot) = self.slots.back_mut() {
+            slot.names = names;
+        }
     }
 
     /// The stream accepted a part of a large command: a sign of life. After its deadline only an answer helps: a stream that
@@ -176,14 +187,19 @@ impl Conn {
         self.accepted = self.accepted.max(self.answered);
         self.progress = now;
         self.doubt = None;
-        Some(Matched { route: slot.route, script: slot.script, fits: slot.expect.fits(reply) })
+        Some(Matched { route: slot.route, script: slot.script, names: slot.names, fits: slot.expect.fits(reply) })
     }
 
     /// Like [`pop`](Self::pop), and the slot stays: only a planted fault asks for it.
     pub(crate) fn peek(&mut self, reply: &Reply, now: Mono) -> Option<Matched> {
         let slot = self.slots.front()?;
         self.progress = now;
-        Some(Matched { route: slot.route, script: slot.script.clone(), fits: slot.expect.fits(reply) })
+        Some(Matched {
+            route: slot.route,
+            script: slot.script.clone(),
+            names: slot.names,
+            fits: slot.expect.fits(reply),
+        })
     }
 
     /// Removes a slot: only a planted fault asks for it.

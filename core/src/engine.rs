@@ -46,6 +46,7 @@ use crate::link::{Links, client_name};
 use crate::list::ListSub;
 use crate::list::consumer::Lists;
 use crate::mutant::Mutant;
+use crate::namespace::Namespace;
 use crate::op::{Listen, Op, Reject, Rejected, Stale, Sub, Verdict};
 use crate::options::Options;
 #[cfg(doc)]
@@ -150,6 +151,7 @@ impl Engine {
 
     fn build(options: Options, who: Incarnation, seed: Seed, now: Now) -> Result<Self, ConfigError> {
         let stalls = Stalls::new(options.settings().stall_after);
+        let namespace = options.settings().namespace.as_deref().map(Namespace::new).transpose()?;
         let config = options.into_config();
         config.validate()?;
         let service = config.service.as_deref().unwrap_or("flota");
@@ -166,7 +168,7 @@ impl Engine {
             fleet: Fleet::new(&config, seed),
             caller: Caller::new(seed, &client_name(service, who.0), &mut timers),
             servers: Servers::new(consumer_name.clone()),
-            links: Links::new(seed, client_name(service, who.0).into()),
+            links: Links::new(seed, client_name(service, who.0).into()).in_namespace(namespace),
             placement: Placement::default(),
             departures: Departures::default(),
             draining: Draining::default(),

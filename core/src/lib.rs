@@ -125,6 +125,7 @@ mod link;
 pub mod list;
 #[doc(hidden)]
 pub mod mutant;
+mod namespace;
 pub mod op;
 pub mod options;
 pub mod output;

@@ -27,6 +27,7 @@ pub struct Options {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) stall_after: Duration,
+    pub(crate) namespace: Option<alloc::string::String>,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
 }
@@ -36,6 +37,7 @@ impl Options {
     pub fn new(config: Config) -> Self {
         let settings = Settings {
             stall_after: Duration::from_secs(5),
+            namespace: None,
             #[cfg(feature = "std")]
             tracing: true,
         };
@@ -65,6 +67,10 @@ impl Options {
 
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    pub(crate) fn settings_mut(&mut self) -> &mut Settings {
+        &mut self.settings
     }
 
     pub(crate) fn into_config(self) -> Config {

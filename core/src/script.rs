@@ -1,9 +1,9 @@
 //! The Lua scripts that run on brokers: their texts, their checksums, and what each is for.
 //!
 //! One text for every supported server. Functions that several scripts use are in `scripts/lib` and are prepended.
-//! Every key is declared, except those with a constant name. A script checks first, writes last and acknowledges last
-//! of all, because an error in the middle keeps what was done before. Each is safe to run again with the same
-//! arguments, because its reply may have been lost.
+//! Every key is declared, except those with a constant name, which take their namespace from the first declared key.
+//! A script checks first, writes last and acknowledges last of all, because an error in the middle keeps what was done
+//! before. Each is safe to run again with the same arguments, because its reply may have been lost.
 
 /// A script. [`Command::Eval`](crate::command::Command::Eval) runs one, by checksum where the broker has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -131,8 +131,12 @@ impl Script {
             Self::Cancel => include_str!("scripts/cancel.lua"),
             Self::Claim => concat!(include_str!("scripts/lib/fold.lua"), include_str!("scripts/claim.lua")),
             Self::Dead => concat!(include_str!("scripts/lib/fold.lua"), include_str!("scripts/dead.lua")),
-            Self::Due => concat!(include_str!("scripts/lib/memory.lua"), include_str!("scripts/due.lua")),
-            Self::Ensure => include_str!("scripts/ensure.lua"),
+            Self::Due => concat!(
+                include_str!("scripts/lib/namespace.lua"),
+                include_str!("scripts/lib/memory.lua"),
+                include_str!("scripts/due.lua")
+            ),
+            Self::Ensure => concat!(include_str!("scripts/lib/namespace.lua"), include_str!("scripts/ensure.lua")),
             Self::Leave => include_str!("scripts/leave.lua"),
             Self::ListBack => include_str!("scripts/list_back.lua"),
             Self::ListDelay => concat!(include_str!("scripts/lib/score.lua"), include_str!("scripts/list_delay.lua")),
@@ -141,7 +145,11 @@ impl Script {
             Self::ListTake => include_str!("scripts/list_take.lua"),
             Self::Move => concat!(include_str!("scripts/lib/fold.lua"), include_str!("scripts/move.lua")),
             Self::Note => include_str!("scripts/note.lua"),
-            Self::Once => concat!(include_str!("scripts/lib/memory.lua"), include_str!("scripts/once.lua")),
+            Self::Once => concat!(
+                include_str!("scripts/lib/namespace.lua"),
+                include_str!("scripts/lib/memory.lua"),
+                include_str!("scripts/once.lua")
+            ),
             Self::Put => include_str!("scripts/put.lua"),
             Self::Reap => include_str!("scripts/reap.lua"),
             Self::Rejoin => include_str!("scripts/rejoin.lua"),
@@ -150,6 +158,7 @@ impl Script {
             Self::Replay => include_str!("scripts/replay.lua"),
             Self::Retry => concat!(
                 include_str!("scripts/lib/fold.lua"),
+                include_str!("scripts/lib/namespace.lua"),
                 include_str!("scripts/lib/memory.lua"),
                 include_str!("scripts/lib/score.lua"),
                 include_str!("scripts/retry.lua")
@@ -164,7 +173,11 @@ impl Script {
             Self::Tail => include_str!("scripts/tail.lua"),
             Self::Take => include_str!("scripts/take.lua"),
             Self::Tick => include_str!("scripts/tick.lua"),
-            Self::Trim => concat!(include_str!("scripts/lib/memory.lua"), include_str!("scripts/trim.lua")),
+            Self::Trim => concat!(
+                include_str!("scripts/lib/namespace.lua"),
+                include_str!("scripts/lib/memory.lua"),
+                include_str!("scripts/trim.lua")
+            ),
             Self::Waits => include_str!("scripts/waits.lua"),
         }
     }
@@ -181,8 +194,8 @@ impl Script {
             Self::Cancel => "4624270bf163e7f94508de537cfda8d8ea756e88",
             Self::Claim => "d2d6e077079cd73900da31027c28287c23e87978",
             Self::Dead => "a38da55bc17cfaded17287e7fc25328e738cbaba",
-            Self::Due => "4a0e0b8fd085c936ca14c782709c5bd3f9f53108",
-            Self::Ensure => "624083aa06509eeb96ef455b82b4feaaf5d0fd92",
+            Self::Due => "8332858b041c99d383ea317d851789f8613bc7c3",
+            Self::Ensure => "cddf1fcb0b9e4ae7272515cd1fa68de8d8208b1b",
             Self::Leave => "f812d03c0da5bc9fb2b8b47ef1ccea4aeed1b4b8",
             Self::ListBack => "09e0b043e55dcffaa1dd311a28fe043e13b9c637",
             Self::ListDelay => "aa10b4ec47d21f466830371a50da5f8c5f670f2d",
@@ -191,21 +204,21 @@ impl Script {
             Self::ListTake => "7d1ee2f941820e177076388b15afbc766bfee23e",
             Self::Move => "9387cd5c0300c7fd230c337e07f9b71b7ba63de9",
             Self::Note => "b0349b3a7d253bbe0fa79ec4706bff63c645fd2b",
-            Self::Once => "0d1af53d06a99f75e83c584c325a74944680d63a",
+            Self::Once => "8d0bb8d361d85539e0b555e8a2bfe58b328dc4e3",
             Self::Put => "cdebfb8d884e1942b217282f45a3f9d7fc2a4095",
             Self::Reap => "30c9b16370be8dc223ccde008926dea5449a85e0",
             Self::Rejoin => "292580b80f9d5c29efd9f040cf0e8ef15a5f8de5",
             Self::Release => "56904f4f6465af4154fd7c0d05a97d5526d089bc",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
-            Self::Retry => "cb2c6fab0cbdb9beec8a293a6404d04ded48c0fd",
+            Self::Retry => "839537889d3fee0a3152a888ccc7121b33856ac4",
             Self::Schedule => "56672be246a1692428ccee97a42e7697dd1ac93e",
             Self::Skip => "a379d221b34738a382ecb59a5ee736ca6707a491",
             Self::Start => "02cded2478bd60c4f1b17f1d7d315182c304e7e1",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
             Self::Take => "1406a83f5c06d0aba61af4993f62f005346b80e0",
             Self::Tick => "7fed29bc5f04f088e3922fde0b776de497e2c8db",
-            Self::Trim => "b9a1c8e29523cd70ff45db46364302507dd99ac1",
+            Self::Trim => "80b6d26ecc1d47146a7fd1278025b95c272d85e2",
             Self::Waits => "7eb5a3710af8d4fc31f5419e35e5f0d83a909666",
         }
     }

@@ -27,6 +27,7 @@ use crate::conn::{Conn, Facts, Lane, Matched, Phase, risks};
 use crate::effect::{Answered, Cx, Effect, Own, Route, Timer};
 use crate::id::{BrokerId, ConnId, Slab, SubId, Table};
 use crate::mutant::{Mutant, global_count};
+use crate::namespace::Namespace;
 use crate::output::{Closed, ClosedReason, Event, Output, Unready, UnreadyReason, Warning};
 use crate::reply::{ErrorClass, Reply};
 use crate::rng::{Purpose, Rng, Seed};
@@ -43,6 +44,7 @@ pub(crate) struct Links {
     links: Table<BrokerId, Link>,
     rng: Rng,
     client_name: Arc<str>,
+    namespace: Option<Namespace>,
 }
 
 /// The connections to one broker.
@@ -101,7 +103,18 @@ impl Link {
 
 impl Links {
     pub(crate) fn new(seed: Seed, client_name: Arc<str>) -> Self {
-        Self { conns: Slab::new(), links: Table::default(), rng: Rng::new(seed, Purpose::Backoff), client_name }
+        Self {
+            conns: Slab::new(),
+            links: Table::default(),
+            rng: Rng::new(seed, Purpose::Backoff),
+            client_name,
+            namespace: None,
+        }
+    }
+
+    /// Applies a namespace to every command and reply.
+    pub(crate) fn in_namespace(self, namespace: Option<Namespace>) -> Self {
+        Self { namespace, ..self }
     }
 
     /// Connects to a new member.
@@ -315,7 +328,7 @@ impl Links {
     }
 
     /// Whose answer it is, unless it is the connection's own or nobody's.
-    pub(crate) fn on_reply(&mut self, id: ConnId, reply: Reply, cx: &mut Cx<'_>) -> Option<Answered> {
+    pub(crate) fn on_reply(&mut self, id: ConnId, mut reply: Reply, cx: &mut Cx<'_>) -> Option<Answered> {
         let Some(conn) = self.conns.get_mut(id) else {
             stale(cx);
             return None;
@@ -323,6 +336,9 @@ impl Links {
         if reply.is_push() {
             cx.stats.pushes += 1;
             if conn.lane == Lane::Reader(SubId::BELLS) {
+                if let Some(namespace) = &self.namespace {
+                    reply = namespace.own_notification(&reply)?;
+                }
                 cx.effect(Effect::Pushed { broker: conn.broker, what: reply });
             }
             return None;
@@ -333,6 +349,9 @@ impl Links {
         match matched {
             Some(matched) if matched.fits => {
                 cx.stats.replies += 1;
+                if let (Some(names), Some(namespace)) = (matched.names, &self.namespace) {
+                    namespace.remove_prefix(names, &mut reply);
+                }
                 self.dispatch(id, broker, matched, reply, cx)
             }
             Some(matched) => {
@@ -461,6 +480,10 @@ impl Links {
         }
         let first = conn.unanswered() == 0;
         conn.push(&command, route, cx.now.mono);
+        // After the push, so that a script that is sent again after `NOSCRIPT` is not prefixed twice.
+        if let Some(namespace) = &mut self.namespace {
+            conn.expect_names(namespace.add_prefix(&mut command));
+        }
         if first && matches!(conn.phase, Phase::Ready | Phase::ExpectProof) {
             cx.timers.arm_no_later(conn.timer, conn.deadline(&cx.config.timing));
         }

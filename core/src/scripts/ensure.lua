@@ -45,4 +45,4 @@ for k = 3, #KEYS do
   end
 end
 local t = redis.call('TIME')
-return { have, made, all, version, redis.call('EXISTS', 'streaming:mq:draining'), t[1] * 1000 + math.floor(t[2] / 1000) }
+return { have, made, all, version, redis.call('EXISTS', namespace() .. 'streaming:mq:draining'), t[1] * 1000 + math.floor(t[2] / 1000) }

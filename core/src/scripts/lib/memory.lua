@@ -1,6 +1,8 @@
+local NAMESPACE = namespace()
+local NOTHING = NAMESPACE .. 'streaming:mq:nothing'
 -- A full server refuses only the first write of a script, so call is_full() before any write. It needs no INFO.
 local function is_full()
-  local r = redis.pcall('SET', 'streaming:mq:nothing', '', 'XX')
+  local r = redis.pcall('SET', NOTHING, '', 'XX')
   return type(r) == 'table' and string.find(r.err or '', 'OOM ') ~= nil
 end
 -- used_memory and maxmemory; both 0 if INFO is forbidden.
@@ -10,14 +12,14 @@ local function memory_use()
   return tonumber(string.match(info, 'used_memory:(%d+)') or 0), tonumber(string.match(info, '\nmaxmemory:(%d+)') or 0)
 end
 -- The overdraft counts, by purpose, the bytes written since the server last had free memory.
-local OVERDRAFT = 'streaming:mq:overdraft'
+local OVERDRAFT = NAMESPACE .. 'streaming:mq:overdraft'
 local function reset_overdraft() redis.call('PEXPIRE', OVERDRAFT, 0) end
 local function overdraft(purpose) return tonumber(redis.call('HGET', OVERDRAFT, purpose) or 0) or 0 end
 -- Lets this script write on a full server, unless the overdraft has reached both `least` bytes and 5% of maxmemory.
 local function open_overdraft(purpose, least)
   local bytes = overdraft(purpose)
   if bytes >= least and bytes >= select(2, memory_use()) / 20 then return false end
-  redis.call('PERSIST', 'streaming:mq:nothing')       -- a first write that is never refused
+  redis.call('PERSIST', NOTHING)       -- a first write that is never refused
   return true
 end
 local function charge_overdraft(purpose, bytes)

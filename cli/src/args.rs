@@ -5,6 +5,7 @@ mod brokers;
 mod fleet;
 mod groups;
 mod letters;
+mod lines;
 mod lists;
 mod messages;
 mod services;
@@ -23,6 +24,7 @@ pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
 pub(crate) use self::letters::{
     DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs,
 };
+pub(crate) use self::lines::LineArgs;
 pub(crate) use self::lists::{ClearArgs, ListArgs, PopArgs, PushArgs};
 pub(crate) use self::messages::{ConsumeArgs, From, OrderBy, SendArgs, TailArgs};
 pub(crate) use self::services::{CallArgs, ServeArgs};

@@ -1,7 +1,5 @@
 //! `flota call`: one request to a service, and its answer.
 
-use std::io::Read;
-
 use flota_core::op::NotSent;
 use flota_tokio::{Answer, CallError, Content, Error};
 use serde::Serialize;
@@ -10,9 +8,9 @@ use tokio::time::Instant;
 use crate::args::CallArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
-use crate::output;
 use crate::send::{blocked, no_text};
 use crate::signal::Signals;
+use crate::{input, output};
 
 pub(crate) async fn run(args: &CallArgs) -> Outcome {
     let mut signals = Signals::new()?;
@@ -44,15 +42,10 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
 
 /// What is asked: requests are text.
 fn request(args: &CallArgs) -> Result<String, Failure> {
-    let no_text = || no_text("request");
+    let no_text = || no_text("the request");
     match &args.body {
         Some(body) if body != "-" => body.to_str().map(String::from).ok_or_else(no_text),
-        _ => {
-            let mut body = Vec::new();
-            let read = std::io::stdin().read_to_end(&mut body);
-            read.map_err(|error| Failure::io("cannot read standard input", &error))?;
-            String::from_utf8(body).map_err(|_| no_text())
-        }
+        _ => String::from_utf8(input::all(std::io::stdin().lock(), input::body_limit())?).map_err(|_| no_text()),
     }
 }
 

@@ -1,25 +1,18 @@
 //! `flota decode`: what announcement datagrams mean.
 
-use std::io::{self, BufRead};
+use std::io;
 
 use flota_core::announce;
 
 use crate::args::DecodeArgs;
 use crate::error::{End, Failure, Outcome};
+use crate::input::{Line, Lines, body_limit};
 use crate::output;
 
 pub(crate) fn run(args: &DecodeArgs) -> Outcome {
-    let mut input = io::stdin().lock();
-    let mut line = Vec::new();
-    for number in 1_u64.. {
-        line.clear();
-        let read = input.read_until(b'\n', &mut line).map_err(|e| Failure::io("cannot read standard input", &e))?;
-        if read == 0 {
-            break;
-        }
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        }
+    for line in Lines::new(io::stdin().lock(), body_limit(), args.raw) {
+        let Line { number, bytes } = line?;
+        let line = bytes.ok_or_else(|| bad_line(number, &format!("it is larger than {} bytes", body_limit())))?;
         let datagram =
             if args.hex { from_hex(&line) } else { unescaped(&line) }.map_err(|why| bad_line(number, &why))?;
         output::line(&meaning(&datagram))?;

@@ -16,6 +16,7 @@ mod exec;
 mod fleet;
 mod groups;
 mod idle;
+mod input;
 mod interfaces;
 mod logs;
 mod moment;

@@ -64,6 +64,8 @@ impl Source for Queue {
 
 fn render(mail: &Mail, broker: &str, json: bool) -> Result<String, String> {
     let text = mail.text().map_err(|why| why.to_string())?;
+    // JSON has line breaks only between tokens, so removing them keeps the value and gives one line per message.
+    let text = &text.split(['\r', '\n']).map(str::trim_ascii).collect::<String>();
     if json {
         let body = serde_json::from_str(text).map_err(|why| why.to_string())?;
         Ok(output::to_json(&Line { id: mail.id(), body, from: mail.from(), broker }))

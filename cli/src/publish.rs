@@ -6,12 +6,12 @@ use flota_core::topic::Message;
 use crate::args::PublishArgs;
 use crate::error::Outcome;
 use crate::fleet::Fleet;
-use crate::send::Sending;
+use crate::send::{Format, Sending};
 use crate::signal::Signals;
 
 pub(crate) async fn run(args: &PublishArgs) -> Outcome {
     let signals = Signals::new()?;
-    let sending = Sending::new(&args.channel, args.body.as_deref(), args.json);
+    let sending = Sending::new(&args.channel, args.body.as_deref(), args.lines, Format::Bytes, args.json);
     let fleet = Fleet::connect(&args.fleet).await?;
     let channel = fleet.client.broadcast(&args.channel).keep(args.keep);
     let store =

@@ -1,25 +1,28 @@
 //! `flota push`: messages to a list queue.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use flota_core::topic::When;
 use flota_tokio::List;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::value::RawValue;
 
 use crate::args::{ListArgs, PushArgs};
 use crate::error::Outcome;
 use crate::fleet::Fleet;
-use crate::send::Sending;
+use crate::send::{Format, Sending};
 use crate::signal::Signals;
 
 pub(crate) async fn run(args: &PushArgs) -> Outcome {
     let signals = Signals::new()?;
-    let sending = Sending::new(&args.of.list, args.body.as_deref(), args.json).text();
+    let sending = Sending::new(&args.of.list, args.body.as_deref(), args.lines, Format::Json, args.json);
     let fleet = Fleet::connect(&args.of.fleet).await?;
     let list = list(&fleet, &args.of);
     let list = args.from.as_ref().map_or(list.clone(), |from| list.from(from));
     let list = if args.gzip { list.gzip() } else { list };
     let when = args.delay.map_or(When::Now, When::After);
-    let store = async |bodies: Vec<Bytes>| list.push_all(bodies.iter().map(value), when).await;
+    let store = async |bodies: Vec<Bytes>| list.push_all(bodies.iter().map(|body| Body::new(body)), when).await;
     sending.run(&fleet, signals, store).await
 }
 
@@ -28,9 +31,19 @@ pub(crate) fn list(fleet: &Fleet, args: &ListArgs) -> List {
     fleet.client.list(&args.list).prefix(&args.prefix)
 }
 
-/// A body as services get it. It is text: others were refused.
-fn value(body: &Bytes) -> Value {
-    serde_json::from_slice(body).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(body).into_owned()))
+/// A message in its envelope. JSON is not decoded, because that would change its numbers and the order of its keys.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Body<'a> {
+    Json(&'a RawValue),
+    Text(Cow<'a, str>),
+}
+
+impl<'a> Body<'a> {
+    /// `body` is UTF-8: [`Format::Json`] refuses other input.
+    fn new(body: &'a [u8]) -> Self {
+        serde_json::from_slice(body).map_or_else(|_| Self::Text(String::from_utf8_lossy(body)), Self::Json)
+    }
 }
 
 #[cfg(test)]
@@ -40,7 +53,7 @@ mod tests {
     #[test]
     fn what_is_no_json_is_a_text() {
         for (body, expected) in [(r#"{"n":1}"#, r#"{"n":1}"#), ("17", "17"), ("hello", r#""hello""#), ("", r#""""#)] {
-            assert_eq!(value(&Bytes::from(body)).to_string(), expected, "{body}");
+            assert_eq!(serde_json::to_string(&Body::new(body.as_bytes())).unwrap(), expected, "{body}");
         }
     }
 }

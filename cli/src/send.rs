@@ -1,40 +1,36 @@
 //! `flota send`: messages to a topic.
 
+mod bodies;
+mod lint;
 mod tally;
 
 use std::ffi::OsStr;
-use std::io::{self, BufRead, Read};
-use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use bytes::Bytes;
 use flota_core::config::Placement;
-use flota_core::op::Stored;
+use flota_core::op::{Reject, Stored};
 use flota_core::topic::Message;
 use flota_tokio::Error;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
+use self::bodies::{BatchEnd, Bodies};
+pub(crate) use self::bodies::{Format, no_text};
 use self::tally::Tally;
 pub(crate) use self::tally::blocked;
-use crate::args::SendArgs;
+use crate::args::{LineArgs, SendArgs};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
+use crate::input::body_limit;
 use crate::output::Progress;
 use crate::signal::Signals;
 
-/// Lines that are read ahead of those being sent.
-const LINES_AHEAD: usize = 1_024;
-/// Lines are sent together as they come, up to this many bytes at a time.
-const BATCH_BYTES: usize = 4 << 20;
-/// The client has this many sends in flight. A larger batch would wait out `--wait` several times before it fails.
-const BATCH_LINES: usize = 256;
 /// How long the sends in flight may take after a signal.
 const LAST_BATCH: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let signals = Signals::new()?;
-    let sending = Sending::new(&args.topic, args.body.as_deref(), args.json);
+    let sending = Sending::new(&args.topic, args.body.as_deref(), args.lines, Format::Bytes, args.json);
     let mut config = args.fleet.config()?;
     if args.strict {
         config.placement = Placement::Strict;
@@ -51,19 +47,13 @@ pub(crate) struct Sending<'a> {
     to: &'a str,
     many: bool,
     json: bool,
-    text: bool,
-    bodies: mpsc::Receiver<Result<Bytes, Failure>>,
+    bodies: Bodies,
 }
 
 impl<'a> Sending<'a> {
-    /// Begins to read them.
-    pub(crate) fn new(to: &'a str, body: Option<&OsStr>, json: bool) -> Self {
-        Self { to, many: body.is_none(), json, text: false, bodies: bodies(body) }
-    }
-
-    /// Refuses what is no text.
-    pub(crate) fn text(self) -> Self {
-        Self { text: true, ..self }
+    /// Starts reading the input.
+    pub(crate) fn new(to: &'a str, body: Option<&OsStr>, lines: LineArgs, format: Format, json: bool) -> Self {
+        Self { to, many: body.is_none(), json, bodies: Bodies::read(body, lines, format) }
     }
 
     /// Gives them to `store` as they come, and says what has become of them.
@@ -76,6 +66,7 @@ impl<'a> Sending<'a> {
         let mut tally = Tally::new(fleet, self.many);
         let mut waited = Duration::ZERO;
         let ended = self.store_all(fleet, &mut signals, store, &mut tally, &mut waited).await;
+        self.bodies.finish();
         if !matches!(ended, Ok(End::Done)) {
             tally.stop();
         }
@@ -115,30 +106,34 @@ impl<'a> Sending<'a> {
         *waited = begun.elapsed();
         let mut progress = Progress::new();
         loop {
-            let (batch, bad) = tokio::select! {
+            let batch = tokio::select! {
                 biased;
                 _ = signals.next() => return Ok(End::Interrupted),
-                next = next_batch(&mut self.bodies, self.text) => next,
+                batch = self.bodies.next_batch() => batch,
             };
-            if batch.is_empty() && bad.is_none() {
+            if batch.bodies.is_empty() && matches!(batch.end, Some(BatchEnd::EndOfInput)) {
                 return Ok(End::Done);
             }
             let begun = Instant::now();
-            let stored = store(batch);
+            let stored = store(batch.bodies);
             tokio::pin!(stored);
             let (results, end) = tokio::select! {
                 _ = signals.next() => (timeout(LAST_BATCH, stored).await.unwrap_or_default(), End::Interrupted),
                 results = &mut stored => (results, End::Done),
             };
-            results.into_iter().for_each(|result| tally.count(result));
+            batch.numbers.into_iter().zip(results).for_each(|(line, result)| tally.count(line, result));
             progress.say(format_args!("{} sent", tally.sent()));
             if end == End::Interrupted || tally.is_stopped() {
                 *waited += begun.elapsed();
                 return Ok(end);
             }
             *waited = Duration::ZERO;
-            if let Some(bad) = bad {
-                return Err(bad);
+            match batch.end {
+                Some(BatchEnd::Invalid(failure)) => return Err(failure),
+                Some(BatchEnd::Oversized(line)) => {
+                    tally.count(line, Err(Error::Rejected(Reject::BodyTooLarge(body_limit()))));
+                }
+                Some(BatchEnd::EndOfInput) | None => {}
             }
         }
     }
@@ -162,78 +157,4 @@ fn message(args: &SendArgs, body: Bytes) -> Message {
         message = message.header(name.clone(), value.clone());
     }
     message
-}
-
-/// The bodies as they come, from a thread: reading standard input cannot be interrupted.
-fn bodies(body: Option<&OsStr>) -> mpsc::Receiver<Result<Bytes, Failure>> {
-    let (bodies, receiver) = mpsc::channel(LINES_AHEAD);
-    match body.map(OsStrExt::as_bytes) {
-        Some(b"-") => drop(std::thread::spawn(move || bodies.blocking_send(all_of_stdin()))),
-        Some(body) => {
-            let body = Bytes::copy_from_slice(body);
-            // It is empty: one message has room.
-            let _ = bodies.try_send(Ok(body));
-        }
-        None => drop(std::thread::spawn(move || lines_of_stdin(&bodies))),
-    }
-    receiver
-}
-
-fn all_of_stdin() -> Result<Bytes, Failure> {
-    let mut all = Vec::new();
-    io::stdin().lock().read_to_end(&mut all).map_err(|error| unreadable(&error))?;
-    Ok(all.into())
-}
-
-fn lines_of_stdin(bodies: &mpsc::Sender<Result<Bytes, Failure>>) {
-    let mut input = io::stdin().lock();
-    loop {
-        let mut line = Vec::new();
-        let body = match input.read_until(b'\n', &mut line) {
-            Ok(0) => return,
-            Ok(_) => {
-                if line.last() == Some(&b'\n') {
-                    line.pop();
-                }
-                Ok(line.into())
-            }
-            Err(error) => Err(unreadable(&error)),
-        };
-        let last = body.is_err();
-        // Nobody takes them any more when the sending has ended.
-        if bodies.blocking_send(body).is_err() || last {
-            return;
-        }
-    }
-}
-
-fn unreadable(error: &io::Error) -> Failure {
-    Failure::io("cannot read standard input", error)
-}
-
-/// Waits for a body, and takes what has come meanwhile with it, up to one that cannot be sent. Empty at the end.
-async fn next_batch(bodies: &mut mpsc::Receiver<Result<Bytes, Failure>>, text: bool) -> (Vec<Bytes>, Option<Failure>) {
-    let mut batch = Vec::new();
-    let Some(first) = bodies.recv().await else { return (batch, None) };
-    let mut bytes = 0;
-    let mut next = Ok(first);
-    while let Ok(body) = next {
-        let body = match body {
-            Ok(body) if text && std::str::from_utf8(&body).is_err() => return (batch, Some(no_text("message"))),
-            Ok(body) => body,
-            Err(bad) => return (batch, Some(bad)),
-        };
-        bytes += body.len();
-        batch.push(body);
-        if bytes >= BATCH_BYTES || batch.len() >= BATCH_LINES {
-            break;
-        }
-        next = bodies.try_recv();
-    }
-    (batch, None)
-}
-
-/// What is refused where only text can go: to change it would corrupt it.
-pub(crate) fn no_text(what: &str) -> Failure {
-    Failure::usage(format!("the {what} is not UTF-8, and {what}s are text: encode it, as base64"))
 }

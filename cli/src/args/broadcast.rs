@@ -7,6 +7,7 @@ use clap::Args;
 use flota_core::driver::KEPT;
 
 use super::fleet::FleetArgs;
+use super::lines::LineArgs;
 use super::values::{header, name, positive_seconds};
 
 #[derive(Debug, Args)]
@@ -16,6 +17,8 @@ pub(crate) struct PublishArgs {
     pub(crate) channel: String,
     /// The message; without it each line of standard input is one, `-` is all of standard input as one
     pub(crate) body: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) lines: LineArgs,
     /// Messages of one key go to one broker, and are heard in their order
     #[arg(long)]
     pub(crate) key: Option<String>,

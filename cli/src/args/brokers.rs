@@ -83,6 +83,9 @@ pub(crate) struct DecodeArgs {
     /// The lines are hexadecimal
     #[arg(long)]
     pub(crate) hex: bool,
+    /// Keep a leading byte order mark and the CR of each CRLF; by default they are dropped
+    #[arg(long)]
+    pub(crate) raw: bool,
     /// Write errors as JSON; what is decoded always is
     #[arg(long)]
     pub(crate) json: bool,

@@ -7,6 +7,7 @@ use clap::Args;
 use flota_core::list::PREFIX;
 
 use super::fleet::FleetArgs;
+use super::lines::LineArgs;
 use super::values::{positive_seconds, seconds};
 
 /// Which queue, and how the other clients are configured.
@@ -23,12 +24,15 @@ pub(crate) struct ListArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A message is JSON; services expect an object. What is no JSON is pushed as a text.")]
+JSON is pushed unchanged; services expect an object. Other text is pushed as a JSON string, with a warning if it looks like
+broken JSON.")]
 pub(crate) struct PushArgs {
     #[command(flatten)]
     pub(crate) of: ListArgs,
     /// The message; without it each line of standard input is one, `-` is all of standard input as one
     pub(crate) body: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) lines: LineArgs,
     /// Delay delivery by DURATION, such as 30s or 2h; the message waits on its broker
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) delay: Option<Duration>,
@@ -57,7 +61,8 @@ pub(crate) struct ClearArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A message is gone from its queue when it has been printed. A text is printed as it is, everything else as JSON.")]
+A message is removed from its queue once it is printed. A JSON string is printed without quotes. Other JSON is printed
+unchanged, except that its line breaks and indentation are removed.")]
 pub(crate) struct PopArgs {
     #[command(flatten)]
     pub(crate) of: ListArgs,

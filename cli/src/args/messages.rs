@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use super::fleet::FleetArgs;
+use super::lines::LineArgs;
 use super::values::{header, name, positive_seconds, seconds};
 
 #[derive(Debug, Args)]
@@ -15,6 +16,8 @@ pub(crate) struct SendArgs {
     pub(crate) topic: String,
     /// The message; without it each line of standard input is one, `-` is all of standard input as one
     pub(crate) body: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) lines: LineArgs,
     /// Messages of one key go to one partition of one broker
     #[arg(long)]
     pub(crate) key: Option<String>,

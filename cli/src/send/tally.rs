@@ -24,6 +24,10 @@ pub(super) struct Tally {
     errors: BTreeMap<String, (u64, u64)>,
     /// The first line that is not known to be stored, from 1.
     first_failed: Option<u64>,
+    /// The line of the latest result. Skipped blank lines have no result.
+    last_line: u64,
+    /// The number of stored lines after `first_failed`.
+    sent_after_failure: u64,
     stopped: bool,
     no_broker: bool,
     out_of_memory: bool,
@@ -39,23 +43,26 @@ impl Tally {
             by_broker: BTreeMap::new(),
             errors: BTreeMap::new(),
             first_failed: None,
+            last_line: 0,
+            sent_after_failure: 0,
             stopped: false,
             no_broker: false,
             out_of_memory: false,
         }
     }
 
-    pub(super) fn count(&mut self, result: Result<Stored, Error>) {
+    pub(super) fn count(&mut self, line: u64, result: Result<Stored, Error>) {
+        self.last_line = line;
         let error = match result {
             Ok(stored) => {
                 self.sent += 1;
+                self.sent_after_failure += u64::from(self.first_failed.is_some());
                 *self.by_broker.entry(self.addresses.of_broker(stored.broker)).or_default() += 1;
                 return;
             }
             Err(error) => error,
         };
         self.failed += 1;
-        let line = self.sent + self.failed;
         self.first_failed.get_or_insert(line);
         // Unless the message itself is at fault, the following lines would fail too.
         self.stopped |= !matches!(error, Error::Rejected(_) | Error::Encode(_));
@@ -111,7 +118,7 @@ impl Tally {
     /// How to resume after an early stop.
     pub(super) fn resume(&self) -> Option<String> {
         let line = self.stopped_at_line()?;
-        let repeats = match self.sent - (line - 1) {
+        let repeats = match self.sent_after_failure {
             0 => String::new(),
             later => format!(", which sends {} again", output::count(later, "stored line")),
         };
@@ -136,9 +143,9 @@ impl Tally {
         output::line(&format!("sent {}{colon}{}", output::count(sent, "message"), places.join(", ")))
     }
 
-    /// Every line before this one is stored.
+    /// Every line before this one is stored or skipped.
     fn stopped_at_line(&self) -> Option<u64> {
-        (self.lines && self.stopped).then(|| self.first_failed.unwrap_or(self.sent + 1))
+        (self.lines && self.stopped).then(|| self.first_failed.unwrap_or(self.last_line + 1))
     }
 }
 

@@ -49,7 +49,7 @@ fn lines_are_messages_without_their_newline() {
     assert_eq!(run(&send, b"").succeeded().json()[0]["sent"], 0);
 
     let consume = [&["consume", "t", "-g", "g", "--max", "4", "--idle", "20"], &at[..]].concat();
-    assert_eq!(run(&consume, b"").succeeded().text(), "one\n\nthree\r\nfour\n");
+    assert_eq!(run(&consume, b"").succeeded().text(), "one\n\nthree\nfour\n");
     assert_eq!(redis.pending("t", "g"), 0);
 }
 

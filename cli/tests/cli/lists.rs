@@ -18,7 +18,7 @@ fn what_is_pushed_is_popped_once() {
     let said = at(&["pop", "mail:client", "--max", "4", "--idle", "20"], b"").succeeded().text();
     let mut lines: Vec<&str> = said.lines().collect();
     lines.sort_unstable();
-    assert_eq!(lines, ["2", "one", "three", r#"{"to":"Ada"}"#]);
+    assert_eq!(lines, ["2", "one", "three", r#"{"to": "Ada"}"#]);
     for server in &servers {
         assert_eq!(server.ask(&["EXISTS", "imq:mail:client"]), "0");
     }

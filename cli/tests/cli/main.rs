@@ -15,6 +15,7 @@ mod dlq;
 mod drain;
 mod exclusive;
 mod groups;
+mod input;
 mod lists;
 mod messages;
 mod outages;

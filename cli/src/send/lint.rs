@@ -1,0 +1,153 @@
+//! Warns about input that is sent as it is but is probably a mistake.
+
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+
+use super::Format;
+use crate::input::BOM;
+
+/// The most lines with broken JSON that get a warning of their own. Other findings get one.
+const BROKEN_JSON_WARNINGS: u64 = 10;
+
+/// Checks bodies and limits the number of warnings.
+pub(super) struct Lint {
+    /// Whether each body is a line of standard input.
+    lines: bool,
+    raw: bool,
+    format: Format,
+    counts: BTreeMap<Finding, u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Finding {
+    Blank,
+    Utf16,
+    InnerBom,
+    BareCr,
+    BrokenJson,
+}
+
+impl Lint {
+    pub(super) fn new(lines: bool, raw: bool, format: Format) -> Self {
+        Self { lines, raw, format, counts: BTreeMap::new() }
+    }
+
+    /// The name of a body in warnings and errors.
+    pub(super) fn subject(&self, line: u64) -> String {
+        if self.lines { format!("line {line}") } else { "the message".into() }
+    }
+
+    pub(super) fn check(&mut self, line: u64, body: &[u8]) {
+        if let Some(finding) = (self.lines && !self.raw).then(|| line_finding(line, body)).flatten() {
+            self.warn(finding, line, "");
+        } else if let Some(error) = (self.format == Format::Json).then(|| broken_json(body)).flatten() {
+            // The parser counts lines within the body, which would contradict the line number of the input.
+            let error = if self.lines { error.replace("line 1 column", "column") } else { error };
+            self.warn(Finding::BrokenJson, line, &format!(" ({error})"));
+        }
+    }
+
+    fn warn(&mut self, finding: Finding, line: u64, detail: &str) {
+        let count = self.counts.entry(finding).or_default();
+        *count += 1;
+        if *count > finding.warnings() {
+            return;
+        }
+        let consequence = match finding {
+            Finding::Blank => "it is sent as a message. Use --skip-blank to skip blank lines",
+            Finding::Utf16 => "it is sent unchanged. Convert the input with `iconv -f UTF-16LE -t UTF-8` (or UTF-16BE)",
+            Finding::InnerBom => "it is sent unchanged. Send concatenated files one at a time",
+            Finding::BareCr => "it is sent as one message. If CR ends the lines, convert them with `tr '\\r' '\\n'`",
+            Finding::BrokenJson if self.lines => {
+                "it is pushed as a string. Put each JSON value on one line, for example with `jq -c .`"
+            }
+            Finding::BrokenJson => "it is pushed as a string",
+        };
+        tracing::warn!(code = finding.code(), "{} {}{detail}: {consequence}", self.subject(line), finding.text());
+    }
+
+    /// Logs the total of each finding that occurred more often than it was reported.
+    pub(super) fn summarize(&self) {
+        for (finding, count) in self.counts.iter().filter(|(finding, count)| **count > finding.warnings()) {
+            tracing::warn!(code = finding.code(), "each of {count} lines in total {}", finding.text());
+        }
+    }
+}
+
+impl Finding {
+    fn code(self) -> &'static str {
+        match self {
+            Self::Blank => "blank_line",
+            Self::Utf16 | Self::InnerBom | Self::BareCr => "input_encoding",
+            Self::BrokenJson => "broken_json",
+        }
+    }
+
+    fn text(self) -> &'static str {
+        match self {
+            Self::Blank => "is blank",
+            Self::Utf16 => "looks like UTF-16",
+            Self::InnerBom => "starts with a byte order mark",
+            Self::BareCr => "contains a CR without an LF",
+            Self::BrokenJson => "looks like broken JSON",
+        }
+    }
+
+    fn warnings(self) -> u64 {
+        if self == Self::BrokenJson { BROKEN_JSON_WARNINGS } else { 1 }
+    }
+}
+
+/// Signs of another encoding or line end show in the first line, so later lines are not searched for them.
+fn line_finding(line: u64, body: &[u8]) -> Option<Finding> {
+    match body {
+        _ if body.trim_ascii().is_empty() => Some(Finding::Blank),
+        _ if body.starts_with(BOM) => Some(Finding::InnerBom),
+        _ if line > 1 => None,
+        [1..=255, 0] | [0, 1..=255, 0] | [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..] => {
+            Some(Finding::Utf16)
+        }
+        _ if body.trim_ascii_end().contains(&b'\r') => Some(Finding::BareCr),
+        _ => None,
+    }
+}
+
+/// The parse error of a text that was probably meant to be JSON. `[INFO] ready` and `"a","b"` were not.
+fn broken_json(body: &[u8]) -> Option<String> {
+    let text = body.trim_ascii();
+    let (first, rest) = text.split_first().filter(|(first, _)| b"{}[]\"".contains(first))?;
+    let error = serde_json::from_slice::<IgnoredAny>(body).err()?;
+    let is_one_of = |byte: Option<&u8>, set: &[u8]| byte.is_some_and(|byte| set.contains(byte));
+    let was_meant = match first {
+        b'[' => is_one_of(rest.trim_ascii_start().first(), b"{[\"'") || is_one_of(rest.last(), b"],"),
+        b'"' => rest.windows(2).any(|pair| pair == b"\":"),
+        _ => true,
+    };
+    (was_meant || error.is_eof()).then(|| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broken_json_is_told_from_other_text() {
+        for broken in ["{", r#"  "a": 1,"#, "},", r#"{"a":1},"#, "{'a': 1}", r#"{"a":NaN}"#, "[1, 2", "[1,]", "\"a"] {
+            assert!(broken_json(broken.as_bytes()).is_some(), "{broken}");
+        }
+        for fine in ["", "hello", "17", r#"{"a":1e999}"#, "[INFO] ready", "[2026-01-31] ready", r#""a","b""#] {
+            assert_eq!(broken_json(fine.as_bytes()), None, "{fine}");
+        }
+    }
+
+    #[test]
+    fn other_encodings_and_line_ends_are_noticed() {
+        assert_eq!(line_finding(1, b"a\0b\0"), Some(Finding::Utf16));
+        assert_eq!(line_finding(1, b"\0a\0b\0"), Some(Finding::Utf16));
+        assert_eq!(line_finding(1, b"a\rb\r"), Some(Finding::BareCr));
+        assert_eq!(line_finding(7, "\u{feff}a".as_bytes()), Some(Finding::InnerBom));
+        assert_eq!(line_finding(7, b" \t"), Some(Finding::Blank));
+        assert_eq!(line_finding(1, "größe\t1".as_bytes()), None);
+    }
+}

@@ -13,7 +13,6 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use bytes::Buf;
-use flota_core::config::Limits;
 use flota_core::driver::{Job, Request};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
@@ -24,6 +23,7 @@ use tokio::time::timeout;
 use self::guard::Guard;
 use self::relay::{OnStall, Relay};
 use crate::error::Failure;
+use crate::input::body_limit;
 use crate::output::one_line;
 use crate::sink::STDOUT;
 
@@ -117,6 +117,7 @@ impl Exec {
         }
         let mut printed = Vec::new();
         match self.supervise(command, request.body().as_bytes(), &mut printed).await {
+            _ if printed.len() > answer_limit() => Err(format!("the answer is larger than {} bytes", body_limit())),
             Ok(Exit::Done) => {
                 printed.truncate(printed.strip_suffix(b"\n").map_or(printed.len(), <[u8]>::len));
                 String::from_utf8(printed).map_err(|_| "the command's answer is not UTF-8".to_string())
@@ -140,14 +141,18 @@ impl Exec {
         let inherits_stdout = stdout.is_none();
         // A message can wait for the log reader, but a caller would time out.
         let relay = Relay::new(if self.output == Output::Answer { OnStall::Drop } else { OnStall::Wait });
-        let copied = Notify::new();
+        let (copied, oversized) = (Notify::new(), Notify::new());
         let copy_stdout = async {
             let Some(pipe) = stdout else { return Ok(()) };
             match self.output {
                 Output::Stdout => relay.print(pipe).await?,
                 Output::Stderr => drop(relay.log(pipe).await),
-                // Two bytes more, so that an oversized answer is still refused after a final newline is removed.
-                Output::Answer => *answer = relay.collect(pipe, Limits::default().body_bytes as usize + 2).await,
+                Output::Answer => {
+                    *answer = relay.collect(pipe, answer_limit()).await;
+                    if answer.len() > answer_limit() {
+                        oversized.notify_one();
+                    }
+                }
             }
             Ok(())
         };
@@ -165,6 +170,7 @@ impl Exec {
                 status = child.wait() => Some(status),
                 never = &mut feed => match never {},
                 () = relay.timeout(self.timeout) => None,
+                () = oversized.notified() => None,
             };
             if status.is_some() {
                 group.leader_exited();
@@ -236,6 +242,11 @@ pub(crate) fn output_failure(error: &io::Error) -> Failure {
     Failure::new("output", format!("cannot write to standard output: {error}")).hint(
         "check the program or file that takes the output, then restart the worker; unfinished messages stay queued",
     )
+}
+
+/// The most bytes that a command may print as its answer: a body and a final newline.
+fn answer_limit() -> usize {
+    body_limit() as usize + 1
 }
 
 fn start_failure(error: &io::Error) -> Failure {

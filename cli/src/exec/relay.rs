@@ -89,12 +89,11 @@ impl Relay {
         last_line
     }
 
-    /// Returns the first `limit` bytes of `pipe` and discards the rest.
+    /// Returns the bytes of `pipe`. Stops reading one byte past `limit`.
     pub(super) async fn collect(&self, pipe: impl AsyncRead + AsFd + Unpin, limit: usize) -> Vec<u8> {
         let (mut source, mut bytes) = (self.source(pipe), Vec::new());
-        while source.read(&mut bytes).await {
-            bytes.truncate(limit);
-        }
+        while bytes.len() <= limit && source.read(&mut bytes).await {}
+        bytes.truncate(limit + 1);
         bytes
     }
 

@@ -8,6 +8,7 @@ mod drain;
 mod groups;
 mod grow;
 mod letters;
+mod namespaces;
 mod paging;
 mod parse;
 mod queues;

@@ -39,6 +39,9 @@ const SOON_MS: u64 = 60_000;
 
 /// A broker that is being emptied: made by [`Admin::drain`].
 ///
+/// A drain covers the client's own [namespace](crate::options::Options::namespace), or the keys outside all namespaces
+/// if the client has none.
+///
 /// ```
 /// # use flota_core::driver::{Client, Error};
 /// # async fn example(client: Client, second: impl AsyncFn()) -> Result<(), Error> {
@@ -63,6 +66,7 @@ pub struct Drain {
     prefixes: Vec<String>,
     history: Mutex<History>,
     unrecognized: Mutex<Vec<String>>,
+    namespaces: Mutex<Vec<String>>,
     /// The warnings reported so far.
     warned: Mutex<BTreeSet<String>>,
 }
@@ -190,6 +194,7 @@ impl Drain {
             prefixes: [PREFIX.into()].into(),
             history: Mutex::new(History::default()),
             unrecognized: Mutex::new(Vec::new()),
+            namespaces: Mutex::new(Vec::new()),
             warned: Mutex::new(BTreeSet::new()),
         }
     }
@@ -207,6 +212,14 @@ impl Drain {
     #[must_use]
     pub fn unrecognized_keys(&self) -> Vec<String> {
         self.unrecognized.lock().clone()
+    }
+
+    /// The other [namespaces](crate::options::Options::namespace) that the last [`look`](Self::look) found on the broker.
+    /// Each needs its own drain before the server is stopped. A client in a namespace sees only the namespaces nested in
+    /// its own: for `shop`, the namespace `shop:prod` is listed as `prod`.
+    #[must_use]
+    pub fn other_namespaces(&self) -> Vec<String> {
+        self.namespaces.lock().clone()
     }
 
     /// What is left. Ask again after a moment until [`Drained::is_empty`].
@@ -235,6 +248,7 @@ impl Drain {
         }
         now.left.extend(inventory.queues.left(&broker, now_ms).await?);
         *self.unrecognized.lock() = inventory.queues.unrecognized;
+        self.note_namespaces(inventory.namespaces.names().map(String::from).collect());
         Ok(now)
     }
 
@@ -293,6 +307,15 @@ impl Drain {
         let ready = self.admin.ready_in(&self.admin.client.fleet());
         let found = ready.into_iter().find(|broker| broker.info.address == self.address);
         found.ok_or_else(|| Error::NoSuchBroker(self.address.clone()))
+    }
+
+    fn note_namespaces(&self, names: Vec<String>) {
+        if !names.is_empty() {
+            let message = alloc::format!("the drain does not cover other namespaces on this broker: {names:?}");
+            let warning = Diagnostic::warning("drain_other_namespaces", message).with_broker(self.address.clone());
+            self.warn(warning.with_remedy("drain the broker in each namespace before stopping the server"));
+        }
+        *self.namespaces.lock() = names;
     }
 
     /// Reports a warning once per drain.

@@ -5,10 +5,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::namespaces::Namespaces;
 use super::{Access, Admin, Broker, GroupReport, PartitionReport, TopicOnBroker, TopicReport, check, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
-use crate::list::{Holds, ListSpec, parse_list};
+use crate::list::{Holds, ListSpec, PREFIX, parse_list};
 
 /// What lies of each name on one broker.
 pub(super) type Here = BTreeMap<String, Lies>;
@@ -79,15 +80,20 @@ impl Broker {
     /// What lies of one list queue, or of all with that prefix.
     pub(super) async fn queues(&self, prefix: &str, queue: Option<&str>) -> Result<Here, Error> {
         let mut here = Here::new();
+        // No namespace starts with the default prefix.
+        let others =
+            if queue.is_none() && prefix != PREFIX { Namespaces::find(self).await? } else { Namespaces::default() };
+        let is_own = |key: &String| !others.contain(key, &[prefix]);
         let delayed = format!("{prefix}:{}:delayed", queue.unwrap_or("*"));
-        for name in self.keys(&delayed, "zset").await? {
+        for name in self.keys(&delayed, "zset").await?.into_iter().filter(is_own) {
             let scheduled = self.read(words(["ZCARD", &name]), parse::number).await?;
             let name = name.strip_prefix(prefix).and_then(|name| name.strip_prefix(':'));
             if let Some(name) = name.and_then(|name| name.strip_suffix(":delayed")) {
                 here.entry(name.into()).or_default().scheduled = scheduled;
             }
         }
-        for list in self.keys(&format!("*{prefix}:{}*", queue.unwrap_or("")), "list").await? {
+        for list in self.keys(&format!("*{prefix}:{}*", queue.unwrap_or("")), "list").await?.into_iter().filter(is_own)
+        {
             let Some((name, holds)) = parse_list(&list, prefix) else { continue };
             if queue.is_some_and(|queue| queue != name) {
                 continue;

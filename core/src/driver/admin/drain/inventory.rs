@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::queues::Queues;
 use super::{Broker, SILENT_MS};
+use crate::driver::admin::namespaces::Namespaces;
 use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
@@ -18,6 +19,8 @@ use crate::topic::retention::Ruling;
 pub(super) struct Inventory {
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) queues: Queues,
+    /// Other namespaces, whose keys are left out.
+    pub(super) namespaces: Namespaces,
     /// The number of keys examined plus the number of `SCAN` calls: a measure of the cost of taking the inventory.
     pub(super) cost: u64,
 }
@@ -44,7 +47,7 @@ pub(super) struct Probe {
 
 impl Inventory {
     pub(super) async fn take(broker: &Broker, prefixes: &[String], now_ms: u64) -> Result<Self, Error> {
-        let (sets, scans) = broker.scan("*", "zset").await?;
+        let (mut sets, scans) = broker.scan("*", "zset").await?;
         let streams = broker.keys("stream:topic:*", "stream").await?;
         let mut topics = topics(broker, &streams, &sets).await?;
         let connections = broker.connections().await?;
@@ -55,10 +58,15 @@ impl Inventory {
                 topic.connected.insert(group.into());
             }
         }
-        let lists = broker.keys("*", "list").await?;
+        let mut lists = broker.keys("*", "list").await?;
+        // Scanned last: a client writes its store id before any list, so each list found has its namespace found too.
+        let namespaces = Namespaces::find(broker).await?;
+        for keys in [&mut lists, &mut sets] {
+            keys.retain(|key| !namespaces.contain(key, prefixes));
+        }
         let mut queues = Queues::find(broker, &lists, &sets, prefixes).await?;
         queues.find_consumers(connections.as_deref(), now_ms);
-        Ok(Self { topics, queues, cost: scans + (streams.len() + sets.len() + lists.len()) as u64 })
+        Ok(Self { topics, queues, namespaces, cost: scans + (streams.len() + sets.len() + lists.len()) as u64 })
     }
 }
 

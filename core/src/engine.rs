@@ -69,6 +69,7 @@ pub struct Incarnation(pub u64);
 /// The state machine. See the [crate docs](crate) for the contract.
 pub struct Engine {
     config: Config,
+    key_prefix: Option<Arc<str>>,
     now: Now,
     timers: Timers<Timer>,
     out: VecDeque<Output>,
@@ -161,6 +162,7 @@ impl Engine {
         let one_of_a_key = is_strict && !config.is_mutant(Mutant::StrictPipelined);
         let announcer = config.announce.clone().map(|what| Announcer::new(what, &mut timers));
         let mut engine = Self {
+            key_prefix: namespace.as_ref().map(Namespace::prefix),
             now,
             out: VecDeque::new(),
             effects: VecDeque::new(),

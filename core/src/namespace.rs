@@ -53,7 +53,6 @@ impl Options {
 /// A valid namespace.
 #[derive(Clone, Debug)]
 pub(crate) struct Namespace {
-    /// The name and a colon.
     prefix: Arc<str>,
     /// Reused to build prefixed names, so that each takes a single allocation.
     buffer: String,
@@ -78,6 +77,11 @@ impl Namespace {
             return Ok(Self { prefix: format!("{bare}:").into(), buffer: String::new() });
         };
         Err(ConfigError::new("namespace", name, must))
+    }
+
+    /// The name and a colon.
+    pub(crate) fn prefix(&self) -> Arc<str> {
+        self.prefix.clone()
     }
 
     fn prefixed(&mut self, name: &str) -> &str {

@@ -235,7 +235,8 @@ impl Engine {
         self.caller.on_broker_ready(broker, at);
         let (broadcasts, mut cx) = self.lend_broadcasts();
         broadcasts.on_broker_ready(broker, identity.clone(), &mut cx);
-        let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.logs);
+        let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.logs)
+            .with_key_prefix(self.key_prefix.clone());
         contact.set_departed(self.fleet.is_leaving(broker));
         let (consumers, mut cx) = self.lend_consumers();
         consumers.on_broker_ready(broker, contact.clone(), &mut cx);

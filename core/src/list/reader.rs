@@ -85,6 +85,12 @@ impl Reader {
         }
     }
 
+    /// Whether leases are named so that `@imqueue/core` does not find them. It returns an expired lease to the key made
+    /// of the lease's first two parts, which in a namespace is not the queue.
+    pub(super) fn holds_apart(&self) -> bool {
+        self.sweep.apart || self.session.is_namespaced()
+    }
+
     /// Whether its data set is no longer where it was, as far as can be told.
     pub(super) fn has_moved(&self, now: Mono) -> bool {
         self.broker.is_none() || self.session.has_moved(now)
@@ -256,7 +262,7 @@ impl Consumer {
     /// Names for so many messages; none if they are not kept.
     fn new_leases(&mut self, at: usize, count: u32, cx: &Cx<'_>) -> Vec<Lease> {
         let Some(reader) = self.readers.get(at).filter(|_| self.spec.safe) else { return Vec::new() };
-        let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.sweep.apart);
+        let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.holds_apart());
         (0..count).map(|_| self.leases.next(server_ms, apart)).collect()
     }
 

@@ -238,7 +238,7 @@ impl Consumer {
         if cx.mutant(Mutant::ListNotProlonged) {
             return;
         }
-        let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.sweep.apart);
+        let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.holds_apart());
         // All names of a message are in one command: its answer says whether it was found under any.
         let mut commands: Vec<Vec<(DeliveryId, Lease, Lease)>> = Vec::new();
         for (id, held) in hand.iter_mut().filter(|(_, held)| held.sub == self.id && held.reader == at) {

@@ -193,7 +193,8 @@ impl Consumer {
         if !core::mem::replace(&mut reader.sweep.apart, true) {
             let what = format!(
                 "a client of @imqueue/core before version 3 has been here: when it leaves the fleet it deletes the queues it \
-                 consumes ({} is one if it does), with what is in them; update it",
+                 consumes ({}{} is one if it does), with what is in them; update it",
+                reader.session.key_prefix(),
                 self.spec.list.queue().as_str()
             );
             cx.event(Event::Warning(Warning::Risky { broker: reader.session.endpoint().clone(), what }.into()));

@@ -1,5 +1,6 @@
 //! The result of a broker's handshake, and one subscription's connection state on that broker.
 
+use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::Identity;
@@ -21,11 +22,17 @@ pub(crate) struct Contact {
     aof_enabled: bool,
     /// The broker has left the fleet but is still read.
     departed: bool,
+    /// The namespace and its colon, if the client has one.
+    key_prefix: Option<Arc<str>>,
 }
 
 impl Contact {
     pub(crate) fn new(identity: Identity, clock_offset_ms: i64, started_ms: i64, aof_enabled: bool) -> Self {
-        Self { identity, clock_offset_ms, started_ms, aof_enabled, departed: false }
+        Self { identity, clock_offset_ms, started_ms, aof_enabled, departed: false, key_prefix: None }
+    }
+
+    pub(crate) fn with_key_prefix(self, key_prefix: Option<Arc<str>>) -> Self {
+        Self { key_prefix, ..self }
     }
 
     pub(crate) fn identity(&self) -> &Identity {
@@ -118,6 +125,15 @@ impl Session {
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
         self.contact.identity.endpoint()
+    }
+
+    /// The text that precedes each key on the server. Commands get it later, so use it only to name a key to a person.
+    pub(crate) fn key_prefix(&self) -> &str {
+        self.contact.key_prefix.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn is_namespaced(&self) -> bool {
+        self.contact.key_prefix.is_some()
     }
 
     /// Whether the command connection is up.

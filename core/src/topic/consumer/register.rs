@@ -181,8 +181,9 @@ impl Consumer {
         let bad = !matches!(reply.view().as_str(), Some("stream" | "none"));
         let was = reader.bad.get_mut(stream as usize).map(|was| core::mem::replace(was, bad));
         if bad && was == Some(false) {
-            let key = reader.key(stream).map_or("a key", Key::as_str);
-            let error = alloc::format!("{key} is not a stream; it is left out. Delete or rename it");
+            let (prefix, key) =
+                reader.key(stream).map_or(("", "a key"), |key| (reader.session.key_prefix(), key.as_str()));
+            let error = alloc::format!("{prefix}{key} is not a stream; it is left out. Delete or rename it");
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what: "reading (XREADGROUP)", error };
             cx.event(Event::Warning(warning.into()));

@@ -1,4 +1,6 @@
 //! Every key name on a broker, in one place.
+//!
+//! The names are relative to the client's [namespace](crate::options::Options::namespace), if it has one.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -11,7 +13,7 @@ use crate::topic::MessageId;
 pub struct Key(Arc<str>);
 
 impl Key {
-    /// The name as the server sees it.
+    /// The name. On the server it follows the namespace, if there is one.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

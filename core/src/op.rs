@@ -84,6 +84,11 @@ impl From<Send> for Op {
 }
 
 /// Run a command on one broker. It is never repeated.
+///
+/// In a [namespace](crate::options::Options::namespace), the engine adds the prefix to the command's keys and to the
+/// pattern of `SCAN` or `KEYS`, and removes it from the keys that these and stream reads return. `CLIENT LIST` shows only
+/// the namespace's connections. The engine does not prefix Pub/Sub channels, keys in Lua text, or keys in options such as
+/// `SORT … STORE`, and commands such as `FLUSHDB` still affect the whole database.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// On which.

@@ -127,6 +127,8 @@ impl Client {
     /// `CLIENT REPLY`, `MULTI`, `SELECT` and their like are refused ([`Reject::NotOneAnswer`](crate::op::Reject)), and so is
     /// a command without words.
     ///
+    /// In a namespace, pass keys without the prefix: see [`Call`].
+    ///
     /// # Errors
     ///
     /// Whatever kept the command from being answered.

@@ -2,6 +2,8 @@
 #![cfg(feature = "lists")]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+#[path = "acl/namespace.rs"]
+mod namespace;
 mod support;
 
 use std::sync::Arc;

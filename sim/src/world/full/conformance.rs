@@ -20,6 +20,7 @@ use bytes::BufMut;
 use flota_core::config::{Config, Endpoint};
 use flota_core::driver::conformance::{Failure, Host, conformance};
 use flota_core::driver::{Client, ConnectError, Driver, Setup, net};
+use flota_core::options::Options;
 use flota_core::time::{Mono, Now};
 
 use super::super::World;
@@ -34,7 +35,14 @@ use crate::plan::{BrokerPlan, Fidelity, Network, Plan, ServicePlan};
 #[test]
 fn the_network_of_the_world_passes() {
     for seed in 0..10 {
-        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+        assert_eq!(run(seed, None, None), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_suite_passes_in_a_namespace_and_stores_no_key_outside_it() {
+    for seed in 0..3 {
+        assert_eq!(run(seed, None, Some("shop:prod")), Ok(()), "seed {seed}");
     }
 }
 
@@ -66,7 +74,7 @@ fn each_flaw_of_a_network_fails_a_check() {
         (Flaw::EarlyAlarm, "an idle client sleeps"),
         (Flaw::EndlessDial, "a closed client refuses"),
     ];
-    let failures = flaws.map(|(flaw, check)| (flaw, check, run(1, Some(flaw)).expect_err("a flaw")));
+    let failures = flaws.map(|(flaw, check)| (flaw, check, run(1, Some(flaw), None).expect_err("a flaw")));
     failures.iter().for_each(|(flaw, _, failure)| println!("{flaw:?}: {failure}"));
     for (flaw, check, failure) in failures {
         assert!(failure.check.starts_with(check), "{flaw:?} has failed another check: {failure}");
@@ -77,7 +85,7 @@ fn each_flaw_of_a_network_fails_a_check() {
 const EVENTS_MAX: u64 = 20_000_000;
 
 /// Runs the suite in a world of its own.
-fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Failure> {
+fn run(seed: u64, flaw: Option<Flaw>, namespace: Option<&str>) -> Result<(), Failure> {
     let mut world = World::new(plan(seed));
     let desk = Rc::new(RefCell::new(Desk::default()));
     let woken = Arc::new(Woken(AtomicBool::new(true)));
@@ -88,6 +96,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Failure> {
     for _ in 0..EVENTS_MAX {
         while woken.0.swap(false, Ordering::Relaxed) {
             if let Poll::Ready(result) = suite.as_mut().poll(&mut Context::from_waker(&waker)) {
+                check_keys(&world, namespace);
                 return result;
             }
             let wishes = std::mem::take(&mut desk.borrow_mut().wishes);
@@ -95,10 +104,13 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Failure> {
                 woken.0.store(true, Ordering::Relaxed);
                 match wish {
                     Wish::Connect(config, slot) => {
-                        *slot.borrow_mut() = Some(connect(&mut world, clients, *config, flaw));
+                        *slot.borrow_mut() = Some(connect(&mut world, clients, *config, flaw, namespace));
                         clients += 1;
                     }
-                    Wish::Crash => world.with_broker(0, |host, k| host.crash(k, false)),
+                    Wish::Crash => {
+                        check_keys(&world, namespace);
+                        world.with_broker(0, |host, k| host.crash(k, false));
+                    }
                     Wish::Restart => world.with_broker(0, |host, k| host.start(k)),
                     // Nobody is woken by this. It brings the world to that time.
                     Wish::Time(at) => world.k.at(at, Event::Wake { service: u32::MAX, life: 0, at }),
@@ -119,14 +131,31 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Failure> {
     panic!("seed {seed}: the suite has not ended after {EVENTS_MAX} events");
 }
 
+/// Asserts that the brokers hold keys, and that all of them are in the namespace.
+fn check_keys(world: &World, namespace: Option<&str>) {
+    let Some(prefix) = namespace.map(|name| format!("{name}:")) else { return };
+    for host in &world.brokers {
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            host.model.db().items().map(|(key, _)| key).partition(|key| key.starts_with(prefix.as_bytes()));
+        assert!(!inside.is_empty() && outside.is_empty(), "keys outside the namespace: {outside:?}");
+    }
+}
+
 /// Starts the next process, which is a client's.
-fn connect(world: &mut World, index: u32, config: Config, flaw: Option<Flaw>) -> Result<Client, ConnectError> {
+fn connect(
+    world: &mut World,
+    index: u32,
+    config: Config,
+    flaw: Option<Flaw>,
+    namespace: Option<&str>,
+) -> Result<Client, ConnectError> {
     config.validate().map_err(ConnectError::Config)?;
     let make = |Setup { config, net, socket, gauge, alarm, incarnation, seed }: Setup<SimNet>| {
         let (net, socket, alarm) =
             (FlawedNet(net, flaw), socket.map(|socket| Flawed(socket, flaw)), Flawed(alarm, flaw));
-        let setup = Setup { config, net, socket, gauge, alarm, incarnation, seed };
-        let (driver, client) = Driver::new(setup).expect("it was validated");
+        let options = namespace.into_iter().fold(Options::from(config), Options::namespace);
+        let (driver, client) =
+            Driver::with_options(options, net, socket, gauge, alarm, (incarnation, seed)).expect("it was validated");
         Ok::<_, Infallible>((Box::pin(driver) as Task, client))
     };
     let host = world.services.get_mut(index as usize).expect("more clients than the plan has services");

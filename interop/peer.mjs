@@ -1,6 +1,6 @@
 // A service that uses @imqueue/core: finds brokers by their announcements, and sends to a queue or takes from one.
 //
-//   node peer.mjs send|take|delay QUEUE --port UDP --brokers N --count N [--gzip] [--safe] [--ms DELAY]
+//   node peer.mjs send|take|delay QUEUE --port UDP --brokers N --count N [--gzip] [--safe] [--ms DELAY] [--prefix PREFIX]
 //
 // Messages are {n, text}. Each line on standard output is a JSON object that says how far it is; the last one counts.
 // `take` ends when its standard input does: what comes twice must have the time to come.
@@ -12,7 +12,7 @@ const { positionals: [mode, queue], values: options } = parseArgs({
   allowPositionals: true,
   options: {
     port: { type: 'string' }, brokers: { type: 'string' }, count: { type: 'string' }, ms: { type: 'string', default: '0' },
-    gzip: flag, safe: flag,
+    prefix: { type: 'string', default: 'imq' }, gzip: flag, safe: flag,
   },
 });
 const [port, brokers, count, delay] = [options.port, options.brokers, options.count, options.ms].map(Number);
@@ -21,7 +21,7 @@ const quiet = { log() {}, info() {}, warn: console.error, error: console.error }
 
 const imq = imqueue.default.create(mode === 'take' ? queue : 'Peer', {
   clusterManagers: [new imqueue.UDPClusterManager({ port })],
-  safeDelivery: options.safe, useGzip: options.gzip, logger: quiet,
+  prefix: options.prefix, safeDelivery: options.safe, useGzip: options.gzip, logger: quiet,
   // Each time this is over, version 2 puts back what somebody has in hand, and a reader that meets that stops for good.
   safeDeliveryTtl: 600_000,
 });

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use flota_core::announce::Transport;
 use flota_tokio::config::Announce;
 use flota_tokio::topic::When;
-use flota_tokio::{Client, Config, List, Mail, connect};
+use flota_tokio::{Client, Config, List, Mail, Options, connect, connect_with};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use support::{Redis, discovery, free_udp_port, redis_is_there, within};
@@ -205,6 +205,30 @@ async fn what_is_to_wait_comes_in_time_whoever_has_sent_it() {
     }
     assert_eq!(peer.hear()["distinct"], 2);
     assert!(begun.elapsed() >= Duration::from_secs(1), "{:?}", begun.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_the_namespace_in_its_prefix_shares_the_queues() {
+    if !redis_is_there() || !node_is_there() {
+        return;
+    }
+    let fleet = Fleet::start().await;
+    let client = connect_with(Options::from(discovery(fleet.port)).namespace("shop")).await.unwrap();
+    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == 2)).await.unwrap();
+    let mut mails = within(client.list("Flota").subscribe()).await.unwrap();
+    for delay_ms in ["0", "200"] {
+        let _peer = fleet.peer("send", "Flota", 4, &["--prefix", "shop:imq", "--ms", delay_ms]);
+        for _ in 0..4 {
+            let mail = within(mails.next()).await.unwrap();
+            assert_eq!(mail.from(), "Peer");
+            within(mail.done()).await.unwrap();
+        }
+    }
+    let mut peer = fleet.peer("take", "Node", 4, &["--prefix", "shop:imq"]);
+    for n in 0..4 {
+        within(client.list("Node").push(&Numbered::new(n))).await.unwrap();
+    }
+    assert_eq!(peer.hear(), json!({ "distinct": 4, "from": "flota" }));
 }
 
 /// What services of `@imqueue/rpc` make of list queues: a request says where its answer is to go, and the answer which

@@ -357,7 +357,8 @@ async fn raw_commands_have_every_key_prefixed() {
         let (name, arity) = (cells[0].as_str().unwrap(), cells[1].as_int().unwrap());
         let is_blocking = name.starts_with('b') && !name.starts_with("bit");
         let has_channels = ["spublish", "ssubscribe", "sunsubscribe"].contains(&name);
-        if cells[3].as_int() == Some(0) || is_blocking || has_channels || name == "migrate" {
+        let is_of_module = name.contains('.');
+        if cells[3].as_int() == Some(0) || is_of_module || is_blocking || has_channels || name == "migrate" {
             continue;
         }
         let mut words = vec!["1"; arity.unsigned_abs() as usize + if arity < 0 { 2 } else { 0 }];

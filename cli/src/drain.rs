@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
         }
         let drain = admin.drain(address).await.map_err(fail)?;
         let drain = args.prefixes.iter().fold(drain, Drain::with_prefix);
-        let outcome = wait(args, &admin, &drain).await;
+        let outcome = wait(args, &admin, &drain, fleet.client.namespace()).await;
         fleet.client.close(CLOSE).await?;
         outcome
     })
@@ -82,7 +82,7 @@ struct Row<'a> {
     consumed: bool,
 }
 
-async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain) -> Outcome {
+async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<&str>) -> Outcome {
     let fail = |why| Failure::new("drain", format!("cannot go on draining {}: {why}", args.address));
     let (mut moved, mut idle, mut before, mut said) = (0, 0, 0, String::new());
     loop {
@@ -113,7 +113,7 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain) -> Outcome {
             warn_unrecognized(args, &unrecognized);
         }
         match event {
-            "empty" => return finished(args, &now, moved),
+            "empty" => return finished(args, &now, moved, namespace, &drain.other_namespaces()),
             "stuck" => return Err(stuck(args, &now, is_capped)),
             _ if step == 0 => tokio::time::sleep(pause(&now, took)).await,
             _ => {}
@@ -173,13 +173,18 @@ fn progress(now: &Drained, moved: u64, is_capped: bool) -> String {
     }
 }
 
-fn finished(args: &DrainArgs, now: &Drained, moved: u64) -> Outcome {
+fn finished(args: &DrainArgs, now: &Drained, moved: u64, namespace: Option<&str>, others: &[String]) -> Outcome {
     if !args.json {
         if now.kept > 0 {
             output::line(&format!("{} handled messages that their topics keep go with the server", now.kept))?;
         }
         let moved = if moved > 0 { format!(" ({moved} messages were moved)") } else { String::new() };
-        output::line(&format!("{} is empty{moved}: stop its announcer and the server", args.address))?;
+        let (scope, next) = match namespace {
+            Some(name) => (format!(" in the namespace {name}"), "drain its other users before you stop the server"),
+            None if others.is_empty() => (String::new(), "stop its announcer and the server"),
+            None => (" outside its namespaces".into(), "drain each with --namespace before you stop the server"),
+        };
+        output::line(&format!("{} is empty{scope}{moved}: {next}", args.address))?;
     }
     Ok(End::Done)
 }

@@ -19,10 +19,11 @@ use super::message::{Completion, Events, FleetEvent, FleetView, Mailbox, Message
 use crate::announce::Guid;
 use crate::call::{BadServiceName, CallError};
 use crate::command::Command;
-use crate::config::{Config, Endpoint};
+use crate::config::Endpoint;
 use crate::id::BrokerId;
 use crate::list::BadListName;
 use crate::op::{Call, Op, OpError, Outcome, PartitionsDiffer, Prefetch, Reject, Send, Stored};
+use crate::options::Options;
 use crate::output::Unready;
 use crate::reply::Reply;
 use crate::rng::Seed;
@@ -50,7 +51,8 @@ pub struct Client {
 
 impl Client {
     #[cfg_attr(not(feature = "lists"), allow(unused_variables, reason = "only list queues draw ids here"))]
-    pub(super) fn new(config: &Config, seed: Seed) -> Self {
+    pub(super) fn new(options: &Options, seed: Seed) -> Self {
+        let config = options.config();
         let credits = Credits {
             ops: config.limits.backlog_ops as usize,
             bytes: usize::try_from(config.limits.backlog_bytes).unwrap_or(usize::MAX),
@@ -58,7 +60,7 @@ impl Client {
         Self {
             handle: Handle::new(&Inbox::new(credits)),
             fleet: Arc::new(FleetView::new()),
-            admin: Arc::new(admin::Shared::new(config)),
+            admin: Arc::new(admin::Shared::new(options)),
             #[cfg(feature = "lists")]
             sender: Arc::new(Sender::new(config, seed)),
         }

@@ -548,7 +548,7 @@ mod tests {
 
     #[test]
     fn timers_nobody_waits_for_do_not_pile_up() {
-        let client = Client::new(&Config::discover(), Seed::from_u64(1));
+        let client = Client::new(&Config::discover().into(), Seed::from_u64(1));
         let mut front = Front::new(&client, Reporter::new(false));
         for n in 0..100 {
             let after = Duration::from_secs(1);

@@ -116,7 +116,7 @@ impl<N: Net> Driver<N> {
         (incarnation, seed): (Incarnation, Seed),
     ) -> Result<(Self, Client), ConfigError> {
         let options = options.into();
-        let client = Client::new(options.config(), seed);
+        let client = Client::new(&options, seed);
         let front = Front::new(&client, Reporter::new(options.settings().tracing));
         let now = net.now();
         let resolver = Resolver::new(options.config(), seed, now.mono);

@@ -11,12 +11,13 @@ use core::task::Poll;
 use core::time::Duration;
 
 use super::{Admin, Broker};
-use crate::config::{Config, Endpoint, Placement};
+use crate::config::{Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::message::Message;
 use crate::id::BrokerId;
 use crate::op::{NotSent, OpError, Reject};
+use crate::options::Options;
 use crate::reply::ErrorClass;
 use crate::sync::Mutex;
 
@@ -29,14 +30,17 @@ pub(in crate::driver) struct Shared {
     send_init: Duration,
     connect: Duration,
     pub(super) placement: Placement,
+    pub(super) namespace: Option<String>,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
 }
 
 impl Shared {
-    pub(in crate::driver) fn new(config: &Config) -> Self {
+    pub(in crate::driver) fn new(options: &Options) -> Self {
+        let config = options.config();
+        let namespace = options.settings().namespace.as_deref().map(|name| name.trim_end_matches(':').into());
         let (send_init, connect) = (config.timing.send_init, config.timing.connect);
-        Self { send_init, connect, placement: config.placement, reported: Mutex::new(BTreeSet::new()) }
+        Self { send_init, connect, placement: config.placement, namespace, reported: Mutex::new(BTreeSet::new()) }
     }
 }
 

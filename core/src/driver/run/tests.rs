@@ -36,7 +36,7 @@ struct Script {
 }
 
 fn script() -> (Script, Group) {
-    let client = Client::new(&Config::discover(), Seed::from_u64(1));
+    let client = Client::new(&Config::discover().into(), Seed::from_u64(1));
     let group = client.topic("t").group("g");
     let (wakes, waker) = Wakes::new();
     let script = Script {
@@ -395,7 +395,7 @@ fn a_closed_client_ends_the_run() {
 #[test]
 fn a_bad_name_is_an_error_of_the_run() {
     let (_, group) = script();
-    let client = Client::new(&Config::discover(), Seed::from_u64(1));
+    let client = Client::new(&Config::discover().into(), Seed::from_u64(1));
     drop(group);
     let mut run = client.topic("a:b").group("g").run(|_| ready(()));
     let polled = Pin::new(&mut run).poll(&mut Context::from_waker(Waker::noop()));

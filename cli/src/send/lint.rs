@@ -17,6 +17,9 @@ pub(super) struct Lint {
     raw: bool,
     format: Format,
     counts: BTreeMap<Finding, u64>,
+    has_object: bool,
+    /// The first line that is not JSON and does not look like it.
+    text_line: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,11 +29,13 @@ enum Finding {
     InnerBom,
     BareCr,
     BrokenJson,
+    /// Plain text among JSON objects, such as a comment or a heading.
+    Mixed,
 }
 
 impl Lint {
     pub(super) fn new(lines: bool, raw: bool, format: Format) -> Self {
-        Self { lines, raw, format, counts: BTreeMap::new() }
+        Self { lines, raw, format, counts: BTreeMap::new(), has_object: false, text_line: None }
     }
 
     /// The name of a body in warnings and errors.
@@ -45,6 +50,20 @@ impl Lint {
             // The parser counts lines within the body, which would contradict the line number of the input.
             let error = if self.lines { error.replace("line 1 column", "column") } else { error };
             self.warn(Finding::BrokenJson, line, &format!(" ({error})"));
+        } else if self.format == Format::Json && !self.counts.contains_key(&Finding::Mixed) {
+            self.check_mixed(line, body);
+        }
+    }
+
+    /// A body that starts with a brace is a valid object here, because broken JSON was reported before.
+    fn check_mixed(&mut self, line: u64, body: &[u8]) {
+        if body.trim_ascii_start().starts_with(b"{") {
+            self.has_object = true;
+        } else if self.text_line.is_none() && serde_json::from_slice::<IgnoredAny>(body).is_err() {
+            self.text_line = Some(line);
+        }
+        if let Some(line) = self.text_line.filter(|_| self.has_object) {
+            self.warn(Finding::Mixed, line, "");
         }
     }
 
@@ -62,7 +81,7 @@ impl Lint {
             Finding::BrokenJson if self.lines => {
                 "it is pushed as a string. Put each JSON value on one line, for example with `jq -c .`"
             }
-            Finding::BrokenJson => "it is pushed as a string",
+            Finding::BrokenJson | Finding::Mixed => "it is pushed as a string",
         };
         tracing::warn!(code = finding.code(), "{} {}{detail}: {consequence}", self.subject(line), finding.text());
     }
@@ -80,7 +99,7 @@ impl Finding {
         match self {
             Self::Blank => "blank_line",
             Self::Utf16 | Self::InnerBom | Self::BareCr => "input_encoding",
-            Self::BrokenJson => "broken_json",
+            Self::BrokenJson | Self::Mixed => "broken_json",
         }
     }
 
@@ -91,6 +110,7 @@ impl Finding {
             Self::InnerBom => "starts with a byte order mark",
             Self::BareCr => "contains a CR without an LF",
             Self::BrokenJson => "looks like broken JSON",
+            Self::Mixed => "is not JSON, although other lines are JSON objects",
         }
     }
 

@@ -109,8 +109,10 @@ fn broken_json_is_pushed_as_a_string_with_a_warning() {
     }
     let redis = Redis::start();
     let said = at(&redis, &["push", "q"], b"{\"a\":1}\nhello\n{\"a\":\n").succeeded();
-    assert!(said.err.lines().count() == 1 && said.err.contains("line 3 looks like broken JSON"), "{said:?}");
+    assert!(said.err.contains("line 2 is not JSON") && said.err.contains("line 3 looks like broken JSON"), "{said:?}");
     assert_eq!(stored(&redis, "push", "q"), [json!({"a": 1}), json!("hello"), json!("{\"a\":")]);
+    assert_eq!(at(&redis, &["push", "text"], b"hello\n17\n[INFO] ready\n").succeeded().err, "");
+    assert!(at(&redis, &["push", "comment"], b"// orders\n{}\n").succeeded().err.contains("line 1 is not JSON"));
     let many = at(&redis, &["push", "many"], "{\n".repeat(500).as_bytes()).succeeded();
     assert!(many.err.lines().count() == 11 && many.err.contains("500 lines in total"), "{many:?}");
 }

@@ -118,21 +118,21 @@ async fn list(marked: &mut Marked, args: &DlqListArgs) -> Result<(), Failure> {
     match count {
         0 if everything => output::line(&format!("{topic} has no dead letters")),
         0 => output::line(&format!("{topic} has no such dead letters")),
-        _ => output::write(table.render(Style::for_stream(io::stdout().is_terminal())).as_bytes()),
+        _ => output::styled(&table.render(Style::for_stream(io::stdout().is_terminal()))),
     }
 }
 
 async fn show(marked: &mut Marked, args: &DlqIdArgs) -> Result<(), Failure> {
     let json = args.of.json;
     let one = |marked: &mut Marked, letter: &DeadLetter| {
-        if json { marked.json(&Letter::of(letter)) } else { output::write(&whole(letter)) }
+        if json { marked.json(&Letter::of(letter)) } else { print_whole(letter) }
     };
     let unknown = look(marked, &args.of.topic, args.letters(), one).await?;
     all_known(args, &unknown)
 }
 
-/// Everything about one, its body last and as it is.
-fn whole(letter: &DeadLetter) -> Vec<u8> {
+/// Prints the fields of a dead letter, then its body.
+fn print_whole(letter: &DeadLetter) -> Result<(), Failure> {
     let style = Style::for_stream(io::stdout().is_terminal());
     let words = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut facts = vec![
@@ -152,16 +152,8 @@ fn whole(letter: &DeadLetter) -> Vec<u8> {
     facts.push(("body", format!("{} bytes", letter.body.len())));
     let facts =
         facts.iter().map(|(name, value)| format!("{} {}\n", style.dim(&format!("{name:<10}")), one_line(value)));
-    let mut text: Vec<u8> = facts.collect::<String>().into_bytes();
-    if io::stdout().is_terminal() {
-        let lines = String::from_utf8_lossy(&letter.body);
-        lines.lines().for_each(|line| text.extend_from_slice(format!("{}\n", one_line(line)).as_bytes()));
-    } else {
-        text.extend_from_slice(&letter.body);
-        text.push(b'\n');
-    }
-    text.push(b'\n');
-    text
+    output::styled(&facts.collect::<String>())?;
+    output::write(&[&*letter.body, b"\n\n"].concat())
 }
 
 async fn replay(marked: &mut Marked, args: &DlqReplayArgs) -> Result<(), Failure> {

@@ -203,7 +203,7 @@ fn stuck(args: &DrainArgs, now: &Drained, is_capped: bool) -> Failure {
             ]);
         }
         // A failure is told on standard error whatever becomes of this.
-        let _ = output::write(table.render(style).as_bytes());
+        let _ = output::styled(&table.render(style));
     }
     let failure = Failure::new(
         "not_empty",

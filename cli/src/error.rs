@@ -1,7 +1,7 @@
 //! Why a command failed, said to people or to programs.
 
 use std::fmt;
-use std::io::{self, IsTerminal};
+use std::io;
 use std::process::ExitCode;
 
 use flota_core::config::ConfigError;
@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::output::{self, Style};
 use crate::sink::STDERR;
+use crate::terminal::escape;
 
 /// The result of a command.
 pub(crate) type Outcome = Result<End, Failure>;
@@ -85,7 +86,8 @@ impl Failure {
         if self.is_broken_pipe() {
             return ExitCode::SUCCESS;
         }
-        let text = if json { self.json() } else { self.human(io::stderr().is_terminal()) };
+        let terminal = STDERR.is_terminal();
+        let text = if json { shown(&self.json(), terminal) } else { self.human(terminal) };
         STDERR.log_final(text.into_bytes());
         ExitCode::from(if self.code == "usage" { 2 } else { 1 })
     }
@@ -109,15 +111,19 @@ impl Failure {
 
     fn human(&self, terminal: bool) -> String {
         let style = Style::for_stream(terminal);
-        let mut text = format!("{} {}\n", style.bad("error:"), self.message);
+        let mut text = format!("{} {}\n", style.bad("error:"), shown(&self.message, terminal));
         for detail in &self.details {
-            text.push_str(&format!("  {detail}\n"));
+            text.push_str(&format!("  {}\n", shown(detail, terminal)));
         }
         if let Some(hint) = &self.hint {
-            text.push_str(&format!("{} {hint}\n", style.good("next:")));
+            text.push_str(&format!("{} {}\n", style.good("next:"), shown(hint, terminal)));
         }
         text
     }
+}
+
+fn shown(text: &str, terminal: bool) -> String {
+    if terminal { escape(text.as_bytes()) } else { text.into() }
 }
 
 const BROKEN_PIPE: &str = "broken_pipe";

@@ -66,7 +66,7 @@ async fn show(marked: &mut Marked, topic: &str, json: bool) -> Result<(), Failur
     if groups.iter().any(|group| group.state == GroupState::Paused) {
         text.push_str(&format!("\na paused group goes on with `flota groups resume {topic} GROUP`\n"));
     }
-    output::write(text.as_bytes())
+    output::styled(&text)
 }
 
 fn table_of(topic: &str, groups: &[GroupStatus], coverage: &Coverage) -> Table {
@@ -257,5 +257,5 @@ fn changed(
         ]);
     }
     let table = table.render(Style::for_stream(io::stdout().is_terminal()));
-    output::write(format!("{group} of {topic} {said}\n\n{table}").as_bytes())
+    output::styled(&format!("{group} of {topic} {said}\n\n{table}"))
 }

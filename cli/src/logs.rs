@@ -1,7 +1,6 @@
 //! What goes to standard error besides errors.
 
 use std::fmt;
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use flota_core::output::Warning;
@@ -9,7 +8,9 @@ use flota_tokio::{Diagnostic, FleetEvent, FleetEvents};
 use serde::Serialize;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
+use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -17,6 +18,7 @@ use crate::args::LogArgs;
 use crate::error::Failure;
 use crate::output::{self, Style};
 use crate::sink::STDERR;
+use crate::terminal;
 
 /// Warnings unless the flags or `RUST_LOG` say otherwise; flags come first.
 pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
@@ -36,15 +38,25 @@ pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
     };
     // `follow` logs these after a delay.
     let filter = filter.with_target("flota::settings", LevelFilter::OFF);
-    let style = Style::for_stream(std::io::stderr().is_terminal());
+    let style = Style::for_stream(STDERR.is_terminal());
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| &*STDERR)
         .with_ansi(style.colours())
         .with_target(false)
         .without_time();
+    let lines = if STDERR.is_terminal() {
+        lines.fmt_fields(debug_fn(escaped_field).delimited(" ")).boxed()
+    } else {
+        lines.boxed()
+    };
     let (lines, objects) = if json { (None, Some(Objects)) } else { (Some(lines), None) };
     tracing_subscriber::registry().with(filter).with(lines).with(objects).init();
     Ok(())
+}
+
+fn escaped_field(out: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    let value = terminal::escape(format!("{value:?}").as_bytes());
+    if field.name() == "message" { out.write_str(&value) } else { write!(out, "{field}={value}") }
 }
 
 /// Writes an object for each event, as programs read it.

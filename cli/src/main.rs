@@ -33,6 +33,7 @@ mod signal;
 mod sink;
 mod subscribe;
 mod tail;
+mod terminal;
 mod topic;
 mod topics;
 mod watch;

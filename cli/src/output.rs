@@ -9,13 +9,23 @@ use anstyle::{AnsiColor, Color};
 use serde::{Serialize, Serializer};
 
 use crate::error::Failure;
-use crate::sink::STDERR;
+use crate::sink::{STDERR, STDOUT};
+use crate::terminal;
 
 /// How long output waits for earlier log lines, so that both appear in order on a shared terminal.
 const LOG_ORDER: Duration = Duration::from_millis(100);
 
-/// Writes bytes to standard output.
+/// Writes bytes to standard output. On a terminal, control characters are escaped.
 pub(crate) fn write(bytes: &[u8]) -> Result<(), Failure> {
+    write_exactly(&terminal::for_stream(STDOUT.is_terminal(), bytes))
+}
+
+/// Writes text with Flota's own colours and cursor movements. Its other parts must come from a [`Table`] or [`one_line`].
+pub(crate) fn styled(text: &str) -> Result<(), Failure> {
+    write_exactly(text.as_bytes())
+}
+
+fn write_exactly(bytes: &[u8]) -> Result<(), Failure> {
     STDERR.flush(LOG_ORDER);
     let mut out = io::stdout().lock();
     out.write_all(bytes)
@@ -123,7 +133,7 @@ impl Progress {
     pub(crate) fn say(&mut self, text: impl fmt::Display) {
         let now = Instant::now();
         if self.wanted && now >= self.next {
-            show(format_args!("\r\x1b[K{text}"));
+            STDERR.log_styled(format!("\r\x1b[K{}", one_line(&text.to_string())).into_bytes());
             self.next = now + Self::AGAIN;
             self.shown = true;
         }
@@ -133,7 +143,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.shown {
-            show(format_args!("\r\x1b[K"));
+            STDERR.log_styled(b"\r\x1b[K".to_vec());
         }
     }
 }
@@ -141,11 +151,7 @@ impl Drop for Progress {
 /// Text from strangers on one line: control characters escaped, so that nothing reaches the terminal as a command.
 pub(crate) fn one_line(text: &str) -> String {
     text.chars().fold(String::new(), |mut line, c| {
-        if c.is_control() {
-            line.extend(c.escape_default());
-        } else {
-            line.push(c);
-        }
+        terminal::push_escaped(&mut line, c);
         line
     })
 }
@@ -202,7 +208,7 @@ impl Cell {
     }
 
     pub(crate) fn number(number: impl fmt::Display) -> Self {
-        Self { text: number.to_string(), right: true, paint: None }
+        Self { right: true, ..Self::text(number) }
     }
 
     pub(crate) fn painted(mut self, colour: AnsiColor) -> Self {

@@ -3,7 +3,7 @@
 //! A write to a full pipe blocks. On a runtime thread that would stop lease renewals, timers and signal handling.
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
+
+use crate::terminal;
 
 /// Standard output, for commands that hold messages while they print.
 pub(crate) static STDOUT: LazyLock<Sink> = LazyLock::new(|| Sink::new(io::stdout()));
@@ -22,9 +24,11 @@ pub(crate) const PIPE_BUF: usize = if cfg!(target_os = "linux") { 4_096 } else {
 /// Log lines are dropped while this much is queued.
 const LOG_BYTES: usize = 4 << 20;
 
-/// An output stream with a queue in front of it.
+/// An output stream with a queue in front of it. On a terminal, [`log`](Self::log) and [`write`](Self::write) escape
+/// control characters.
 pub(crate) struct Sink {
     stream: Box<dyn AsFd + Send + Sync>,
+    is_terminal: bool,
     queue: Mutex<Queue>,
     changed: Condvar,
     writer: Once,
@@ -46,11 +50,27 @@ struct Chunk {
 
 impl Sink {
     fn new(stream: impl AsFd + Send + Sync + 'static) -> Self {
-        Self { stream: Box::new(stream), queue: Mutex::default(), changed: Condvar::new(), writer: Once::new() }
+        let is_terminal = stream.as_fd().is_terminal();
+        Self {
+            stream: Box::new(stream),
+            is_terminal,
+            queue: Mutex::default(),
+            changed: Condvar::new(),
+            writer: Once::new(),
+        }
+    }
+
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.is_terminal
     }
 
     /// Queues log output without waiting. If the queue is full, the lines are dropped and their count is logged later.
     pub(crate) fn log(&'static self, bytes: Vec<u8>) {
+        self.log_styled(self.escaped(bytes));
+    }
+
+    /// Like [`log`](Self::log), for text with Flota's own escape sequences. The caller must escape all other parts.
+    pub(crate) fn log_styled(&'static self, bytes: Vec<u8>) {
         let mut queue = self.lock();
         if queue.bytes >= LOG_BYTES {
             queue.dropped_lines += bytes.split_inclusive(|byte| *byte == b'\n').count();
@@ -59,14 +79,14 @@ impl Sink {
         }
     }
 
-    /// Queues the final error message, even if the queue is full.
+    /// Queues the final error message, even if the queue is full. The caller must escape it.
     pub(crate) fn log_final(&'static self, bytes: Vec<u8>) {
         self.push(self.lock(), Chunk { bytes, written: None });
     }
 
     /// Queues `bytes` and waits until they are written. Cancelling does not remove them from the queue.
     pub(crate) async fn write(&'static self, bytes: Vec<u8>) -> io::Result<()> {
-        let (written, result) = oneshot::channel();
+        let (bytes, (written, result)) = (self.escaped(bytes), oneshot::channel());
         self.push(self.lock(), Chunk { bytes, written: Some(written) });
         result.await.map_err(io::Error::other)?
     }
@@ -103,6 +123,10 @@ impl Sink {
             let Some(left) = end.checked_duration_since(now) else { return };
             queue = self.changed.wait_timeout(queue, left).unwrap_or_else(PoisonError::into_inner).0;
         }
+    }
+
+    fn escaped(&self, bytes: Vec<u8>) -> Vec<u8> {
+        if self.is_terminal { terminal::escape(&bytes).into_bytes() } else { bytes }
     }
 
     fn readiness(&self) -> PollFlags {
@@ -168,9 +192,10 @@ impl Sink {
     }
 }
 
+/// For the log formatter, which adds colours and escapes the fields of an event itself.
 impl io::Write for &'static Sink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.log(bytes.to_vec());
+        self.log_styled(bytes.to_vec());
         Ok(bytes.len())
     }
 

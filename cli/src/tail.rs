@@ -83,7 +83,7 @@ fn show(message: &Seen, args: &TailArgs) -> Result<(), Failure> {
     if io::stdout().is_terminal() {
         let place = format!("{} {} p{}", utc(message.entry.ms), message.broker, message.partition);
         let body = one_line(&String::from_utf8_lossy(&message.body));
-        return output::line(&format!("{} {body}", Style::for_stream(true).dim(&place)));
+        return output::styled(&format!("{} {body}\n", Style::for_stream(true).dim(&place)));
     }
     output::write(&[&*message.body, b"\n"].concat())
 }

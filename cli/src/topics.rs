@@ -26,7 +26,7 @@ pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
         if args.json {
             found.iter().try_for_each(|found| marked.json(&Topic::of(found, &coverage)))?;
         } else {
-            output::write(human(args, &found, &coverage).as_bytes())?;
+            output::styled(&human(args, &found, &coverage))?;
         }
         marked.end_read(args.json)?;
         Ok(End::Done)

@@ -222,7 +222,7 @@ impl View {
     fn say(&mut self, change: &Change) -> Result<(), Failure> {
         match self.shape {
             Shape::Json => output::json(change),
-            Shape::Lines => output::line(&change.human(self.style)),
+            Shape::Lines => output::styled(&(change.human(self.style) + "\n")),
             // The next drawing shows it.
             Shape::Table => Ok(()),
         }
@@ -250,7 +250,7 @@ impl View {
         // Back to where the table began, and away with it.
         let back = if self.drawn > 0 { format!("\x1b[{}A\x1b[J", self.drawn) } else { String::new() };
         self.drawn = text.lines().count();
-        output::write(format!("{back}{text}").as_bytes())
+        output::styled(&format!("{back}{text}"))
     }
 }
 

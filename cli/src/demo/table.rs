@@ -59,7 +59,11 @@ impl Screen {
             let news: Vec<_> = state.news.drain(..).collect();
             let mut text = String::new();
             for (at, what) in news {
-                text.push_str(&format!("{}  {what}\n", self.style.dim(&self.clock(at))));
+                text.push_str(&format!(
+                    "{}  {}\n",
+                    self.style.dim(&self.clock(at)),
+                    crate::terminal::escape(what.as_bytes())
+                ));
             }
             if self.live {
                 let begun = !state.brokers.is_empty();

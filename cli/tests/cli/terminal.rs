@@ -7,7 +7,7 @@ use std::time::Instant;
 use rustix::fs::{Mode, OFlags, open};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use crate::support::{PATIENCE, Redis, flota, free_tcp_port, redis_is_there};
+use crate::support::{PATIENCE, Redis, Running, flota, free_tcp_port, redis_is_there, run, stream_of};
 
 /// Runs a command on a terminal until it has shown all of this, and returns all that it showed.
 fn shown(args: &[&str], variables: &[(&str, &str)], wanted: &[&str]) -> String {
@@ -56,4 +56,59 @@ fn errors_are_in_colour_and_in_lines() {
     let closed = format!("127.0.0.1:{}", free_tcp_port());
     let args = ["send", "t", "x", "--wait", "0.2", "--broker", &closed];
     shown(&args, &[], &["\u{1b}[31merror:\u{1b}[0m no broker", "\r\n  ", "\u{1b}[32mnext:\u{1b}[0m"]);
+}
+
+const HOSTILE: &str = "<\u{1b}]0;title\u{7}\r\u{9b}2J>";
+const ESCAPED: &str = r"<\u{1b}]0;title\u{7}\r\u009b2J>";
+
+#[test]
+fn control_characters_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
+    if !redis_is_there() {
+        return;
+    }
+    let redis = Redis::start();
+    let address = redis.address();
+    let at = |args: &[&str]| run(&[args, &["--broker", &address]].concat(), b"").succeeded();
+    at(&["topic", "retain", "t", "--forever"]);
+    at(&["send", "t", HOSTILE]);
+    at(&["push", "q", HOSTILE]);
+    at(&["consume", "t", "-g", "dead", "--max", "1", "--max-deliveries", "1", "--exec", "false"]);
+    redis.ask(&["XGROUP", "CREATE", &stream_of("t"), HOSTILE, "0"]);
+    let _server = Running::start(&["serve", "s", "--exec", "cat", "--broker", &address]);
+    for command in [
+        "consume t -g a --max 1",
+        "tail t --from start --max 1",
+        "pop q --max 1",
+        "dlq show t --all",
+        "topics t",
+        "groups t",
+        "topic delete t",
+        &format!("call s {HOSTILE} --timeout 30s"),
+        &format!("dlq show t {HOSTILE}"),
+        "consume t -g b --max 1 --exec cat>&2",
+    ] {
+        let args: Vec<&str> = command.split(' ').chain(["--broker", &address]).collect();
+        let text = shown(&args, &[], &[ESCAPED]);
+        assert!(!text.contains(['\u{7}', '\u{9b}']), "{command:?}: {text:?}");
+    }
+    let json = shown(&["consume", "t", "-g", "c", "--max", "1", "--json", "-q", "--broker", &address], &[], &["}\r\n"]);
+    assert!(!json.contains('\u{9b}'), "{json:?}");
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["body"], HOSTILE);
+    assert_eq!(at(&["consume", "t", "-g", "d", "--max", "1"]).text(), format!("{HOSTILE}\n"));
+}
+
+#[test]
+fn log_lines_keep_their_colour_and_escape_server_replies() {
+    use std::io::Write;
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = server.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut client in server.incoming().map_while(Result::ok) {
+            let _ = client.read(&mut [0; 4096]);
+            let _ = client.write_all("-ERR <\u{1b}]0;title\u{7}\u{b}>\r\n".repeat(10).as_bytes());
+            let _ = std::io::copy(&mut client, &mut std::io::sink());
+        }
+    });
+    let text = shown(&["consume", "t", "-g", "g", "--broker", &address], &[], &["\u{1b}[33m WARN", "title", ">"]);
+    assert!(!text.contains(['\u{7}', '\u{b}']) && !text.contains("\u{1b}]"), "{text:?}");
 }

@@ -120,6 +120,7 @@ mod fleet;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod id;
+mod json;
 pub mod key;
 mod link;
 pub mod list;

@@ -14,7 +14,7 @@ use crate::command::Command;
 use crate::config::Endpoint;
 use crate::id::{BrokerId, CallId, ConnId, DeliveryId, ListenerId, OpId, SubId};
 use crate::op::{OpError, Outcome, PartitionsDiffer, Settled};
-use crate::reply::{Entries, StreamId};
+use crate::reply::{Entries, StreamId, Writer};
 use crate::time::Mono;
 use crate::topic::lease::{Fence, Token};
 
@@ -300,10 +300,11 @@ impl Delivery {
         self.batch.id(self.index as usize)
     }
 
-    /// The body. Empty when the entry has none, which only another program's entries may have.
+    /// The body. If another program stored the entry without a `payload` field, the body is a JSON object of all its fields,
+    /// such as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
     #[must_use]
     pub fn body(&self) -> &[u8] {
-        self.field(BODY).unwrap_or_default()
+        self.batch.body(self.index as usize, self.writer())
     }
 
     /// The message id as it was sent, the same wherever the message travels. Empty when the entry has none.
@@ -320,7 +321,13 @@ impl Delivery {
 
     /// Names and values of the headers, in the order they were sent. Those whose name is not UTF-8 are left out.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.batch.fields(self.index as usize).filter_map(|(name, value)| Some((header(name)?, value)))
+        self.batch.headers(self.index as usize)
+    }
+
+    /// The names and values of the stream entry as its sender wrote them, in order. They are the same on every attempt: the
+    /// fields that Flota adds to a retry are omitted.
+    pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.batch.sent_fields(self.index as usize, self.writer()).into_iter()
     }
 
     /// The value of a field of the entry by its name on the wire, also of one that Flota does not know.
@@ -328,15 +335,10 @@ impl Delivery {
     pub fn field(&self, name: &[u8]) -> Option<&[u8]> {
         self.batch.field(self.index as usize, name)
     }
-}
 
-/// The field that has the body.
-pub(crate) const BODY: &[u8] = b"payload";
-const HEADER: &[u8] = b"h:";
-
-/// The name of a header from the name of its field; none for other fields, and for names that are not UTF-8.
-pub(crate) fn header(field: &[u8]) -> Option<&str> {
-    core::str::from_utf8(field.strip_prefix(HEADER)?).ok()
+    pub(crate) fn writer(&self) -> Writer {
+        if self.retry { Writer::Flota } else { Writer::Sender }
+    }
 }
 
 /// Messages of a channel from one broker, in the order in which they were stored there. Nobody is to be told what became of

@@ -6,6 +6,7 @@
 mod build;
 mod entries;
 mod error;
+mod foreign;
 mod id;
 mod short;
 mod tape;
@@ -21,6 +22,7 @@ use bytes::Bytes;
 pub use self::build::ReplyBuilder;
 pub use self::entries::{Entries, EntriesBuilder, Fields};
 pub use self::error::{ErrorClass, ErrorReply};
+pub(crate) use self::foreign::Writer;
 pub use self::id::StreamId;
 pub use self::short::Short;
 #[cfg(feature = "std")]

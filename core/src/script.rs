@@ -129,8 +129,16 @@ impl Script {
             Self::CallRecover => include_str!("scripts/call_recover.lua"),
             Self::CallTake => include_str!("scripts/call_take.lua"),
             Self::Cancel => include_str!("scripts/cancel.lua"),
-            Self::Claim => concat!(include_str!("scripts/lib/fold.lua"), include_str!("scripts/claim.lua")),
-            Self::Dead => concat!(include_str!("scripts/lib/fold.lua"), include_str!("scripts/dead.lua")),
+            Self::Claim => concat!(
+                include_str!("scripts/lib/fold.lua"),
+                include_str!("scripts/lib/foreign.lua"),
+                include_str!("scripts/claim.lua")
+            ),
+            Self::Dead => concat!(
+                include_str!("scripts/lib/fold.lua"),
+                include_str!("scripts/lib/foreign.lua"),
+                include_str!("scripts/dead.lua")
+            ),
             Self::Due => concat!(
                 include_str!("scripts/lib/namespace.lua"),
                 include_str!("scripts/lib/memory.lua"),
@@ -161,6 +169,7 @@ impl Script {
                 include_str!("scripts/lib/namespace.lua"),
                 include_str!("scripts/lib/memory.lua"),
                 include_str!("scripts/lib/score.lua"),
+                include_str!("scripts/lib/foreign.lua"),
                 include_str!("scripts/retry.lua")
             ),
             Self::Schedule => concat!(
@@ -171,7 +180,7 @@ impl Script {
             Self::Skip => include_str!("scripts/skip.lua"),
             Self::Start => include_str!("scripts/start.lua"),
             Self::Tail => include_str!("scripts/tail.lua"),
-            Self::Take => include_str!("scripts/take.lua"),
+            Self::Take => concat!(include_str!("scripts/lib/foreign.lua"), include_str!("scripts/take.lua")),
             Self::Tick => include_str!("scripts/tick.lua"),
             Self::Trim => concat!(
                 include_str!("scripts/lib/namespace.lua"),
@@ -192,10 +201,10 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "4624270bf163e7f94508de537cfda8d8ea756e88",
-            Self::Claim => "d2d6e077079cd73900da31027c28287c23e87978",
-            Self::Dead => "a38da55bc17cfaded17287e7fc25328e738cbaba",
+            Self::Claim => "bfbe45017ccd86a7168a632504be24c26e7607f3",
+            Self::Dead => "0ff7e07a400d173139a98d3b0bc62230d6df9a29",
             Self::Due => "8332858b041c99d383ea317d851789f8613bc7c3",
-            Self::Ensure => "cddf1fcb0b9e4ae7272515cd1fa68de8d8208b1b",
+            Self::Ensure => "2f15547fee78266bedad5ef8537e9770fa0663cd",
             Self::Leave => "f812d03c0da5bc9fb2b8b47ef1ccea4aeed1b4b8",
             Self::ListBack => "09e0b043e55dcffaa1dd311a28fe043e13b9c637",
             Self::ListDelay => "aa10b4ec47d21f466830371a50da5f8c5f670f2d",
@@ -211,12 +220,12 @@ impl Script {
             Self::Release => "56904f4f6465af4154fd7c0d05a97d5526d089bc",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
-            Self::Retry => "839537889d3fee0a3152a888ccc7121b33856ac4",
+            Self::Retry => "e7a6362e20637adbf4898ebf52a9daab3e0ef40b",
             Self::Schedule => "56672be246a1692428ccee97a42e7697dd1ac93e",
             Self::Skip => "a379d221b34738a382ecb59a5ee736ca6707a491",
             Self::Start => "02cded2478bd60c4f1b17f1d7d315182c304e7e1",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
-            Self::Take => "1406a83f5c06d0aba61af4993f62f005346b80e0",
+            Self::Take => "1e6ae59bb1eb18b53f969d118228543c5de5d202",
             Self::Tick => "7fed29bc5f04f088e3922fde0b776de497e2c8db",
             Self::Trim => "80b6d26ecc1d47146a7fd1278025b95c272d85e2",
             Self::Waits => "7eb5a3710af8d4fc31f5419e35e5f0d83a909666",

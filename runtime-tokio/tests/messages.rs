@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+#[path = "messages/foreign.rs"]
+mod foreign;
 mod support;
 
 use std::time::Duration;

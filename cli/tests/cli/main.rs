@@ -14,6 +14,7 @@ mod dev;
 mod dlq;
 mod drain;
 mod exclusive;
+mod foreign;
 mod groups;
 mod input;
 mod lists;

@@ -341,7 +341,10 @@ impl Listener {
             let name = MessageName::of(batch.field(next, b"id"));
             place.pass(batch.id(next), name);
             let is_new = match name {
-                MessageName::Id(id) => self.seen.note(id, &mut spot.ring) || cx.mutant(Mutant::CopiesHeard),
+                // The `id` of a foreign entry is data, which different messages may share.
+                MessageName::Id(id) => {
+                    self.seen.note(id, &mut spot.ring) || batch.is_foreign(next) || cx.mutant(Mutant::CopiesHeard)
+                }
                 MessageName::Nameless => true,
             };
             if is_new {

@@ -4,6 +4,7 @@
 
 mod coverage;
 mod dead;
+mod declared;
 mod drain;
 mod groups;
 mod grow;
@@ -178,6 +179,7 @@ impl Admin {
                 }
                 partitions.push(partition);
             }
+            broker.add_declared(&name, &mut partitions).await?;
             let address = broker.info.address.clone();
             topics.push((name, TopicOnBroker { address, draining, dead, scheduled, partitions }));
         }

@@ -19,8 +19,7 @@ use super::topic::Topic;
 use crate::id::BrokerId;
 use crate::op::{Listen, Stored};
 use crate::output;
-use crate::output::header;
-use crate::reply::StreamId;
+use crate::reply::{StreamId, Writer};
 use crate::sync::Arc;
 use crate::topic::{Message, MessageId, TopicSpec};
 
@@ -273,16 +272,17 @@ pub struct Published {
 }
 
 impl Published {
-    /// The body. Empty when the entry has none, which only another program's entries may have.
+    /// The body. If another program stored the entry without a `payload` field, the body is a JSON object of all its fields,
+    /// such as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
     #[must_use]
     pub fn body(&self) -> &[u8] {
-        self.field(b"payload").unwrap_or_default()
+        self.of.batch.body(self.index, Writer::Sender)
     }
 
     /// The body as a buffer that can be kept. It keeps the whole batch in memory.
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
-        self.of.batch.field_slice(self.index, b"payload").unwrap_or_default()
+        self.of.batch.body_bytes(self.index, Writer::Sender)
     }
 
     /// The message id as it was published. Empty when the entry has none.
@@ -305,7 +305,7 @@ impl Published {
 
     /// Names and values of the headers, in the order they were published. Those whose name is not UTF-8 are left out.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.of.batch.fields(self.index).filter_map(|(name, value)| Some((header(name)?, value)))
+        self.of.batch.headers(self.index)
     }
 
     /// The value of the first header of that name.
@@ -330,6 +330,11 @@ impl Published {
     #[must_use]
     pub fn entry(&self) -> StreamId {
         self.of.batch.id(self.index)
+    }
+
+    /// The names and values of the stream entry as its sender wrote them, in order.
+    pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.of.batch.sent_fields(self.index, Writer::Sender).into_iter()
     }
 
     /// The value of a field of the entry by its name on the wire, also of one that Flota does not know.

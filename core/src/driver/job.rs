@@ -15,7 +15,7 @@ use super::message::{Completion, Mailbox, Message};
 use super::verdict::retry;
 use crate::id::BrokerId;
 use crate::op::{Settled, Verdict};
-use crate::output::{BODY, Delivery};
+use crate::output::Delivery;
 use crate::reply::StreamId;
 use crate::sync::Arc;
 use crate::topic::lease::Fence;
@@ -61,7 +61,8 @@ impl Job {
         Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Nothing }
     }
 
-    /// The body. Empty when the entry has none, which only another program's entries may have.
+    /// The body. If another program stored the entry without a `payload` field, the body is a JSON object of all its fields,
+    /// such as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         self.delivery.body()
@@ -70,7 +71,7 @@ impl Job {
     /// The body as a buffer that can be kept. It keeps the whole batch in memory.
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
-        self.delivery.batch.field_slice(self.index(), BODY).unwrap_or_default()
+        self.delivery.batch.body_bytes(self.index(), self.delivery.writer())
     }
 
     /// The message of a list, which has nothing but a value.
@@ -191,6 +192,12 @@ impl Job {
     #[must_use]
     pub fn deliveries(&self) -> u32 {
         self.delivery.deliveries
+    }
+
+    /// The names and values of the stream entry as its sender wrote them, in order. They are the same on every attempt: the
+    /// fields that Flota adds to a retry are omitted.
+    pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.delivery.fields()
     }
 
     /// The value of a field of the entry by its name on the wire, also of one that Flota does not know.

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+use super::foreign::Cache;
 use super::{Items, Kind, Node, Reply, Short, StreamId, Tree, UnexpectedShape, View};
 
 /// Entries in the order of the reply. They share one buffer, which lives until the last slice of it is dropped.
@@ -13,6 +14,7 @@ pub struct Entries {
     entries: Vec<Entry>,
     /// Names and values in turn.
     texts: Vec<Range>,
+    cache: Cache,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -64,6 +66,7 @@ impl Entries {
             streams: alloc::vec![Range::default()],
             entries: (0..values.len() as u32).map(|n| entry(2 * n)).collect(),
             texts: values.into_iter().flat_map(|value| [Range { end: value.start, ..value }, value]).collect(),
+            cache: Cache::default(),
         }
     }
 
@@ -77,7 +80,13 @@ impl Entries {
         }
         let id = StreamId { ms: 0, seq: 0 };
         let entry = Entry { id, first: 0, texts: texts.len() as u32, stream: 0, deliveries: 0 };
-        Self { bytes: bytes.into(), streams: alloc::vec![Range::default()], entries: alloc::vec![entry], texts }
+        Self {
+            bytes: bytes.into(),
+            streams: alloc::vec![Range::default()],
+            entries: alloc::vec![entry],
+            texts,
+            cache: Cache::default(),
+        }
     }
 
     /// How many entries there are.
@@ -169,7 +178,17 @@ impl Entries {
         let key = copy.take(self, self.streams[stream as usize]);
         let ranges = self.texts[self.entries[entry].texts()].iter().map(|at| copy.take(self, *at)).collect();
         let entry = Entry { id, first: 0, texts, stream: 0, deliveries };
-        Self { bytes: copy.bytes.into(), streams: alloc::vec![key], entries: alloc::vec![entry], texts: ranges }
+        Self {
+            bytes: copy.bytes.into(),
+            streams: alloc::vec![key],
+            entries: alloc::vec![entry],
+            texts: ranges,
+            cache: Cache::default(),
+        }
+    }
+
+    pub(super) fn cache(&self) -> &Cache {
+        &self.cache
     }
 
     fn find(&self, entry: usize, name: &[u8]) -> Option<Range> {

@@ -13,15 +13,16 @@ for i, p in ipairs(list) do
   if not hand[id] and p[3] >= tonumber(ARGV[6]) then
     local e = redis.call('XRANGE', KEYS[1], id, id)[1]
     for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end
+    local f = escape_foreign(KEYS[1], e and e[2]) or {}
     local before = 0                                                   -- deliveries of the message before this entry was made
-    for k = 1, e and #e[2] or 0, 2 do if e[2][k] == 'attempt' then before = (tonumber(e[2][k + 1]) or 1) - 1 end end
+    for k = 1, #f, 2 do if f[k] == 'attempt' then before = (tonumber(f[k + 1]) or 1) - 1 end end
     local had = p[2] == me and n - 1 or n                              -- one's own that is not in hand did not arrive the last time
     if not e then redis.call('XACK', KEYS[1], g, id); lost[#lost + 1] = id
     elseif had + before >= tonumber(ARGV[9]) then
       local origin, d = id, {}
-      for k = 1, #e[2], 2 do
-        if e[2][k] == 'origin' then origin = e[2][k + 1]
-        elseif e[2][k] ~= 'attempt' and string.sub(e[2][k], 1, 5) ~= 'dead-' then d[#d + 1] = e[2][k]; d[#d + 1] = e[2][k + 1] end
+      for k = 1, #f, 2 do
+        if f[k] == 'origin' then origin = f[k + 1]
+        elseif f[k] ~= 'attempt' and string.sub(f[k], 1, 5) ~= 'dead-' then d[#d + 1] = f[k]; d[#d + 1] = f[k + 1] end
       end
       d = fold(d)
       for _, v in ipairs({ 'dead-group', g, 'dead-partition', ARGV[3], 'dead-origin', origin, 'dead-reason', 'deliveries', 'dead-attempts', string.format('%.0f', had + before), 'dead-deliveries', tostring(n) }) do d[#d + 1] = v end

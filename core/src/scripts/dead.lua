@@ -7,7 +7,7 @@ for i = 1, tonumber(ARGV[5]) do
   if not p or p[2] ~= ARGV[2] then out[i] = 'gone'
   else
     local e = redis.call('XRANGE', KEYS[1], id, id)[1]
-    local f = e and e[2]
+    local f = escape_foreign(KEYS[1], e and e[2])
     if not f and nf > 0 then f = {}; for k = 1, nf do f[k] = ARGV[a + 4 + k] end end
     if not f then redis.call('XACK', KEYS[1], ARGV[1], id); out[i] = 'lost'
     else

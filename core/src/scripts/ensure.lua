@@ -1,6 +1,11 @@
 redis.call('PERSIST', KEYS[1])
-local m = redis.call('HMGET', KEYS[1], 'partitions', 'version')
+local m = redis.call('HMGET', KEYS[1], 'partitions', 'version', 'partitionCount')
 local have, version = tonumber(m[1] or 0) or 0, tonumber(m[2] or 1) or 1
+local java = math.min(tonumber(string.match(m[3] or '', '^%d+$') or 0), 1000)
+if java > have then                                    -- the Java layout's count; a larger one is a growth
+  have, version = java, have > 0 and version + 1 or 1
+  redis.call('HSET', KEYS[1], 'partitions', have, 'version', version)
+end
 local want, its = tonumber(ARGV[1]), tonumber(ARGV[2])
 if want > 0 and (have == 0 or its > version or (its == version and its > 1 and want > have)) then
   have, version = math.max(have, want), its

@@ -23,6 +23,7 @@ for _, p in ipairs(mine) do
   local e = redis.call('XRANGE', KEYS[1], p[1], p[1])[1]
   if not e then redis.call('XACK', KEYS[1], g, p[1])
   else
+    e[2] = escape_foreign(KEYS[1], e[2])
     local origin, before, f = p[1], nil, {}
     for k = 1, #e[2], 2 do
       if e[2][k] == 'origin' then origin = e[2][k + 1] elseif e[2][k] == 'attempt' then before = tonumber(e[2][k + 1]) or 1

@@ -54,6 +54,9 @@ impl Expires {
 /// Whether an entry that was just read has expired, by its broker's clock. What cannot be read does not expire.
 pub(crate) fn has_expired(batch: &Entries, index: usize, retry: bool, server_ms: i64) -> bool {
     let Some(field) = batch.field(index, FIELD.as_bytes()) else { return false };
+    if batch.is_foreign(index) {
+        return false;
+    }
     let Some(text) = core::str::from_utf8(field).ok() else { return false };
     let until = match text.strip_prefix('+') {
         Some(after) => {
@@ -74,7 +77,7 @@ mod tests {
     fn expired(fields: &[(&str, &str)], retry: bool, server_ms: i64) -> bool {
         let mut reply = ReplyBuilder::new();
         reply.map(1).bulk(b"stream").array(1).array(2).bulk(b"1000-0");
-        reply.array(2 * fields.len() as u32);
+        reply.array(2 + 2 * fields.len() as u32).bulk(b"payload").bulk(b"x");
         for (name, value) in fields {
             reply.bulk(name.as_bytes()).bulk(value.as_bytes());
         }
@@ -98,7 +101,7 @@ mod tests {
         for odd in ["", "soon", "+", "-1", "99999999999999999999", "+18446744073709551615"] {
             assert!(!expired(&[("expires", odd)], false, i64::MAX), "{odd}");
         }
-        assert!(!expired(&[("payload", "x")], false, i64::MAX));
+        assert!(!expired(&[], false, i64::MAX));
         assert!(!expired(&[("expires", "5")], false, -1));
     }
 }

@@ -8,7 +8,9 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::command::Arg;
+use bytes::Bytes;
+
+use crate::command::{Arg, Command};
 use crate::key::{self, Key};
 use crate::reply::Reply;
 
@@ -54,7 +56,14 @@ impl Count {
         Some(Self::told(partitions, version))
     }
 
-    /// Reads the answer of `HMGET meta partitions version`.
+    /// The command whose reply [`read`](Self::read) takes.
+    pub(crate) fn query(topic: &str) -> Command {
+        let meta = key::meta(topic);
+        let words = ["HMGET", meta.as_str(), "partitions", "version", "partitionCount"];
+        Command::Raw(words.map(|word| Bytes::copy_from_slice(word.as_bytes())).into())
+    }
+
+    /// Reads the reply to [`query`](Self::query). A larger `partitionCount` of the Java layout is a growth, as in `ensure`.
     pub(crate) fn read(reply: &Reply) -> Option<Self> {
         let mut parts = reply.view().items()?;
         let mut number = || -> Option<Option<i64>> {
@@ -62,7 +71,8 @@ impl Count {
             Some(part.as_str().and_then(|text| text.parse().ok()))
         };
         let (partitions, version) = (number()?.unwrap_or(0), number()?.unwrap_or(0));
-        Some(Self::told(partitions, version))
+        let (own, java) = (Self::told(partitions, version), Self::told(number().flatten().unwrap_or(0), 1));
+        Some(if java.partitions > own.partitions { Self { version: own.version + 1, ..java } } else { own })
     }
 
     fn told(partitions: i64, version: i64) -> Self {
@@ -131,6 +141,19 @@ mod tests {
         assert!(!count(8, 2).contradicts(4), "it has not heard of the growth");
         assert!(count(8, 2).contradicts(9));
         assert!(!Count::default().contradicts(9), "nobody has said anything");
+    }
+
+    #[test]
+    fn a_larger_java_count_is_a_growth() {
+        let read = |words: [&str; 3]| {
+            let mut build = ReplyBuilder::new();
+            build.array(3).bulk(words[0].as_bytes()).bulk(words[1].as_bytes()).bulk(words[2].as_bytes());
+            Count::read(&build.finish())
+        };
+        assert_eq!(read(["", "", "4"]), Some(count(4, 1)));
+        assert_eq!(read(["2", "1", "4"]), Some(count(4, 2)));
+        assert_eq!(read(["8", "2", "4"]), Some(count(8, 2)));
+        assert_eq!(read(["2", "1", "many"]), Some(count(2, 1)));
     }
 
     #[test]

@@ -13,8 +13,7 @@ use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
-use crate::output::header;
-use crate::reply::{Entries, StreamId};
+use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
 use crate::topic::is_name;
 
@@ -31,7 +30,7 @@ pub struct DeadLetter {
     pub partition: u32,
     /// The group that could not handle it.
     pub group: String,
-    /// The body.
+    /// The body, as [`Job::body`](crate::driver::Job::body) returns it.
     pub body: Bytes,
     /// The key it was sent with.
     pub key: Option<Bytes>,
@@ -342,7 +341,7 @@ impl DeadLetter {
             broker: broker.clone(),
             partition: partition(entries, at),
             group: text(entries, at, b"dead-group"),
-            body: entries.field_slice(at, b"payload").unwrap_or_default(),
+            body: entries.body_bytes(at, Writer::Flota),
             key: entries.field_slice(at, b"key"),
             headers: headers(entries, at),
             reason: text(entries, at, b"dead-reason"),
@@ -354,10 +353,8 @@ impl DeadLetter {
     }
 }
 
-/// The headers of an entry, each with the buffer it lies in.
 pub(super) fn headers(entries: &Entries, at: usize) -> Vec<(String, Bytes)> {
-    let fields = entries.fields(at).enumerate();
-    fields.filter_map(|(nth, (name, _))| Some((header(name)?.into(), entries.value_slice(at, nth)?))).collect()
+    entries.headers(at).map(|(name, value)| (name.into(), Bytes::copy_from_slice(value))).collect()
 }
 
 pub(super) fn id(entries: &Entries, at: usize) -> String {

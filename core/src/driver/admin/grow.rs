@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::{Access, Admin, Broker, check, words};
+use super::{Access, Admin, Broker, check};
 use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
@@ -61,8 +61,7 @@ impl Admin {
 impl Broker {
     /// What it knows of a topic's number of partitions.
     pub(super) async fn count(&self, topic: &str) -> Result<Count, Error> {
-        let meta = key::meta(topic);
-        self.read(words(["HMGET", meta.as_str(), "partitions", "version"]), Count::read).await
+        self.read(Count::query(topic), Count::read).await
     }
 
     /// Tells it, and gives every group of the topic its place in the new streams before anything is stored there.

@@ -14,7 +14,7 @@ use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::op::Start;
-use crate::reply::{Entries, StreamId};
+use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
 
 /// What may have been stored on a broker before it was met, and after the tail had begun: brokers are met within that time.
@@ -31,7 +31,7 @@ pub struct Seen {
     pub broker: Endpoint,
     /// Its partition.
     pub partition: u32,
-    /// The body.
+    /// The body, as [`Job::body`](crate::driver::Job::body) returns it.
     pub body: Bytes,
     /// The key it was sent with.
     pub key: Option<Bytes>,
@@ -177,7 +177,7 @@ impl Seen {
             entry: entries.id(at),
             broker: broker.clone(),
             partition,
-            body: entries.field_slice(at, b"payload").unwrap_or_default(),
+            body: entries.body_bytes(at, Writer::Sender),
             key: entries.field_slice(at, b"key"),
             headers: headers(entries, at),
         }

@@ -94,7 +94,9 @@ impl Once {
         let field = |name: &[u8]| delivery.batch.field(delivery.index as usize, name);
         let text = |name: &[u8]| field(name).and_then(|text| core::str::from_utf8(text).ok());
         let is_replay = delivery.retry && text(b"attempt") == Some("1");
-        let message = text(b"id").and_then(MessageId::parse).filter(|_| !is_replay);
+        // The `id` of a foreign entry is data, which different messages may share.
+        let is_foreign = delivery.batch.is_foreign(delivery.index as usize);
+        let message = text(b"id").and_then(MessageId::parse).filter(|_| !is_replay && !is_foreign);
         let mut before = self.held_back.range((place.0, place.1, 0)..=(place.0, place.1, u64::MAX));
         if message.is_none() && before.next().is_none() {
             return false;

@@ -117,10 +117,7 @@ impl Consumer {
             return;
         }
         reader.counted = cx.now.mono;
-        let meta = key::meta(self.spec.topic.name());
-        let words = ["HMGET", meta.as_str(), "partitions", "version"];
-        let words = words.map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
-        self.command(at, Command::Raw(words.into()), Answer::Meta, cx);
+        self.command(at, Count::query(self.spec.topic.name()), Answer::Meta, cx);
     }
 
     pub(super) fn on_meta(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {

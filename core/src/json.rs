@@ -1,0 +1,136 @@
+//! A pull parser for the flat JSON objects that the core reads without `std`: call envelopes and Java headers.
+
+use alloc::string::String;
+
+/// The unread rest of a JSON text.
+pub(crate) struct Json<'a>(&'a str);
+
+impl<'a> Json<'a> {
+    pub(crate) fn new(text: &'a str) -> Self {
+        Self(text)
+    }
+
+    /// The JSON text of the next value.
+    pub(crate) fn raw(&mut self) -> Option<&'a str> {
+        self.skip_space();
+        let value = self.0;
+        self.step_over()?;
+        value.get(..value.len() - self.0.len())
+    }
+
+    fn skip_space(&mut self) {
+        self.0 = self.0.trim_start_matches([' ', '\t', '\n', '\r']);
+    }
+
+    pub(crate) fn take(&mut self, sign: char) -> Option<()> {
+        self.skip_space();
+        self.0 = self.0.strip_prefix(sign)?;
+        Some(())
+    }
+
+    pub(crate) fn end(&mut self) -> bool {
+        self.skip_space();
+        self.0.is_empty()
+    }
+
+    /// A text, if the next value is one; whatever else it is, it is stepped over.
+    pub(crate) fn text_or_none(&mut self) -> Option<Option<String>> {
+        self.skip_space();
+        if self.0.starts_with('"') { self.text().map(Some) } else { self.step_over().map(|()| None) }
+    }
+
+    /// The whole part of a number, if the next value is one.
+    pub(crate) fn number_or_none(&mut self) -> Option<Option<i64>> {
+        self.skip_space();
+        let value = self.0;
+        self.step_over()?;
+        let digits = value.strip_prefix('-').unwrap_or(value).bytes().take_while(u8::is_ascii_digit).count();
+        let length = value.len() - value.strip_prefix('-').unwrap_or(value).len() + digits;
+        // Nobody writes a time with an exponent.
+        let exact = !value[..value.len() - self.0.len()].contains(['e', 'E']);
+        Some(value[..length].parse().ok().filter(|_| exact))
+    }
+
+    pub(crate) fn text(&mut self) -> Option<String> {
+        self.take('"')?;
+        let mut text = String::new();
+        loop {
+            let at = self.0.find(['"', '\\'])?;
+            let (plain, rest) = self.0.split_at(at);
+            text.push_str(plain);
+            if let Some(rest) = rest.strip_prefix('"') {
+                self.0 = rest;
+                return Some(text);
+            }
+            self.0 = &rest[1..];
+            text.push(self.escaped()?);
+        }
+    }
+
+    /// The character that follows a backslash stands for. Half of a pair alone is none, and is replaced.
+    fn escaped(&mut self) -> Option<char> {
+        let mut signs = self.0.chars();
+        let sign = signs.next()?;
+        self.0 = signs.as_str();
+        Some(match sign {
+            '"' | '\\' | '/' => sign,
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'b' => '\u{8}',
+            'f' => '\u{c}',
+            'u' => {
+                let first = self.unit()?;
+                let is_first_half = (0xd800..0xdc00).contains(&first);
+                let second = self.0.strip_prefix("\\u").filter(|_| is_first_half).map(Json);
+                let pair = second.and_then(|mut rest| Some((rest.unit()?, rest.0)));
+                match pair.filter(|(second, _)| (0xdc00..0xe000).contains(second)) {
+                    Some((second, rest)) => {
+                        self.0 = rest;
+                        char::from_u32(0x1_0000 + ((first - 0xd800) << 10) + (second - 0xdc00))?
+                    }
+                    None => char::from_u32(first).unwrap_or(char::REPLACEMENT_CHARACTER),
+                }
+            }
+            _ => return None,
+        })
+    }
+
+    /// Four hexadecimal digits.
+    fn unit(&mut self) -> Option<u32> {
+        let (digits, rest) = self.0.split_at_checked(4)?;
+        self.0 = rest;
+        digits.bytes().all(|b| b.is_ascii_hexdigit()).then(|| u32::from_str_radix(digits, 16).ok())?
+    }
+
+    /// Leaves a value of any kind behind. What is inside of it is not checked.
+    pub(crate) fn step_over(&mut self) -> Option<()> {
+        let mut depth = 0_u32;
+        loop {
+            self.skip_space();
+            match self.0.chars().next()? {
+                '"' => drop(self.text()?),
+                '{' | '[' => {
+                    depth += 1;
+                    self.0 = &self.0[1..];
+                    continue;
+                }
+                '}' | ']' => {
+                    depth = depth.checked_sub(1)?;
+                    self.0 = &self.0[1..];
+                }
+                ',' | ':' if depth > 0 => {
+                    self.0 = &self.0[1..];
+                    continue;
+                }
+                ',' | ':' => return None,
+                _ => {
+                    self.0 = &self.0[self.0.find([',', ':', '}', ']', ' ', '\t', '\n', '\r']).unwrap_or(self.0.len())..]
+                }
+            }
+            if depth == 0 {
+                return Some(());
+            }
+        }
+    }
+}

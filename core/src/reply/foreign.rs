@@ -1,0 +1,195 @@
+//! Body and headers of a stream entry, including entries that other programs wrote (`docs/wire.md`, section 3.1).
+//!
+//! Foreign forms are decoded on first access and cached in the batch, so an ordinary entry costs nothing here.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt::Write;
+
+use base64::Engine as _;
+use bytes::Bytes;
+use once_cell::race::OnceBox;
+
+use super::{Entries, StreamId};
+use crate::announce::Escaped;
+use crate::json::Json;
+
+#[cfg(test)]
+mod tests;
+
+const BODY: &[u8] = b"payload";
+const HEADER: &[u8] = b"h:";
+/// The Java layout keeps all headers in this field, as one JSON object.
+const JSON_HEADERS: &[u8] = b"headers";
+/// See `scripts/lib/fold.lua`.
+const FOLDED: &[u8] = b"folded-fields";
+/// See `scripts/lib/foreign.lua`.
+const ESCAPE: &[u8] = b"foreign:";
+
+/// Who wrote an entry. The stream decides that, because a foreign entry may have any field names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writer {
+    /// An entry of a partition or a channel.
+    Sender,
+    /// A copy: an entry of a retry stream, or a dead letter.
+    Flota,
+}
+
+/// The decoded forms of a batch's entries, by index. Nothing is allocated until one is needed.
+#[derive(Default)]
+pub(super) struct Cache(OnceBox<Vec<Decoded>>);
+
+#[derive(Default)]
+struct Decoded {
+    body: OnceBox<Bytes>,
+    headers: OnceBox<Vec<(String, String)>>,
+}
+
+/// A clone decodes again.
+impl Clone for Cache {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl Entries {
+    /// Whether an entry has no `payload`, so that all its fields are data, whatever their names.
+    pub(crate) fn is_foreign(&self, entry: usize) -> bool {
+        self.field(entry, BODY).is_none()
+    }
+
+    /// The field `payload`, or else all fields as a JSON object.
+    pub(crate) fn body(&self, entry: usize, writer: Writer) -> &[u8] {
+        self.field(entry, BODY).unwrap_or_else(|| self.foreign_body(entry, writer))
+    }
+
+    /// [`body`](Self::body) as a buffer that can be kept.
+    #[cfg(any(test, feature = "std"))]
+    pub(crate) fn body_bytes(&self, entry: usize, writer: Writer) -> Bytes {
+        self.field_slice(entry, BODY).unwrap_or_else(|| self.foreign_body(entry, writer).clone())
+    }
+
+    /// The `h:NAME` fields, then the members of the JSON field `headers`. Names that are not UTF-8 are omitted.
+    pub(crate) fn headers(&self, entry: usize) -> impl Iterator<Item = (&str, &[u8])> {
+        let own = self.fields(entry).filter_map(|(name, value)| Some((header_name(name)?, value)));
+        let json = core::iter::once(entry).flat_map(|entry| self.json_headers(entry));
+        own.chain(json.map(|(name, value)| (name.as_str(), value.as_bytes())))
+    }
+
+    /// The fields that the sender wrote, without those that Flota added to a copy.
+    pub(crate) fn sent_fields(&self, entry: usize, writer: Writer) -> Vec<(&[u8], &[u8])> {
+        let mut fields = Vec::with_capacity(self.fields(entry).len());
+        for (name, value) in self.fields(entry) {
+            match (name == FOLDED).then(|| unfold(value)).flatten() {
+                Some(folded) => fields.extend(folded),
+                None => fields.push((name, value)),
+            }
+        }
+        if writer == Writer::Flota {
+            fields.retain(|(name, _)| !matches!(*name, b"attempt" | b"origin") && !name.starts_with(b"dead-"));
+            if self.is_foreign(entry) {
+                fields.iter_mut().for_each(|(name, _)| *name = name.strip_prefix(ESCAPE).unwrap_or(name));
+            }
+        }
+        fields
+    }
+
+    #[cold]
+    fn foreign_body(&self, entry: usize, writer: Writer) -> &Bytes {
+        self.decoded(entry).body.get_or_init(|| {
+            // An element of a list has the id that no stream entry can have.
+            let has_fields = self.id(entry) != StreamId::MIN && !self.is_deleted(entry);
+            Box::new(if has_fields { to_json(&self.sent_fields(entry, writer)).into() } else { Bytes::new() })
+        })
+    }
+
+    fn json_headers(&self, entry: usize) -> &[(String, String)] {
+        let Some(json) = self.field(entry, JSON_HEADERS) else { return &[] };
+        self.decoded(entry).headers.get_or_init(|| Box::new(members(json).unwrap_or_default()))
+    }
+
+    fn decoded(&self, entry: usize) -> &Decoded {
+        &self.cache().0.get_or_init(|| Box::new((0..self.len()).map(|_| Decoded::default()).collect()))[entry]
+    }
+}
+
+fn header_name(field: &[u8]) -> Option<&str> {
+    core::str::from_utf8(field.strip_prefix(HEADER)?).ok()
+}
+
+/// Every value becomes a string, or `{"base64":…}` if it is not UTF-8. Repeated names are repeated.
+fn to_json(fields: &[(&[u8], &[u8])]) -> String {
+    let mut json = String::from("{");
+    for (nth, (name, value)) in fields.iter().enumerate() {
+        if nth > 0 {
+            json.push(',');
+        }
+        push_string(&mut json, &String::from_utf8_lossy(name));
+        json.push(':');
+        if let Ok(text) = core::str::from_utf8(value) {
+            push_string(&mut json, text);
+        } else {
+            json.push_str(r#"{"base64":""#);
+            base64::engine::general_purpose::STANDARD.encode_string(value, &mut json);
+            json.push_str(r#""}"#);
+        }
+    }
+    json.push('}');
+    json
+}
+
+fn push_string(json: &mut String, text: &str) {
+    json.push('"');
+    // Writing to a `String` cannot fail.
+    let _ = Escaped(json).write_str(text);
+    json.push('"');
+}
+
+/// The members of a JSON object. A value that is not a string keeps its JSON text, and `null` counts as absent.
+fn members(json: &[u8]) -> Option<Vec<(String, String)>> {
+    let mut json = Json::new(core::str::from_utf8(json).ok()?);
+    let mut members = Vec::new();
+    json.take('{')?;
+    let mut is_open = json.take('}').is_none();
+    while is_open {
+        let name = json.text()?;
+        json.take(':')?;
+        match json.raw()? {
+            "null" => {}
+            raw => members.push((name, Json::new(raw).text().unwrap_or_else(|| raw.into()))),
+        }
+        is_open = json.take(',').is_some();
+        if !is_open {
+            json.take('}')?;
+        }
+    }
+    json.end().then_some(members)
+}
+
+/// Decodes a MessagePack array of strings, names and values in turn.
+fn unfold(mut packed: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
+    let count = match *packed.split_off_first()? {
+        tag @ 0x90..=0x9f => usize::from(tag & 0x0f),
+        0xdc => take_length(&mut packed, 2)?,
+        0xdd => take_length(&mut packed, 4)?,
+        _ => return None,
+    };
+    let pairs = (0..count / 2).map(|_| Some((take_string(&mut packed)?, take_string(&mut packed)?)));
+    pairs.collect::<Option<_>>().filter(|_| count > 0 && count % 2 == 0 && packed.is_empty())
+}
+
+fn take_string<'a>(packed: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = match *packed.split_off_first()? {
+        tag @ 0xa0..=0xbf => usize::from(tag & 0x1f),
+        0xd9 => take_length(packed, 1)?,
+        0xda => take_length(packed, 2)?,
+        0xdb => take_length(packed, 4)?,
+        _ => return None,
+    };
+    packed.split_off(..length)
+}
+
+fn take_length(packed: &mut &[u8], bytes: usize) -> Option<usize> {
+    Some(packed.split_off(..bytes)?.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)))
+}

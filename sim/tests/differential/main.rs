@@ -20,6 +20,7 @@ mod runner;
 mod server;
 mod shrink;
 mod subject;
+mod valkey9;
 mod wire;
 
 use std::env;
@@ -53,8 +54,8 @@ fn the_model_is_like_redis_7_0() {
 }
 
 #[test]
-fn the_model_is_like_valkey_8_1() {
-    check(Kind::Valkey81);
+fn the_model_is_like_valkey_9_1() {
+    check(Kind::Valkey91);
 }
 
 /// What the comparison would not notice proves nothing by its silence.

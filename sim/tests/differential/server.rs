@@ -22,18 +22,18 @@ const GLANCE: Duration = Duration::from_millis(50);
 pub(crate) enum Kind {
     Redis62,
     Redis70,
-    Valkey81,
+    Valkey91,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 3] = [Self::Redis62, Self::Redis70, Self::Valkey81];
+    pub(crate) const ALL: [Self; 3] = [Self::Redis62, Self::Redis70, Self::Valkey91];
 
     /// As people call it.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Redis62 => "Redis 6.2",
             Self::Redis70 => "Redis 7.0",
-            Self::Valkey81 => "Valkey 8.1",
+            Self::Valkey91 => "Valkey 9.1",
         }
     }
 
@@ -42,15 +42,22 @@ impl Kind {
         match self {
             Self::Redis62 => "Redis server v=6.2.",
             Self::Redis70 => "Redis server v=7.0.",
-            Self::Valkey81 => "Valkey server v=8.1.",
+            Self::Valkey91 => "Valkey server v=9.1.",
         }
     }
 
-    /// The executable: the first in `FLOTA_SERVERS`, one folder per server, or on the path that is of this version.
+    /// The three parts of the installed server's version number.
+    pub(crate) fn number(self) -> Option<[u32; 3]> {
+        let text = version_of(&self.find()?)?;
+        let number = text.split_once("v=")?.1.split(' ').next()?;
+        number.split('.').map(|part| part.parse().ok()).collect::<Option<Vec<u32>>>()?.try_into().ok()
+    }
+
+    /// The executable: the first in `FLOTA_SERVERS`, one installation prefix per server, or on the path that is of this version.
     pub(crate) fn find(self) -> Option<PathBuf> {
         let names = ["redis-server", "valkey-server"];
         let folders = env::var_os("FLOTA_SERVERS").and_then(|root| fs::read_dir(root).ok()).into_iter().flatten();
-        let mut folders: Vec<PathBuf> = folders.filter_map(|entry| Some(entry.ok()?.path())).collect();
+        let mut folders: Vec<PathBuf> = folders.filter_map(|entry| Some(entry.ok()?.path().join("bin"))).collect();
         folders.sort();
         folders.extend(env::var_os("PATH").iter().flat_map(env::split_paths));
         let files = folders.iter().flat_map(|folder| names.map(|name| folder.join(name)));

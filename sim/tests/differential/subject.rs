@@ -46,6 +46,8 @@ pub(crate) fn now_us() -> u64 {
 /// The model.
 pub(crate) struct Model {
     profile: Profile,
+    /// The version number of the real server, if that is Valkey 9.
+    valkey: Option<String>,
     broker: Broker,
     clients: Vec<ClientId>,
     next: u64,
@@ -53,20 +55,37 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn new(kind: Kind) -> Self {
+        // The patch level is that of the installed server.
+        let version = kind.number().unwrap_or_default();
+        let valkey = (kind == Kind::Valkey91).then(|| version.map(|part| part.to_string()).join("."));
         let profile = match kind {
-            Kind::Redis62 => Profile::redis_6_2(),
-            Kind::Redis70 => Profile::redis_7_0(),
-            Kind::Valkey81 => Profile::valkey_8_1(),
+            Kind::Redis62 => Profile { version, ..Profile::redis_6_2() },
+            Kind::Redis70 => Profile { version, ..Profile::redis_7_0() },
+            Kind::Valkey91 => Profile::valkey_8_1(),
         };
         // As the test starts its servers.
         let profile = Profile { appendonly: false, tick_us: 10_000, ..profile };
-        Self { broker: Broker::new(profile.clone(), &"0".repeat(40)), profile, clients: Vec::new(), next: 1 }
+        Self { broker: Broker::new(profile.clone(), &"0".repeat(40)), profile, valkey, clients: Vec::new(), next: 1 }
+    }
+
+    /// Asks a copy of the model, so that the question changes nothing.
+    fn needs_auth(&self, at_us: u64, connection: usize) -> bool {
+        let mut out = Vec::new();
+        self.broker.clone().execute(ServerTime(at_us), self.clients[connection], &["PING".into()], &mut out);
+        matches!(&*out, [Out::Reply(_, Value::Error(text))] if text.starts_with("NOAUTH"))
     }
 
     fn sent(&mut self, out: Vec<Out>) -> Vec<Sent> {
         let at = |client: ClientId| self.clients.iter().position(|known| *known == client).expect("a known client");
         let sent = out.into_iter().map(|out| match out {
-            Out::Reply(client, value) => Sent::Reply(at(client), on_the_wire(&value, self.broker.resp(client))),
+            Out::Reply(client, value) => {
+                let wire = on_the_wire(&value, self.broker.resp(client));
+                let wire = match &self.valkey {
+                    Some(version) => crate::valkey9::translate(wire, version),
+                    None => wire,
+                };
+                Sent::Reply(at(client), wire)
+            }
             Out::Close(client) => Sent::Close(at(client)),
         });
         sent.collect()
@@ -113,7 +132,12 @@ impl Subject for Model {
     fn execute(&mut self, at_us: u64, connection: usize, args: &[Bytes]) -> Vec<Sent> {
         let mut out = Vec::new();
         self.broker.execute(ServerTime(at_us), self.clients[connection], args, &mut out);
-        self.sent(out)
+        let mut sent = self.sent(out);
+        if let (Some(_), Some(command), [Sent::Reply(_, Wire::Error(text))]) = (&self.valkey, args.first(), &mut *sent)
+        {
+            crate::valkey9::translate_refusal(text, command, || self.needs_auth(at_us, connection));
+        }
+        sent
     }
 
     fn wait(&mut self, at_us: u64, _: usize) -> Vec<Sent> {

@@ -78,6 +78,7 @@ pub(crate) struct Facts {
     pub(crate) version: String,
     pub(crate) replica: bool,
     pub(crate) loading: bool,
+    pub(crate) cluster: bool,
     /// The eviction policy, where memory is limited and the policy can remove messages.
     pub(crate) evicts: Option<String>,
     /// Server time less local monotonic time, in milliseconds, as of the handshake.
@@ -368,6 +369,7 @@ pub(crate) fn read_info(info: &str, facts: &mut Facts) {
             "redis_version" => facts.version = value.into(),
             "role" => facts.replica = value == "slave",
             "loading" => facts.loading = value == "1",
+            "cluster_enabled" => facts.cluster = value == "1",
             "uptime_in_seconds" => facts.uptime_s = value.parse().unwrap_or(0),
             "aof_enabled" => facts.logs = value == "1",
             "rdb_last_save_time" => facts.saved_s = value.parse().ok(),
@@ -397,9 +399,23 @@ pub(crate) fn risks(facts: &Facts) -> [Option<String>; 2] {
     [evicts, forgets]
 }
 
+const CLUSTER_MODE: &str = "the server runs in cluster mode, which is not supported; set cluster-enabled no";
+
+/// Why a server cannot be used in the `mode` that its `HELLO` reply reports.
+pub(crate) fn unsupported_mode(mode: &str) -> Option<&'static str> {
+    match mode {
+        "cluster" => Some(CLUSTER_MODE),
+        "sentinel" => Some("the server is a Sentinel, which stores no messages; use the address of the primary"),
+        _ => None,
+    }
+}
+
 /// Why a server that answered the handshake still cannot be used.
 pub(crate) fn objection(facts: &Facts) -> Option<Unready> {
     let no = |reason, detail: String| Some(Unready { reason, detail });
+    if facts.cluster {
+        return no(UnreadyReason::NotRedis, CLUSTER_MODE.into());
+    }
     if facts.loading {
         return no(UnreadyReason::Loading, "the server is loading its data".into());
     }

@@ -140,8 +140,10 @@ conversations! {
     grown
     grown_for_consumers
     handshake
+    handshake_cluster
     handshake_old_server
     handshake_refused
+    handshake_renamed
     keys_departed
     keys_move
     keys_parked

@@ -8,11 +8,11 @@ use alloc::string::{String, ToString};
 
 use super::{Links, State};
 use crate::command::Command;
-use crate::conn::{Lane, Phase, objection, read_info};
+use crate::conn::{Lane, Phase, objection, read_info, unsupported_mode};
 use crate::effect::{Cx, Effect, Own, Route};
 use crate::id::ConnId;
 use crate::output::UnreadyReason;
-use crate::reply::{ErrorClass, Reply};
+use crate::reply::{ErrorClass, Reply, View};
 
 impl Links {
     /// An answer to a command that the connection sent for itself.
@@ -54,6 +54,10 @@ impl Links {
 
     fn on_hello(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Reply::Error(error) = reply else {
+            // Checked here because the next round trip writes the store id.
+            if let Some(detail) = reply.view().value_of(b"mode").and_then(View::as_str).and_then(unsupported_mode) {
+                return self.fail(id, UnreadyReason::NotRedis, detail, cx);
+            }
             self.conns.get_mut(id).into_iter().for_each(|conn| conn.pushes = true);
             return self.ask_facts(id, cx);
         };
@@ -88,7 +92,10 @@ impl Links {
     fn on_client_id(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         conn.client = reply.view().as_int();
-        if let (Lane::Reader(_), Reply::Error(error)) = (conn.lane, reply) {
+        // Without a client id, blocked reads cannot be woken and end at their timeout.
+        if let (Lane::Reader(_), Reply::Error(error)) = (conn.lane, reply)
+            && !is_unavailable(error.class())
+        {
             self.fail(id, refusal_reason(error.class()), error.text(), cx);
         }
     }
@@ -97,7 +104,7 @@ impl Links {
         match reply {
             Reply::Error(error) => match error.class() {
                 // Without INFO no restart is ever noticed by it; everything else works.
-                ErrorClass::NoPerm => {}
+                class if is_unavailable(class) => {}
                 class => self.fail(id, refusal_reason(class), error.text(), cx),
             },
             other => {
@@ -183,7 +190,7 @@ impl Links {
         let Some(link) = self.links.get(broker) else { return };
         if let Reply::Error(error) = reply {
             // It will never say. But it has answered, on the connection that it has had all the time.
-            if error.class() == ErrorClass::NoPerm {
+            if is_unavailable(error.class()) {
                 self.identity_answer(broker, true, cx);
             }
             // No answer to the question: a script may be running. The deadline decides.
@@ -196,6 +203,11 @@ impl Links {
         let same = facts.run_id == link.facts.run_id;
         self.identity_answer(broker, same, cx);
     }
+}
+
+/// Whether the operator has forbidden, renamed or removed the command.
+fn is_unavailable(class: ErrorClass) -> bool {
+    matches!(class, ErrorClass::NoPerm | ErrorClass::UnknownCommand)
 }
 
 /// What an error in the handshake says about the server.

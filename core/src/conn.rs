@@ -41,6 +41,20 @@ pub(crate) enum Phase {
     Ready,
 }
 
+/// How far the driver has come with a dial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver reports stages"))]
+pub(crate) enum DialStage {
+    /// The host name is being looked up. This time does not count towards `Timing::connect`.
+    Resolving,
+    Connecting,
+    /// The TCP connection is open and uses TLS.
+    Tls,
+}
+
+/// The limit for a lookup. The system resolver waits 5 s for each name server that is down.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// A connection, from the dial to the close.
 #[derive(Debug)]
 pub(crate) struct Conn {
@@ -62,6 +76,7 @@ pub(crate) struct Conn {
     /// A part of the next command has left, and the rest has not.
     begun: bool,
     dialled: Mono,
+    stage: DialStage,
     /// The last command on a silent line, or reply, or part of either.
     progress: Mono,
     /// When the next reply is due, if there is reason to believe that the line is dead.
@@ -129,6 +144,7 @@ impl Conn {
             accepted: 0,
             begun: false,
             dialled: now,
+            stage: DialStage::Connecting,
             progress: now,
             doubt: None,
         }
@@ -241,6 +257,17 @@ impl Conn {
         self.dialled
     }
 
+    pub(crate) fn stage(&self) -> DialStage {
+        self.stage
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn set_stage(&mut self, stage: DialStage, now: Mono) {
+        if core::mem::replace(&mut self.stage, stage) == DialStage::Resolving {
+            self.dialled = now;
+        }
+    }
+
     /// When the line has been silent for too long: before the handshake is done, with an answer outstanding, or idle.
     pub(crate) fn deadline(&self, timing: &Timing) -> Mono {
         let usual = match (self.phase, self.slots.front()) {
@@ -249,6 +276,7 @@ impl Conn {
                 self.progress + Duration::from_millis(u64::from(slot.block_ms)) + timing.block_margin
             }
             (Phase::Ready, Some(_)) | (Phase::ExpectProof, _) => self.progress + timing.response,
+            (Phase::ExpectConnect, _) if self.stage == DialStage::Resolving => self.dialled + LOOKUP_TIMEOUT,
             (Phase::ExpectConnect | Phase::ExpectHello | Phase::ExpectFacts, _) => self.dialled + timing.connect,
         };
         self.doubt.map_or(usual, |doubt| doubt.min(usual))

@@ -183,6 +183,7 @@ pub(crate) enum Own {
     Hello,
     Auth,
     SetName,
+    Select,
     ClientId,
     Info,
     Ping,

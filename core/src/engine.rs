@@ -2,6 +2,7 @@
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
+mod access;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use core::time::Duration;
 #[doc(hidden)]
 pub use audit::Footprint;
 
+use crate::access::AccessTable;
 use crate::announce::Guid;
 use crate::announcer::Announcer;
 use crate::broadcast::Broadcasts;
@@ -70,6 +72,7 @@ pub struct Incarnation(pub u64);
 pub struct Engine {
     config: Config,
     key_prefix: Option<Arc<str>>,
+    access: AccessTable,
     now: Now,
     timers: Timers<Timer>,
     out: VecDeque<Output>,
@@ -153,6 +156,7 @@ impl Engine {
     fn build(options: Options, who: Incarnation, seed: Seed, now: Now) -> Result<Self, ConfigError> {
         let stalls = Stalls::new(options.settings().stall_after);
         let namespace = options.settings().namespace.as_deref().map(Namespace::new).transpose()?;
+        let access = options.settings().access.clone();
         let config = options.into_config();
         config.validate()?;
         let service = config.service.as_deref().unwrap_or("flota");
@@ -185,6 +189,7 @@ impl Engine {
             life: Life::Running,
             unflushed: false,
             timers,
+            access,
             config,
         };
         engine.with(now, |engine, _| {

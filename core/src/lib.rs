@@ -98,6 +98,7 @@ extern crate alloc;
 #[cfg(any(feature = "std", test))]
 extern crate std;
 
+mod access;
 pub mod announce;
 mod announcer;
 #[cfg(any(test, feature = "mutants"))]

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use crate::access::AccessTable;
 use crate::config::Config;
 
 /// All settings of an engine or client.
@@ -28,6 +29,7 @@ pub struct Options {
 pub(crate) struct Settings {
     pub(crate) stall_after: Duration,
     pub(crate) namespace: Option<alloc::string::String>,
+    pub(crate) access: AccessTable,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
 }
@@ -38,6 +40,7 @@ impl Options {
         let settings = Settings {
             stall_after: Duration::from_secs(5),
             namespace: None,
+            access: AccessTable::default(),
             #[cfg(feature = "std")]
             tracing: true,
         };

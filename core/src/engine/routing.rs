@@ -74,8 +74,9 @@ impl Engine {
             }
             Effect::Moved(broker) => {
                 let Some(to) = self.fleet.address(broker).cloned() else { return };
+                let access = self.access_of(&to);
                 let (links, mut cx) = self.lend_links();
-                links.move_to(broker, to, &mut cx);
+                links.move_to(broker, to, access, &mut cx);
             }
             Effect::Restarted(broker) => {
                 let (links, mut cx) = self.lend_links();
@@ -111,8 +112,9 @@ impl Engine {
                 }
             }
             Effect::ReaderReady { sub: SubId::BELLS, broker, pushes } => {
+                let database = self.links.database(broker);
                 let (lists, mut cx) = self.lend_lists();
-                lists.on_bell_ready(broker, pushes, &mut cx);
+                lists.on_bell_ready(broker, pushes, database, &mut cx);
             }
             // It is opened again, and until then everything is asked for by time.
             Effect::ReaderLost { sub: SubId::BELLS, .. } => {}
@@ -173,8 +175,9 @@ impl Engine {
         let Some(endpoint) = self.fleet.address(broker).cloned() else { return };
         let (placement, cx) = self.lend_placement();
         placement.join(broker, &endpoint.to_string(), &cx);
+        let access = self.access_of(&endpoint);
         let (links, mut cx) = self.lend_links();
-        links.open(broker, endpoint, &mut cx);
+        links.open(broker, endpoint, access, &mut cx);
     }
 
     fn on_forget(&mut self, broker: BrokerId) {

@@ -1,13 +1,16 @@
 //! The handshake: from the first byte on a connection to "this can be used".
 //!
 //! `HELLO 3 [AUTH …] SETNAME …` first, in one round trip; where the server does not know it, `AUTH` and
-//! `CLIENT SETNAME` and RESP2. Then, in a second round trip, everything worth knowing: who it is, which data it has,
+//! `CLIENT SETNAME` and RESP2. `SELECT` follows if the broker has a database number.
+//! Then, in one more round trip, everything worth knowing: who it is, which data it has,
 //! whether it takes writes. `PING` comes last, because `HELLO` succeeds while a server is still loading.
 
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 
 use super::{Links, State};
 use crate::command::Command;
+use crate::config::Credentials;
 use crate::conn::{Lane, Phase, objection, read_info, unsupported_mode};
 use crate::effect::{Cx, Effect, Own, Route};
 use crate::id::ConnId;
@@ -21,11 +24,12 @@ impl Links {
             Own::Hello => self.on_hello(id, reply, cx),
             Own::Auth => {
                 if let Reply::Error(error) = reply {
-                    self.fail(id, refusal_reason(error.class()), error.text(), cx);
+                    self.fail(id, refusal_reason(error.class()), without_arguments(error.text()), cx);
                 }
             }
             // A server that refuses a name still serves.
-            Own::SetName => self.ask_facts(id, cx),
+            Own::SetName => self.select_database(id, cx),
+            Own::Select => self.on_selected(id, reply, cx),
             Own::ClientId => self.on_client_id(id, reply, cx),
             Own::Info => {
                 self.on_info(id, reply, cx);
@@ -59,25 +63,48 @@ impl Links {
                 return self.fail(id, UnreadyReason::NotRedis, detail, cx);
             }
             self.conns.get_mut(id).into_iter().for_each(|conn| conn.pushes = true);
-            return self.ask_facts(id, cx);
+            return self.select_database(id, cx);
         };
         match error.class() {
             ErrorClass::UnknownCommand | ErrorClass::NoProto => {
-                if let Some(credentials) = cx.config.credentials.clone() {
+                if let Some(credentials) = self.credentials(id, cx) {
                     self.emit(id, Command::Auth(credentials), Route::Own(Own::Auth), cx);
                 }
                 let name = self.name_of(id);
                 self.emit(id, Command::SetName(name), Route::Own(Own::SetName), cx);
             }
-            class => self.fail(id, refusal_reason(class), error.text(), cx),
+            class => self.fail(id, refusal_reason(class), without_arguments(error.text()), cx),
         }
     }
 
-    /// The second round trip. A read connection needs only its client id and the run id.
-    fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+    pub(super) fn credentials(&self, id: ConnId, cx: &Cx<'_>) -> Option<Arc<Credentials>> {
+        self.links.get(self.conns.get(id)?.broker)?.access.credentials(cx.config.credentials.as_ref())
+    }
+
+    /// `SELECT` has a round trip of its own: if it failed, pipelined commands would write to database 0.
+    fn select_database(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         conn.enter(Phase::ExpectFacts, cx.now.mono);
-        let lane = conn.lane;
+        let broker = conn.broker;
+        match self.database(broker) {
+            0 => self.ask_facts(id, cx),
+            database => {
+                let select = Command::Raw(["SELECT".into(), database.to_string().into()].into());
+                self.emit(id, select, Route::Own(Own::Select), cx);
+            }
+        }
+    }
+
+    fn on_selected(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Reply::Error(error) = reply else { return self.ask_facts(id, cx) };
+        let database = self.conns.get(id).map_or(0, |conn| self.database(conn.broker));
+        let detail = alloc::format!("cannot select database {database}: {error}");
+        self.fail(id, refusal_reason(error.class()), &detail, cx);
+    }
+
+    /// The last round trip. A read connection needs only its client id and the run id.
+    fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        let Some(lane) = self.conns.get(id).map(|conn| conn.lane) else { return };
         self.emit(id, Command::ClientId, Route::Own(Own::ClientId), cx);
         self.emit(id, Command::Info, Route::Own(Own::Info), cx);
         if lane == Lane::Command {
@@ -203,6 +230,11 @@ impl Links {
         let same = facts.run_id == link.facts.run_id;
         self.identity_answer(broker, same, cx);
     }
+}
+
+/// A server that does not know a command quotes its arguments, which may include the password.
+fn without_arguments(error: &str) -> &str {
+    error.split_once(", with args beginning with").map_or(error, |(start, _)| start)
 }
 
 /// Whether the operator has forbidden, renamed or removed the command.

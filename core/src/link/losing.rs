@@ -60,6 +60,7 @@ impl Links {
         let timed_out = self.conns.get(id).filter(|_| why.reason == UnreadyReason::Timeout);
         let since = timed_out.map_or(now, |conn| conn.silent_since().min(now));
         let Some((broker, lane, client, phase)) = self.bury(id, cx) else { return };
+        self.auth_failed |= why.reason == UnreadyReason::Auth;
         let sub = if let Lane::Reader(sub) = lane { Some(sub) } else { None };
         cx.effect(Effect::ConnectionFailed { broker, sub, why: why.clone().into(), since });
         let Some(link) = self.links.get_mut(broker) else { return };

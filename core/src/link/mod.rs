@@ -6,6 +6,7 @@
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod backoff;
+mod dialling;
 mod handshake;
 mod losing;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use core::time::Duration;
 use backoff::Backoff;
 pub(crate) use handshake::{client_name, parse_reader_name, reader_name};
 
+use crate::access::Access;
 use crate::broadcast::Question;
 use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
@@ -45,12 +47,15 @@ pub(crate) struct Links {
     rng: Rng,
     client_name: Arc<str>,
     namespace: Option<Namespace>,
+    /// A broker has rejected credentials since the driver last asked.
+    auth_failed: bool,
 }
 
 /// The connections to one broker.
 #[derive(Debug)]
 struct Link {
     endpoint: Endpoint,
+    access: Access,
     command: Option<ConnId>,
     state: State,
     readers: Vec<Reader>,
@@ -109,6 +114,7 @@ impl Links {
             rng: Rng::new(seed, Purpose::Backoff),
             client_name,
             namespace: None,
+            auth_failed: false,
         }
     }
 
@@ -118,9 +124,10 @@ impl Links {
     }
 
     /// Connects to a new member.
-    pub(crate) fn open(&mut self, broker: BrokerId, endpoint: Endpoint, cx: &mut Cx<'_>) {
+    pub(crate) fn open(&mut self, broker: BrokerId, endpoint: Endpoint, access: Access, cx: &mut Cx<'_>) {
         let link = Link {
             endpoint,
+            access,
             command: None,
             state: State::Down,
             readers: Vec::new(),
@@ -139,9 +146,10 @@ impl Links {
     }
 
     /// Dials another address of the same member, from the start.
-    pub(crate) fn move_to(&mut self, broker: BrokerId, endpoint: Endpoint, cx: &mut Cx<'_>) {
+    pub(crate) fn move_to(&mut self, broker: BrokerId, endpoint: Endpoint, access: Access, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         link.endpoint = endpoint;
+        link.access = access;
         self.restart(broker, cx);
     }
 
@@ -155,6 +163,11 @@ impl Links {
             return;
         }
         link.hurried = Some(now);
+        self.redial(broker, cx);
+    }
+
+    fn redial(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        let Some(link) = self.links.get(broker) else { return };
         let mut waiting = Vec::new();
         if link.command.is_none() {
             waiting.push((link.timer, Lane::Command));
@@ -369,16 +382,15 @@ impl Links {
     }
 
     pub(crate) fn on_closed(&mut self, id: ConnId, why: &Closed, cx: &mut Cx<'_>) {
-        if !self.conns.contains(id) {
-            return stale(cx);
-        }
+        let Some(conn) = self.conns.get(id) else { return stale(cx) };
+        let detail = dialling::closed_detail(conn, why);
         let reason = match why.reason {
             ClosedReason::Refused | ClosedReason::Unresolved => UnreadyReason::Refused,
             ClosedReason::Tls => UnreadyReason::Tls,
             ClosedReason::Protocol => UnreadyReason::NotRedis,
             ClosedReason::Eof | ClosedReason::Io | ClosedReason::Hangup => UnreadyReason::Closed,
         };
-        self.lose(id, Unready { reason, detail: why.detail.clone() }, cx);
+        self.lose(id, Unready { reason, detail }, cx);
     }
 
     // ---- timers ----
@@ -400,7 +412,10 @@ impl Links {
                     cx.timers.disarm(conn.timer);
                 }
             }
-            (Phase::ExpectConnect, _) => self.fail(id, UnreadyReason::Timeout, "no connection within the deadline", cx),
+            (Phase::ExpectConnect, _) => {
+                let detail = dialling::timeout_detail(conn.stage());
+                self.fail(id, UnreadyReason::Timeout, detail, cx);
+            }
             (Phase::ExpectHello | Phase::ExpectFacts, _) => {
                 self.fail(
                     id,
@@ -580,7 +595,7 @@ impl Links {
     }
 
     fn hello(&self, id: ConnId, cx: &Cx<'_>) -> Command {
-        let hello = crate::command::Hello { credentials: cx.config.credentials.clone(), name: self.name_of(id) };
+        let hello = crate::command::Hello { credentials: self.credentials(id, cx), name: self.name_of(id) };
         Command::Hello(hello.into())
     }
 

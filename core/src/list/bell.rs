@@ -17,8 +17,6 @@ use crate::reply::{Reply, View};
 
 /// What an operator has set. It is only ever read.
 pub(super) const SETTING: &str = "notify-keyspace-events";
-/// Where the keys are named.
-const EXPIRED: &str = "__keyevent@0__:expired";
 
 /// The connections on which servers tell.
 #[derive(Debug)]
@@ -56,9 +54,9 @@ impl Bells {
 
 impl Lists {
     /// The connection is there. Without pushes a server could say nothing unasked.
-    pub(crate) fn on_bell_ready(&self, broker: BrokerId, pushes: bool, cx: &mut Cx<'_>) {
+    pub(crate) fn on_bell_ready(&self, broker: BrokerId, pushes: bool, database: u32, cx: &mut Cx<'_>) {
         if pushes {
-            let command = raw(&["SUBSCRIBE", EXPIRED]);
+            let command = raw(&["SUBSCRIBE", &alloc::format!("__keyevent@{database}__:expired")]);
             cx.effect(Effect::ReaderCommand { sub: SubId::BELLS, broker, command, route: Route::Discard });
         }
     }

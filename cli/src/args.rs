@@ -136,7 +136,8 @@ impl Command {
             Self::Topic(TopicArgs { command: TopicCommand::Retain(args) }) => args.json,
             Self::Dlq(args) => match &args.command {
                 DlqCommand::List(args) => args.of.json,
-                DlqCommand::Show(args) | DlqCommand::Drop(args) => args.of.json,
+                DlqCommand::Show(args) => args.of.json,
+                DlqCommand::Drop(args) => args.which.of.json,
                 DlqCommand::Replay(args) => args.which.of.json,
             },
             Self::Drain(args) => args.json,

@@ -6,7 +6,8 @@ use serde::Serialize;
 use crate::args::ClearArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
-use crate::output::{self, count};
+use crate::loss::Loss;
+use crate::output::{self, count, total};
 use crate::partial::Marked;
 use crate::push::list;
 
@@ -27,6 +28,8 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
         list: &'a str,
         length: u64,
         scheduled: u64,
+        #[serde(flatten)]
+        loss: Loss,
     }
     let name = &args.of.list;
     let failed = |why| Failure::new("clear", format!("cannot clear {name}: {why}"));
@@ -35,6 +38,16 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
     // What somebody has in hand stays there.
     let (length, scheduled) = queues.first().map_or((0, 0), |queue| (queue.lag, queue.scheduled));
     let what = format!("{} and {} put aside for later", count(length, "message"), count(scheduled, "message"));
+    let loss = Loss::exactly(total([length, scheduled]), args.dry_run);
+    let summary = Cleared { list: name, length, scheduled, loss };
+    if args.dry_run {
+        if args.json {
+            marked.json(&summary)?;
+        } else {
+            output::line(&format!("dry run: {what} would be deleted from {name} ({})", loss.text()))?;
+        }
+        return marked.end_read(args.json);
+    }
     if !args.yes {
         return Err(Failure::usage(format!("this would delete {what} from {name}")).hint("add --yes to do it"));
     }
@@ -44,9 +57,9 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
         Err(why) => return Err(failed(why)),
     };
     if args.json {
-        marked.json(&Cleared { list: name, length, scheduled })?;
+        marked.json(&summary)?;
     } else {
-        output::line(&format!("{what} deleted from {name}"))?;
+        output::line(&format!("{what} deleted from {name} ({})", loss.text()))?;
     }
     marked.require_all()?;
     cleared.map_err(failed)

@@ -17,7 +17,8 @@ use crate::partial::Marked;
 pub(crate) async fn run(args: &DlqArgs) -> Outcome {
     match &args.command {
         DlqCommand::List(_) => {}
-        DlqCommand::Show(which) | DlqCommand::Drop(which) => which.check()?,
+        DlqCommand::Show(which) => which.check()?,
+        DlqCommand::Drop(args) => args.which.check()?,
         DlqCommand::Replay(args) => args.which.check()?,
     }
     interruptible(async {
@@ -28,8 +29,10 @@ pub(crate) async fn run(args: &DlqArgs) -> Outcome {
         let outcome = match &args.command {
             DlqCommand::List(args) => list(&mut marked, args).await.and_then(|()| marked.end_read(topic.json)),
             DlqCommand::Show(args) => show(&mut marked, args).await.and_then(|()| marked.end_read(topic.json)),
+            DlqCommand::Replay(args) if args.dry_run => dry_run(&mut marked, &args.which, "replayed").await,
+            DlqCommand::Drop(args) if args.dry_run => dry_run(&mut marked, &args.which, "dropped").await,
             DlqCommand::Replay(args) => replay(&mut marked, args).await,
-            DlqCommand::Drop(args) => drop_letters(&mut marked, args).await,
+            DlqCommand::Drop(args) => drop_letters(&mut marked, &args.which).await,
         };
         fleet.client.close(CLOSE).await?;
         outcome.map(|()| End::Done)
@@ -41,7 +44,8 @@ impl DlqCommand {
     fn topic(&self) -> &DlqTopicArgs {
         match self {
             Self::List(args) => &args.of,
-            Self::Show(args) | Self::Drop(args) => &args.of,
+            Self::Show(args) => &args.of,
+            Self::Drop(args) => &args.which.of,
             Self::Replay(args) => &args.which.of,
         }
     }
@@ -156,6 +160,27 @@ fn print_whole(letter: &DeadLetter) -> Result<(), Failure> {
     output::write(&[&*letter.body, b"\n\n"].concat())
 }
 
+/// Counts the selected dead letters. `result` is the JSON field of the real command: `replayed` or `dropped`.
+async fn dry_run(marked: &mut Marked, args: &DlqIdArgs, result: &str) -> Result<(), Failure> {
+    let mut selected = 0;
+    let add = |_: &mut Marked, _: &DeadLetter| {
+        selected += 1;
+        Ok(())
+    };
+    let unknown = look(marked, &args.of.topic, args.letters(), add).await?;
+    if args.of.json {
+        marked.json(&serde_json::json!({ result: selected, "gone": 0, "unknown": unknown, "dry_run": true }))?;
+    } else {
+        output::line(&format!(
+            "dry run: {} of {} would be {result}",
+            output::count(selected, "dead letter"),
+            args.of.topic
+        ))?;
+    }
+    marked.end_read(args.of.json)?;
+    all_known(args, &unknown)
+}
+
 async fn replay(marked: &mut Marked, args: &DlqReplayArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Summary<'a> {
@@ -190,7 +215,7 @@ async fn drop_letters(marked: &mut Marked, args: &DlqIdArgs) -> Result<(), Failu
     if args.of.json {
         marked.json(&Summary { dropped: done.done, gone: done.gone, unknown: &done.unknown })?;
     } else {
-        output::line(&format!("{} deleted{}", done.done, taken(done.gone)))?;
+        output::line(&format!("{} deleted{}", output::count(done.done, "unprocessed message"), taken(done.gone)))?;
     }
     all_swept(marked, args, &done)
 }

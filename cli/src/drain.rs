@@ -3,12 +3,13 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use flota_core::driver::{Admin, Drain, Drained, Left};
+use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Left};
 use serde::Serialize;
 
 use crate::args::DrainArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
+use crate::loss::Loss;
 use crate::output::{self, Cell, Style, Table, total, wall_ms};
 use crate::partial::at_least;
 
@@ -39,6 +40,11 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
             }
             return Ok(End::Done);
         }
+        if args.dry_run {
+            let preview = admin.preview_drain(address, &args.prefixes).await.map_err(fail)?;
+            fleet.client.close(CLOSE).await?;
+            return print_preview(args, &preview, &admin.take_coverage()).map(|()| End::Done);
+        }
         let drain = admin.drain(address).await.map_err(fail)?;
         let drain = args.prefixes.iter().fold(drain, Drain::with_prefix);
         let outcome = wait(args, &admin, &drain, fleet.client.namespace()).await;
@@ -58,7 +64,7 @@ struct Cancelled {
 #[derive(Serialize)]
 struct Look<'a> {
     at_ms: u64,
-    /// `draining`, and at last `empty` or `stuck`.
+    /// `draining`, and at last `empty` or `stuck`; or only `dry_run`.
     event: &'static str,
     address: String,
     messages: u64,
@@ -70,6 +76,8 @@ struct Look<'a> {
     left: Vec<Row<'a>>,
     /// The number of lists that are not recognized as queues.
     unrecognized: usize,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    dry_run: bool,
 }
 
 #[derive(Serialize)]
@@ -89,7 +97,7 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
         let begun = Instant::now();
         let now = drain.look().await.map_err(fail)?;
         let (took, coverage, unrecognized) = (begun.elapsed(), admin.take_coverage(), drain.unrecognized_keys());
-        let is_capped = now.left.iter().any(|left| coverage.lag_is_lower_bound(&left.topic, left.group.as_deref()));
+        let is_capped = is_capped(&now, &coverage);
         let step = if args.moves && !now.left.is_empty() { drain.move_idle().await.map_err(fail)? } else { 0 };
         moved = total([moved, step]);
         // Without CLIENT LIST, a falling count may be the only sign of a consumer.
@@ -119,6 +127,29 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
             _ => {}
         }
     }
+}
+
+fn is_capped(now: &Drained, coverage: &Coverage) -> bool {
+    now.left.iter().any(|left| coverage.lag_is_lower_bound(&left.topic, left.group.as_deref()))
+}
+
+fn print_preview(args: &DrainArgs, preview: &DrainPreview, coverage: &Coverage) -> Result<(), Failure> {
+    let (now, is_capped) = (&preview.contents, is_capped(&preview.contents, coverage));
+    warn_unrecognized(args, &preview.unrecognized_keys);
+    if args.json {
+        return output::json(&look(args, "dry_run", now, 0, is_capped, preview.unrecognized_keys.len()));
+    }
+    if !now.left.is_empty() {
+        print_left(now)?;
+    }
+    let left = Loss::exactly(messages(now), true).lower_bound_if(is_capped).text();
+    let action = if args.moves { "moved or consumed" } else { "consumed" };
+    output::line(&format!("dry run: {left} on {} must be {action}; a drain deletes none of them", args.address))?;
+    if now.kept > 0 {
+        let kept = output::count(now.kept, "processed message");
+        output::line(&format!("{kept} kept by retention would be lost with the server"))?;
+    }
+    Ok(())
 }
 
 /// The time until the next look. On a broker with many topics, looks take at most a fifth of the time.
@@ -154,6 +185,7 @@ fn look<'a>(
         messages: messages(now),
         messages_is_lower_bound: is_capped,
         unrecognized,
+        dry_run: args.dry_run,
         moved,
         unheard_ms: u64::try_from(now.unheard.as_millis()).unwrap_or(u64::MAX),
         kept: now.kept,
@@ -191,25 +223,29 @@ fn finished(args: &DrainArgs, now: &Drained, moved: u64, namespace: Option<&str>
 
 fn stuck(args: &DrainArgs, now: &Drained, is_capped: bool) -> Failure {
     if !args.json {
-        let style = Style::for_stream(io::stdout().is_terminal());
-        let mut table = Table::new(&["TOPIC", "GROUP", "WHAT", "MESSAGES", "WHY"]);
-        for left in &now.left {
-            table.row(vec![
-                Cell::text(&left.topic),
-                Cell::text(left.group.as_deref().unwrap_or("-")),
-                Cell::text(left.kind),
-                Cell::number(left.messages),
-                Cell::text(why(left)),
-            ]);
-        }
         // A failure is told on standard error whatever becomes of this.
-        let _ = output::styled(&table.render(style));
+        let _ = print_left(now);
     }
     let failure = Failure::new(
         "not_empty",
         format!("{} messages are left on {}", at_least(messages(now), is_capped), args.address),
     );
     failure.hint("start consumers of these groups, or run it again with --move; --cancel puts the broker back into use")
+}
+
+fn print_left(now: &Drained) -> Result<(), Failure> {
+    let style = Style::for_stream(io::stdout().is_terminal());
+    let mut table = Table::new(&["TOPIC", "GROUP", "WHAT", "MESSAGES", "WHY"]);
+    for left in &now.left {
+        table.row(vec![
+            Cell::text(&left.topic),
+            Cell::text(left.group.as_deref().unwrap_or("-")),
+            Cell::text(left.kind),
+            Cell::number(left.messages),
+            Cell::text(why(left)),
+        ]);
+    }
+    output::styled(&table.render(style))
 }
 
 fn why(left: &Left) -> &'static str {

@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::args::{GroupArgs, GroupsArgs, GroupsCommand};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
+use crate::loss::{Loss, check_groups, counted};
 use crate::moment::utc;
 use crate::output::{self, Cell, Style, Table, ago};
 use crate::partial::{Marked, lag_cell};
@@ -21,6 +22,12 @@ pub(crate) async fn run(args: &GroupsArgs) -> Outcome {
         fleet.settled().await?;
         let mut marked = Marked::new(&fleet);
         let outcome = match (&args.command, &args.topic) {
+            (Some(GroupsCommand::Reset(reset)), _) if reset.dry_run => {
+                dry_run(&mut marked, &reset.of, Some(reset.to), reset.force).await
+            }
+            (Some(GroupsCommand::Delete(delete)), _) if delete.dry_run => {
+                dry_run(&mut marked, &delete.of, None, delete.force).await
+            }
             (Some(command), _) => {
                 change(&mut marked, command).await.and_then(|()| marked.end_propagated(command.group().json))
             }
@@ -188,6 +195,7 @@ async fn change(marked: &mut Marked, command: &GroupsCommand) -> Result<(), Fail
             turned(marked, topic, group, "live", said, *json)
         }
         GroupsCommand::Reset(args) => {
+            let loss = Loss::of(counted(admin.preview_reset(topic, group, args.to).await), false);
             let changes = admin.reset_group(topic, group, args.to, args.force).await;
             let changes = changes.map_err(|why| refused(&format!("reset {group}"), &why))?;
             let to = match args.to {
@@ -195,14 +203,36 @@ async fn change(marked: &mut Marked, command: &GroupsCommand) -> Result<(), Fail
                 Position::Now => "begins anew with what is sent from now on",
                 Position::At(_) => "begins anew at that time",
             };
-            changed(marked, topic, group, to, &changes, *json)
+            changed(marked, &args.of, &format!("{to}, skipping {}", loss.text()), &changes, loss)
         }
         GroupsCommand::Delete(args) => {
+            let loss = Loss::of(counted(admin.preview_reset(topic, group, Position::Now).await), false);
             let changes = admin.delete_group(topic, group, args.force).await;
             let changes = changes.map_err(|why| refused(&format!("delete {group}"), &why))?;
-            changed(marked, topic, group, "is deleted", &changes, *json)
+            changed(marked, &args.of, &format!("is deleted, leaving {}", loss.text()), &changes, loss)
         }
     }
+}
+
+/// Counts the messages that the group would lose by a reset `to` a position, or else by its deletion.
+async fn dry_run(marked: &mut Marked, args: &GroupArgs, to: Option<Position>, force: bool) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Preview<'a> {
+        topic: &'a str,
+        group: &'a str,
+        #[serde(flatten)]
+        loss: Loss,
+    }
+    let GroupArgs { topic, group, json, .. } = args;
+    check_groups(marked, topic, Some(group), force).await?;
+    let discarded = marked.admin.preview_reset(topic, group, to.unwrap_or(Position::Now)).await;
+    let loss = Loss::of(Some(discarded.map_err(|why| refused(&format!("count the backlog of {group}"), &why))?), true);
+    if *json {
+        return marked.json(&Preview { topic, group, loss });
+    }
+    let effect = if to.is_some() { "reset, skipping" } else { "deleted, leaving" };
+    output::line(&format!("dry run: {group} of {topic} would be {effect} {}", loss.text()))?;
+    marked.end_read(false)
 }
 
 fn turned(marked: &mut Marked, topic: &str, group: &str, state: &str, said: &str, json: bool) -> Result<(), Failure> {
@@ -221,17 +251,18 @@ fn turned(marked: &mut Marked, topic: &str, group: &str, state: &str, said: &str
 
 fn changed(
     marked: &mut Marked,
-    topic: &str,
-    group: &str,
+    args: &GroupArgs,
     said: &str,
     changes: &[GroupChange],
-    json: bool,
+    loss: Loss,
 ) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Changed<'a> {
         topic: &'a str,
         group: &'a str,
         brokers: Vec<Broker>,
+        #[serde(flatten)]
+        loss: Loss,
     }
     #[derive(Serialize)]
     struct Broker {
@@ -240,12 +271,13 @@ fn changed(
         pending: u64,
         retries: u64,
     }
-    if json {
+    let GroupArgs { topic, group, json, .. } = args;
+    if *json {
         let broker = |change: &GroupChange| {
             let &GroupChange { partitions, pending, retries, .. } = change;
             Broker { address: change.address.to_string(), partitions, pending, retries }
         };
-        return marked.json(&Changed { topic, group, brokers: changes.iter().map(broker).collect() });
+        return marked.json(&Changed { topic, group, brokers: changes.iter().map(broker).collect(), loss });
     }
     let mut table = Table::new(&["BROKER", "PARTITIONS", "PENDING FORGOTTEN", "RETRIES DROPPED"]);
     for change in changes {

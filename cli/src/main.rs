@@ -19,6 +19,7 @@ mod idle;
 mod input;
 mod interfaces;
 mod logs;
+mod loss;
 mod moment;
 mod output;
 mod partial;

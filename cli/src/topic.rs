@@ -1,21 +1,22 @@
 //! `flota topic`: changes of a topic.
 
-use std::collections::BTreeMap;
+mod delete;
 
-use flota_core::driver::Error;
+use flota_core::driver::{self, Admin, Discarded, Error};
+use flota_core::op::Retention;
 use serde::Serialize;
 
-use crate::args::{DeleteArgs, GrowArgs, RetainArgs, TopicArgs, TopicCommand};
+use crate::args::{GrowArgs, RetainArgs, TopicArgs, TopicCommand};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
-use crate::groups::refused;
-use crate::output::{self, count, total};
-use crate::partial::{Marked, at_least};
+use crate::loss::{Loss, counted};
+use crate::output::{self, count};
+use crate::partial::Marked;
 
 pub(crate) async fn run(args: &TopicArgs) -> Outcome {
     match &args.command {
         TopicCommand::Grow(args) => grow(args).await,
-        TopicCommand::Delete(args) => delete(args).await,
+        TopicCommand::Delete(args) => delete::run(args).await,
         TopicCommand::Retain(args) => retain(args).await,
     }
 }
@@ -72,87 +73,6 @@ async fn grow(args: &GrowArgs) -> Outcome {
     .await
 }
 
-async fn delete(args: &DeleteArgs) -> Outcome {
-    interruptible(async {
-        let fleet = Fleet::connect(&args.fleet).await?;
-        fleet.settled().await?;
-        let mut marked = Marked::new(&fleet);
-        warn_if_channel(&fleet, &args.topic).await;
-        let done = if args.yes {
-            remove(&mut marked, args).await.and_then(|()| marked.require_all())
-        } else {
-            Err(would_delete(&mut marked, &args.topic).await?)
-        };
-        fleet.client.close(CLOSE).await?;
-        done.map(|()| End::Done)
-    })
-    .await
-}
-
-/// `flota topics` lists channels too, so an operator may expect `topic delete` to free their memory.
-async fn warn_if_channel(fleet: &Fleet, name: &str) {
-    // Only a hint: a user without access to channels can still delete a topic.
-    if fleet.client.admin().allow_partial().channels(Some(name)).await.is_ok_and(|channels| !channels.is_empty()) {
-        let stream = flota_core::key::broadcast(name);
-        tracing::warn!("this command does not delete the channel {name}; run `DEL {}` on each broker", stream.as_str());
-    }
-}
-
-async fn remove(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {
-    #[derive(Serialize)]
-    struct Deleted<'a> {
-        topic: &'a str,
-        brokers: Vec<Keys>,
-    }
-    #[derive(Serialize)]
-    struct Keys {
-        address: String,
-        keys: u64,
-    }
-    let topic = &args.topic;
-    let deleted = marked.admin.delete_topic(topic, args.force).await;
-    let deleted = deleted.map_err(|why| refused(&format!("delete {topic}"), &why))?;
-    if args.json {
-        let brokers = deleted.iter().map(|(address, keys)| Keys { address: address.to_string(), keys: *keys });
-        return marked.json(&Deleted { topic, brokers: brokers.collect() });
-    }
-    let had = deleted.iter().filter(|(_, keys)| *keys > 0).count();
-    match had {
-        0 => output::line(&format!("no broker had anything of {topic}")),
-        1 => output::line(&format!("{topic} is deleted on the one broker that had it")),
-        _ => output::line(&format!("{topic} is deleted on {had} brokers")),
-    }
-}
-
-/// What would go: wrong usage, until it is said that it shall.
-async fn would_delete(marked: &mut Marked, topic: &str) -> Result<Failure, Failure> {
-    let reports = marked.admin.topics(Some(topic)).await;
-    let reports = reports.map_err(|why| refused(&format!("look at {topic}"), &why))?;
-    let Some(report) = reports.first() else {
-        return Ok(Failure::usage(format!("no broker that is ready has messages of {topic}"))
-            .hint("with --yes whatever else is left of it is deleted"));
-    };
-    let coverage = marked.update();
-    let mut unfinished: BTreeMap<&str, u64> = BTreeMap::new();
-    let partitions = report.brokers.iter().flat_map(|broker| &broker.partitions);
-    for group in partitions.flat_map(|partition| &partition.groups) {
-        let left = unfinished.entry(&group.group).or_default();
-        *left = total([*left, group.pending, group.lag, group.retrying]);
-    }
-    let brokers = u64::try_from(report.brokers.len()).unwrap_or(u64::MAX);
-    let parts = [(report.length, "message"), (report.scheduled, "scheduled message"), (report.dead, "dead letter")];
-    let failure = Failure::usage(format!("this would delete {topic} on {}", count(brokers, "broker")))
-        .detail(parts.map(|(number, what)| count(number, what)).join(", "));
-    let groups = unfinished.iter().map(|(group, left)| match left {
-        0 => format!("group {group}, which has finished all of them"),
-        left => format!(
-            "group {group}, which has {} yet to finish",
-            at_least(*left, coverage.lag_is_lower_bound(topic, Some(group)))
-        ),
-    });
-    Ok(groups.fold(failure, Failure::detail).hint("add --yes to delete all of it for good"))
-}
-
 #[derive(Serialize)]
 struct Retained<'a> {
     topic: &'a str,
@@ -160,6 +80,8 @@ struct Retained<'a> {
     brokers: Vec<String>,
     removed: u64,
     dropped: u64,
+    #[serde(flatten)]
+    loss: Loss,
 }
 
 #[derive(Serialize)]
@@ -193,22 +115,72 @@ async fn retain(args: &RetainArgs) -> Outcome {
             marked.end_read(args.json)?;
             return Ok(End::Done);
         };
-        let retained = admin.retain(topic, retention).await;
+        if args.dry_run {
+            let discarded = admin.preview_retain(topic, retention).await;
+            fleet.client.close(CLOSE).await?;
+            print_preview(&mut marked, args, retention, discarded.map_err(fail)?)?;
+            return Ok(End::Done);
+        }
+        let retained = retain_counting(admin, topic, retention).await;
         fleet.client.close(CLOSE).await?;
-        let retained = retained.map_err(fail)?;
+        let (retained, loss) = retained.map_err(fail)?;
         let (removed, dropped) = (retained.removed, retained.dropped);
         if args.json {
             let brokers = retained.brokers.iter().map(ToString::to_string).collect();
-            marked.json(&Retained { topic, retention: retention.to_string(), brokers, removed, dropped })?;
+            marked.json(&Retained { topic, retention: retention.to_string(), brokers, removed, dropped, loss })?;
         } else {
             let brokers = retained.brokers.len();
             output::line(&format!("{topic} keeps its messages {retention}; {brokers} brokers were told"))?;
-            output::line(&format!(
-                "{removed} messages were removed, {dropped} of them before their groups had handled them"
-            ))?;
+            output::line(&format!("removed {}, including {}", count(removed, "message"), loss.text()))?;
         }
         marked.end_propagated(args.json)?;
         Ok(End::Done)
     })
     .await
+}
+
+/// Sets the retention and counts the unprocessed messages that it deletes. The brokers' own count, `dropped`, is approximate
+/// and leaves out partitions without groups.
+async fn retain_counting(admin: &Admin, topic: &str, retention: Retention) -> Result<(driver::Retained, Loss), Error> {
+    let preview = async || {
+        if retention.has_cap() {
+            counted(admin.preview_retain(topic, retention).await)
+        } else {
+            Some(Discarded::default())
+        }
+    };
+    let before = preview().await;
+    let retained = admin.retain(topic, retention).await?;
+    let loss = match before.zip(preview().await) {
+        Some((before, after)) => {
+            let unprocessed = before.unprocessed.saturating_sub(after.unprocessed).min(retained.removed);
+            Loss::exactly(unprocessed, false).lower_bound_if(before.is_lower_bound)
+        }
+        None => Loss::unknown(),
+    };
+    Ok((retained, loss))
+}
+
+fn print_preview(
+    marked: &mut Marked,
+    args: &RetainArgs,
+    retention: Retention,
+    discarded: Discarded,
+) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Preview<'a> {
+        topic: &'a str,
+        retention: String,
+        removed: u64,
+        #[serde(flatten)]
+        loss: Loss,
+    }
+    let (topic, removed, loss) = (&args.topic, discarded.messages, Loss::of(Some(discarded), true));
+    if args.json {
+        return marked.json(&Preview { topic, retention: retention.to_string(), removed, loss });
+    }
+    let at_least = if discarded.is_lower_bound { "at least " } else { "" };
+    output::line(&format!("dry run: {topic} would keep its messages {retention}"))?;
+    output::line(&format!("this would remove {at_least}{}, including {}", count(removed, "message"), loss.text()))?;
+    marked.end_read(false)
 }

@@ -112,6 +112,9 @@ pub(crate) struct DrainArgs {
     /// Put it back into use
     #[arg(long, conflicts_with = "moves")]
     pub(crate) cancel: bool,
+    /// List the messages on the broker, without draining it or moving them
+    #[arg(long, conflicts_with = "cancel")]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Write JSON: a line for each look, the last one with how it ended

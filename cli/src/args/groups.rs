@@ -67,6 +67,9 @@ pub(crate) struct ResetArgs {
     /// Also while it has consumers
     #[arg(long)]
     pub(crate) force: bool,
+    /// Count the unprocessed messages that the group would lose, without changing it
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -76,6 +79,9 @@ pub(crate) struct GroupDeleteArgs {
     /// Also while it has consumers: they make it anew
     #[arg(long)]
     pub(crate) force: bool,
+    /// Count the unprocessed messages that the group would lose, without changing it
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 impl GroupsCommand {

@@ -24,7 +24,7 @@ pub(crate) enum DlqCommand {
     #[command(after_help = REPLAY_HELP)]
     Replay(DlqReplayArgs),
     /// Delete them for good
-    Drop(DlqIdArgs),
+    Drop(DlqDropArgs),
 }
 
 const REPLAY_HELP: &str = "\
@@ -96,4 +96,16 @@ pub(crate) struct DlqReplayArgs {
     /// At most so many a second; without it as fast as the brokers answer
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rate: Option<u32>,
+    /// Count the selected dead letters, without replaying them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DlqDropArgs {
+    #[command(flatten)]
+    pub(crate) which: DlqIdArgs,
+    /// Count the selected dead letters, without deleting them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

@@ -54,6 +54,9 @@ pub(crate) struct ClearArgs {
     /// Do it; without this it only says what it would delete
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Count the messages that would be deleted and exit 0 without deleting them, even with --yes
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     /// Write JSON
     #[arg(long)]
     pub(crate) json: bool,

@@ -54,6 +54,9 @@ pub(crate) struct DeleteArgs {
     /// Do it; without this it only says what it would delete
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Count the messages that would be deleted and exit 0 without deleting them, even with --yes
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     /// Also while it is being consumed: whoever uses it makes it anew
     #[arg(long)]
     pub(crate) force: bool,
@@ -100,6 +103,9 @@ pub(crate) struct RetainArgs {
     /// Nothing is removed
     #[arg(long)]
     pub(crate) forever: bool,
+    /// Count the messages that this retention would delete, without setting it
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Write JSON

@@ -13,6 +13,7 @@ mod decode;
 mod dev;
 mod dlq;
 mod drain;
+mod dry_run;
 mod exclusive;
 mod foreign;
 mod groups;

@@ -49,9 +49,9 @@ mod verdict;
 struct Embedding;
 
 pub use admin::{
-    Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Drain, Drained, GroupChange, GroupReport, GroupState,
-    GroupStatus, Grown, Left, LeftKind, Letters, Moment, PartitionReport, Position, Retained, Seen, Sweep, Swept, Tail,
-    TopicOnBroker, TopicReport,
+    Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
+    GroupReport, GroupState, GroupStatus, Grown, Left, LeftKind, Letters, Moment, PartitionReport, Position, Retained,
+    Seen, Sweep, Swept, Tail, TopicOnBroker, TopicReport,
 };
 pub use alarm::{Alarm, Timer};
 pub use broadcast::{Broadcast, KEPT, Listener, Overflow, Published};

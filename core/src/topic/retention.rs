@@ -98,6 +98,12 @@ impl Retention {
         self.max_len
     }
 
+    /// The greatest age that a message may reach.
+    #[cfg(feature = "std")]
+    pub(crate) const fn age_cap_ms(&self) -> Option<u64> {
+        self.max_age_ms
+    }
+
     /// Whether a message may go that somebody has not handled.
     #[must_use]
     pub const fn has_cap(&self) -> bool {

@@ -9,6 +9,7 @@
 mod container;
 mod inventory;
 mod moving;
+mod preview;
 mod queues;
 mod targets;
 
@@ -18,6 +19,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::inventory::{Inventory, Topic};
+pub use self::preview::DrainPreview;
 use self::targets::{History, Targets};
 use super::{Access, Admin, Broker, GroupReport, PartitionReport, lua, parse, words};
 use crate::config::Endpoint;
@@ -241,12 +243,16 @@ impl Drain {
             return Err(Error::NotDraining(self.address.clone()));
         };
         let known_for = Duration::from_millis(now_ms.saturating_sub(since));
-        let mut now = Drained { unheard: HEARD.saturating_sub(known_for), ..Drained::default() };
-        let inventory = Inventory::take(&broker, &self.prefixes, now_ms).await?;
+        self.contents(&broker, now_ms, HEARD.saturating_sub(known_for)).await
+    }
+
+    async fn contents(&self, broker: &Broker, now_ms: u64, unheard: Duration) -> Result<Drained, Error> {
+        let mut now = Drained { unheard, ..Drained::default() };
+        let inventory = Inventory::take(broker, &self.prefixes, now_ms).await?;
         for (name, topic) in &inventory.topics {
-            self.look_at(&broker, name, topic, now_ms, &mut now).await?;
+            self.look_at(broker, name, topic, now_ms, &mut now).await?;
         }
-        now.left.extend(inventory.queues.left(&broker, now_ms).await?);
+        now.left.extend(inventory.queues.left(broker, now_ms).await?);
         *self.unrecognized.lock() = inventory.queues.unrecognized;
         self.note_namespaces(inventory.namespaces.names().map(String::from).collect());
         Ok(now)

@@ -349,7 +349,7 @@ fn text_of(start: &StreamId) -> String {
 
 impl Position {
     /// The last entry that the group does not get, by a clock that shows `now_ms`.
-    fn start(self, now_ms: u64) -> StreamId {
+    pub(super) fn start(self, now_ms: u64) -> StreamId {
         match self {
             Self::Start => StreamId::MIN,
             Self::Now => StreamId { ms: now_ms, seq: u64::MAX },

@@ -89,7 +89,7 @@ impl Lint {
     /// Logs the total of each finding that occurred more often than it was reported.
     pub(super) fn summarize(&self) {
         for (finding, count) in self.counts.iter().filter(|(finding, count)| **count > finding.warnings()) {
-            tracing::warn!(code = finding.code(), "each of {count} lines in total {}", finding.text());
+            tracing::warn!(code = finding.code(), "{count} lines in total {}", finding.plural());
         }
     }
 }
@@ -111,6 +111,16 @@ impl Finding {
             Self::BareCr => "contains a CR without an LF",
             Self::BrokenJson => "looks like broken JSON",
             Self::Mixed => "is not JSON, although other lines are JSON objects",
+        }
+    }
+
+    fn plural(self) -> &'static str {
+        match self {
+            Self::Blank => "are blank",
+            Self::Utf16 => "look like UTF-16",
+            Self::InnerBom => "start with a byte order mark",
+            Self::BareCr => "contain a CR without an LF",
+            Self::BrokenJson | Self::Mixed => "look like broken JSON",
         }
     }
 

@@ -15,6 +15,7 @@ use crate::fleet::{CLOSE, Fleet, any_ready};
 use crate::moment::utc;
 use crate::output::{self, Style, one_line};
 use crate::signal::Signals;
+use crate::terminal::escape;
 
 /// How often brokers are asked while nothing comes: a person does not notice it, and neither do they.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
@@ -82,7 +83,7 @@ fn show(message: &Seen, args: &TailArgs) -> Result<(), Failure> {
     }
     if io::stdout().is_terminal() {
         let place = format!("{} {} p{}", utc(message.entry.ms), message.broker, message.partition);
-        let body = one_line(&String::from_utf8_lossy(&message.body));
+        let body = one_line(&escape(&message.body));
         return output::styled(&format!("{} {body}\n", Style::for_stream(true).dim(&place)));
     }
     output::write(&[&*message.body, b"\n"].concat())

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use crate::announce::EncodeError;
 use crate::mutant::Mutant;
+pub use crate::redact::redact;
 
 /// Where a server listens: an IP literal, or a host name that the adapter resolves at every dial.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,24 +42,65 @@ impl From<SocketAddr> for Endpoint {
     }
 }
 
+impl Endpoint {
+    /// The port.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        match self {
+            Self::Ip(address) => address.port(),
+            Self::Name(_, port) => *port,
+        }
+    }
+
+    /// The same host with another port.
+    #[must_use]
+    pub fn with_port(&self, port: u16) -> Self {
+        match self.clone() {
+            Self::Ip(mut address) => {
+                address.set_port(port);
+                Self::Ip(address)
+            }
+            Self::Name(host, _) => Self::Name(host, port),
+        }
+    }
+
+    /// Parses `HOST:PORT`, or a host alone, which gets port 6379.
+    pub(crate) fn with_default_port(text: &str) -> Option<Self> {
+        let has_port = text.contains(':') && !text.ends_with(']');
+        // A lone flag, such as the `-u` of a pasted `redis-cli` command, is no host.
+        let bare = || Self::parse(&alloc::format!("{text}:6379")).filter(|_| !text.starts_with('-'));
+        if has_port { Self::parse(text) } else { bare() }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return (address.port() != 0).then_some(Self::Ip(address));
+        }
+        let (host, port) = text.rsplit_once(':')?;
+        let port = port.parse().ok().filter(|port| *port != 0)?;
+        let is_name = host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_'));
+        let last_label = host.strip_suffix('.').unwrap_or(host).rsplit('.').next()?;
+        let is_bad_literal = last_label.bytes().all(|b| b.is_ascii_digit());
+        (is_name && !is_bad_literal).then(|| Self::Name(host.into(), port))
+    }
+}
+
 impl FromStr for Endpoint {
     type Err = ConfigError;
 
     /// `10.0.0.5:6379`, `[2001:db8::7]:6379` or `redis-1.internal:6379`.
     fn from_str(text: &str) -> Result<Self, ConfigError> {
-        if let Ok(address) = text.parse::<SocketAddr>() {
-            return if address.port() == 0 { Err(bad_broker(text)) } else { Ok(Self::Ip(address)) };
-        }
-        let (host, port) = text.rsplit_once(':').ok_or_else(|| bad_broker(text))?;
-        let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(|| bad_broker(text))?;
-        let name = !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
-        let literal = host.rsplit('.').next().is_some_and(|last| last.bytes().all(|b| b.is_ascii_digit()));
-        if name && !literal { Ok(Self::Name(host.into(), port)) } else { Err(bad_broker(text)) }
+        Self::parse(text).ok_or_else(|| bad_broker(text))
     }
 }
 
 fn bad_broker(text: &str) -> ConfigError {
-    ConfigError::new("brokers", text, "not HOST:PORT with a port from 1 to 65535")
+    let must = if text.contains("://") {
+        "expected HOST:PORT; connect to a URL with connect_url or Options::from_url"
+    } else {
+        "not HOST:PORT with a port from 1 to 65535"
+    };
+    ConfigError::new("brokers", &redact(text), must)
 }
 
 /// A network in CIDR notation: which announced addresses may be dialled.
@@ -207,13 +249,15 @@ impl Config {
         Self { discovery: Some(Discovery::default()), ..Self::default() }
     }
 
-    /// A fixed fleet: members that never expire.
+    /// A fixed fleet: members that never expire. A host without a port gets port 6379. For URLs, use
+    /// `Options::from_url`.
     ///
     /// # Errors
     ///
-    /// When an address is not `HOST:PORT`.
+    /// When an address is neither `HOST` nor `HOST:PORT`.
     pub fn brokers<T: AsRef<str>>(addresses: impl IntoIterator<Item = T>) -> Result<Self, ConfigError> {
-        let brokers = addresses.into_iter().map(|a| a.as_ref().parse()).collect::<Result<Vec<_>, _>>()?;
+        let parse = |text: &str| Endpoint::with_default_port(text).ok_or_else(|| bad_broker(text));
+        let brokers = addresses.into_iter().map(|address| parse(address.as_ref())).collect::<Result<Vec<_>, _>>()?;
         Ok(Self { brokers, ..Self::default() })
     }
 
@@ -288,7 +332,8 @@ pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(600);
 /// Every duration of the core, with the reason for its default.
 #[derive(Clone, Debug)]
 pub struct Timing {
-    /// From the dial to a finished handshake. Default 2 s: a broker on the same network answers in milliseconds.
+    /// From the dial to a finished handshake, including TLS. A slow DNS lookup does not count. Default 2 s: a broker on the
+    /// same network answers in milliseconds.
     pub connect: Duration,
     /// The longest a blocking read waits on the server. Default 2 s, so that a dead connection shows within three.
     pub block: Duration,

@@ -134,6 +134,7 @@ pub mod output;
 #[cfg(feature = "std")]
 pub mod parse;
 mod placement;
+mod redact;
 pub mod reply;
 pub mod rng;
 pub mod router;
@@ -146,7 +147,11 @@ mod subs;
 mod sync;
 pub mod time;
 pub mod timers;
+#[cfg(feature = "std")]
+pub mod tls;
 pub mod topic;
+#[cfg(feature = "std")]
+pub mod url;
 
 pub use engine::Engine;
 pub use output::Output;

@@ -1,7 +1,12 @@
 //! [`Options`]: a [`Config`] plus the settings that `Config` cannot hold.
 
+#[cfg(feature = "std")]
+mod connection;
+
 use core::time::Duration;
 
+#[cfg(feature = "std")]
+pub(crate) use self::connection::Connection;
 use crate::access::AccessTable;
 use crate::config::Config;
 
@@ -32,6 +37,8 @@ pub(crate) struct Settings {
     pub(crate) access: AccessTable,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
+    #[cfg(feature = "std")]
+    pub(crate) connection: Connection,
 }
 
 impl Options {
@@ -43,6 +50,8 @@ impl Options {
             access: AccessTable::default(),
             #[cfg(feature = "std")]
             tracing: true,
+            #[cfg(feature = "std")]
+            connection: Connection::default(),
         };
         Self { config, settings }
     }
@@ -66,6 +75,11 @@ impl Options {
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// The configuration, for changing timing, limits or placement after `from_url` or `from_env`.
+    pub fn config_mut(&mut self) -> &mut Config {
+        &mut self.config
     }
 
     pub(crate) fn settings(&self) -> &Settings {

@@ -1,4 +1,4 @@
-//! Parsers for durations and points in time as people type them. With the feature `std`.
+//! Parsers for durations, points in time and switches as people type them. With the feature `std`.
 //!
 //! The `flota` command reads its flags with these functions, so a service that uses them for its own settings accepts the
 //! same forms.
@@ -155,4 +155,14 @@ fn zone(time: &str) -> Option<(&str, i64)> {
 /// Parses a number of exactly `count` digits.
 fn digits(text: &str, count: usize) -> Option<i64> {
     if text.len() == count && text.bytes().all(|b| b.is_ascii_digit()) { text.parse().ok() } else { None }
+}
+
+/// Parses a switch: `1`, `true`, `yes` or `on`, and `0`, `false`, `no` or `off`, in any letter case.
+#[must_use]
+pub fn boolean(text: &str) -> Option<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "1" | "true" | "yes" | "on" => Some(true),
+        "0" | "false" | "no" | "off" => Some(false),
+        _ => None,
+    }
 }

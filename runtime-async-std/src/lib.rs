@@ -6,13 +6,14 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let fleet = flota_async_std::connect(flota_async_std::Config::from_env()?).await?;
+//! let fleet = flota_async_std::connect_with(flota_async_std::Options::from_env()?).await?;
 //! fleet.topic("orders").send("4 apples").await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Features: `serde` for bodies as JSON, `lists` for queues shared with `@imqueue/core`.
+//! Features: `serde` for bodies as JSON, `lists` for queues shared with `@imqueue/core`, `tls` for TLS with the ring
+//! crypto provider, `tls-no-provider` for TLS with the rustls provider that the application installs.
 
 mod net;
 
@@ -31,6 +32,22 @@ pub use net::AsyncIo;
 /// [`ConnectError`], which says what was attempted, what came of it, and what to do.
 pub async fn connect(config: Config) -> Result<Client, ConnectError> {
     connect_with(config).await
+}
+
+/// Connects to the brokers in a [URL](BrokerUrl), or in a comma-separated list of URLs.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let fleet = flota_async_std::connect_url("rediss://app:s3cret@cache.example.com:6380/0").await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+///
+/// As for [`connect`]. `rediss://` needs the feature `tls`.
+pub async fn connect_url(urls: &str) -> Result<Client, ConnectError> {
+    connect_with(Options::from_url(urls).map_err(ConnectError::Config)?).await
 }
 
 /// Like [`connect`], but accepts [`Options`] as well as a [`Config`].

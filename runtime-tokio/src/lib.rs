@@ -5,13 +5,14 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let fleet = flota_tokio::connect(flota_tokio::Config::from_env()?).await?;
+//! let fleet = flota_tokio::connect_with(flota_tokio::Options::from_env()?).await?;
 //! fleet.topic("orders").send("4 apples").await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Features: `serde` for bodies as JSON, `lists` for queues shared with `@imqueue/core`.
+//! Features: `serde` for bodies as JSON, `lists` for queues shared with `@imqueue/core`, `tls` for TLS with the ring
+//! crypto provider, `tls-no-provider` for TLS with the rustls provider that the application installs.
 
 mod net;
 
@@ -34,6 +35,22 @@ pub use net::Tokio;
 /// Outside of a tokio runtime, or in one whose I/O or time is not enabled.
 pub async fn connect(config: Config) -> Result<Client, ConnectError> {
     connect_with(config).await
+}
+
+/// Connects to the brokers in a [URL](BrokerUrl), or in a comma-separated list of URLs.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let fleet = flota_tokio::connect_url("rediss://app:s3cret@cache.example.com:6380/0").await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+///
+/// As for [`connect`]. `rediss://` needs the feature `tls`.
+pub async fn connect_url(urls: &str) -> Result<Client, ConnectError> {
+    connect_with(Options::from_url(urls).map_err(ConnectError::Config)?).await
 }
 
 /// Like [`connect`], but accepts [`Options`] as well as a [`Config`].

@@ -66,15 +66,22 @@ impl Authority {
     /// Like [`issue`](Self::issue), for a certificate that expired on 2020-01-02.
     #[must_use]
     pub fn issue_expired(&self, file: &str, names: &[&str]) -> Identity {
-        let mut params = params(file, names);
-        params.not_after = date_time_ymd(2020, 1, 2);
-        self.sign(file, &params)
+        self.sign(file, &expired(params(file, names)))
     }
 
     /// Writes a self-signed certificate that is marked as a CA, as `openssl req -x509` does by default.
     #[must_use]
     pub fn self_signed(&self, file: &str, names: &[&str]) -> Identity {
-        let mut params = params(file, names);
+        self.sign_itself(file, params(file, names))
+    }
+
+    /// Like [`self_signed`](Self::self_signed), for a certificate that expired on 2020-01-02.
+    #[must_use]
+    pub fn self_signed_expired(&self, file: &str, names: &[&str]) -> Identity {
+        self.sign_itself(file, expired(params(file, names)))
+    }
+
+    fn sign_itself(&self, file: &str, mut params: CertificateParams) -> Identity {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         self.write(file, &params.self_signed(&key).unwrap().pem(), &key)
@@ -111,5 +118,10 @@ impl Drop for Authority {
 fn params(common_name: &str, names: &[&str]) -> CertificateParams {
     let mut params = CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
     params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+}
+
+fn expired(mut params: CertificateParams) -> CertificateParams {
+    params.not_after = date_time_ymd(2020, 1, 2);
     params
 }

@@ -1,96 +1,169 @@
-//! A configuration from the environment: the same variables for services and for the command line.
+//! Settings from environment variables, for services and the command line alike.
+
+mod tls;
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::str::FromStr;
 use core::time::Duration;
 
-use crate::config::{Config, ConfigError, Credentials, Discovery, Timing};
+use super::password::without_line_end;
+use crate::config::{Config, ConfigError, Credentials, Discovery, Timing, redact};
+use crate::options::Options;
+use crate::parse::boolean;
+use crate::url::BrokerUrl;
 
 #[cfg(test)]
 mod tests;
 
-impl Config {
-    /// What the process's environment says.
+impl Options {
+    /// Reads the settings from the process's environment.
     ///
     /// | variable | meaning |
     /// | --- | --- |
-    /// | `FLOTA_BROKERS` | a fixed fleet: `HOST:PORT`, separated by commas |
-    /// | `FLOTA_DISCOVER` | listen for announcements at this `ADDRESS:PORT`, or with `1` at `0.0.0.0:63000`; the default without brokers |
-    /// | `DISABLE_CLUSTER_MANAGER`, `REDIS_CLUSTER` | a fixed fleet if the first is a number other than zero; the second is `HOST:PORT`, separated by commas, default `localhost:6379` |
-    /// | `REDIS_BROADCAST_NAME` | the fleet's name; `*` accepts any |
-    /// | `FLOTA_ALLOW` | networks an announced address may lie in, separated by commas |
-    /// | `FLOTA_USER`, `FLOTA_PASSWORD` | credentials for every broker |
-    /// | `IMQ_SEND_INIT_TIMEOUT` | how long a send waits for a broker, in milliseconds; 0 and what is no number mean 30 s |
+    /// | `FLOTA_BROKERS` | a fixed fleet: [hosts or URLs](BrokerUrl), separated by commas |
+    /// | `FLOTA_DISCOVER` | `IP:PORT` to listen for announcements, `on` for `0.0.0.0:63000`, or `off`. Without brokers the default is `on` |
+    /// | `DISABLE_CLUSTER_MANAGER`, `REDIS_CLUSTER` | if the first is a non-zero number, the second is the fixed fleet (default `localhost:6379`) |
+    /// | `REDIS_BROADCAST_NAME` | the fleet name to accept in announcements; `*` accepts any |
+    /// | `FLOTA_ALLOW` | the networks that announced addresses must be in, separated by commas |
+    /// | `FLOTA_USER`, `FLOTA_PASSWORD` | the credentials for brokers whose URL has none |
+    /// | `FLOTA_PASSWORD_FILE` | a [password file](Self::password_file); overrides `FLOTA_PASSWORD` |
+    /// | `FLOTA_NAMESPACE` | a [prefix](Self::namespace) for every key |
+    /// | `FLOTA_TLS` | `on` or `off`: TLS for every broker. A `rediss://` URL always uses TLS |
+    /// | `FLOTA_TLS_CA`, `FLOTA_TLS_CERT`, `FLOTA_TLS_KEY`, `FLOTA_TLS_SERVER_NAME` | see [`Tls`](crate::tls::Tls); each turns TLS on unless `FLOTA_TLS` is `off` |
+    /// | `FLOTA_TLS_KEY_PASSPHRASE` | decrypts the client key |
+    /// | `IMQ_REDIS_TLS`, `IMQ_REDIS_TLS_*` | the TLS variables of `@imqueue/core` |
+    /// | `IMQ_SEND_INIT_TIMEOUT` | how long a send waits for a broker, in milliseconds; 0 or an invalid value means 30 s |
     ///
-    /// `FLOTA_*` come before the older names. An empty variable is as good as none.
+    /// `FLOTA_*` variables override the others. An empty variable counts as unset.
     ///
     /// # Errors
     ///
-    /// The first variable that does not say what it should.
+    /// The first invalid variable. [`ConfigError::field`] is its name.
     pub fn from_env() -> Result<Self, ConfigError> {
         Self::from_lookup(|name| std::env::var(name).ok())
     }
 
-    /// Like [`from_env`](Self::from_env), from anything that knows variables.
+    /// Like [`from_env`](Self::from_env), with `lookup` in place of the environment.
     ///
     /// # Errors
     ///
-    /// The first variable that does not say what it should.
+    /// The first invalid variable.
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let env = |name: &str| lookup(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty());
-        let mut config = fleet(&env)?;
-        if let Some(discovery) = &mut config.discovery {
-            match env("REDIS_BROADCAST_NAME") {
-                Some(any) if any == "*" => discovery.name = None,
-                Some(name) => discovery.name = Some(name),
-                None => {}
-            }
-            discovery.allow = env("FLOTA_ALLOW").map_or(Ok(Vec::new()), |networks| list(&networks))?;
+        let env = Env(&lookup);
+        let mut options = tls::apply(credentials(fleet(env)?, env)?, env)?;
+        options.config_mut().timing.send_init = send_init(env.get("IMQ_SEND_INIT_TIMEOUT").as_deref());
+        Ok(match env.get("FLOTA_NAMESPACE") {
+            Some(name) => options.namespace(name),
+            None => options,
+        })
+    }
+}
+
+impl Config {
+    /// Reads the variables of [`Options::from_env`] that a `Config` can hold. Prefer that function: it also supports TLS,
+    /// database numbers, per-broker passwords, password files and namespaces.
+    ///
+    /// # Errors
+    ///
+    /// The first invalid variable, or a URL or `FLOTA_*` variable that only [`Options`] can hold. `IMQ_REDIS_TLS*` variables
+    /// are ignored with a logged warning.
+    pub fn from_env() -> Result<Self, ConfigError> {
+        Self::from_lookup(|name| std::env::var(name).ok())
+    }
+
+    /// Like [`from_env`](Self::from_env), with `lookup` in place of the environment.
+    ///
+    /// # Errors
+    ///
+    /// As for [`from_env`](Self::from_env).
+    pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
+        let env = Env(&lookup);
+        if tls::is_on_for_imqueue(env) {
+            tracing::warn!("Config::from_env ignores IMQ_REDIS_TLS*; use Options::from_env and connect_with for TLS");
         }
-        config.credentials = credentials(&env)?;
-        config.timing.send_init = send_init(env("IMQ_SEND_INIT_TIMEOUT").as_deref());
-        Ok(config)
+        let options = Options::from_lookup(|name| env.get(name).filter(|_| !name.starts_with("IMQ_REDIS_TLS")));
+        options.map_err(|error| ConfigError { field: config_field(error.field), ..error })?.into_plain()
     }
 }
 
-fn fleet(env: &impl Fn(&str) -> Option<String>) -> Result<Config, ConfigError> {
-    let brokers = env("FLOTA_BROKERS").map_or(Ok(Vec::new()), |brokers| list(&brokers))?;
-    let discovery = env("FLOTA_DISCOVER").map_or(Ok(None), |listen| discovery(&listen))?;
-    if !brokers.is_empty() || discovery.is_some() {
-        return Ok(Config { brokers, discovery, ..Config::default() });
-    }
-    if env("DISABLE_CLUSTER_MANAGER").is_some_and(|flag| is_number_other_than_zero(&flag)) {
-        let brokers = env("REDIS_CLUSTER").map_or_else(|| list("localhost:6379"), |brokers| list(&brokers))?;
-        return Ok(Config { brokers, ..Config::default() });
-    }
-    Ok(Config::discover())
-}
-
-fn discovery(listen: &str) -> Result<Option<Discovery>, ConfigError> {
-    let flag = listen.to_ascii_lowercase();
-    match flag.as_str() {
-        "0" | "false" | "no" | "off" => Ok(None),
-        "1" | "true" | "yes" | "on" => Ok(Some(Discovery::default())),
-        _ => match listen.parse() {
-            Ok(listen) => Ok(Some(Discovery { listen, ..Discovery::default() })),
-            Err(_) => Err(ConfigError::new("discovery.listen", listen, "not ADDRESS:PORT with an IP address, nor 1")),
-        },
+/// Errors of [`Config::from_lookup`] name a field of `Config`.
+fn config_field(variable: &'static str) -> &'static str {
+    match variable {
+        "FLOTA_BROKERS" | "REDIS_CLUSTER" => "brokers",
+        "FLOTA_DISCOVER" => "discovery.listen",
+        "FLOTA_ALLOW" => "allow",
+        "FLOTA_USER" => "credentials",
+        other => other,
     }
 }
 
-fn list<T: FromStr<Err = ConfigError>>(text: &str) -> Result<Vec<T>, ConfigError> {
-    text.split([',', ' ']).filter(|item| !item.is_empty()).map(str::parse).collect()
+#[derive(Clone, Copy)]
+struct Env<'a>(&'a dyn Fn(&str) -> Option<String>);
+
+impl Env<'_> {
+    fn get(self, name: &str) -> Option<String> {
+        (self.0)(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty())
+    }
+
+    fn secret(self, name: &str) -> Option<String> {
+        (self.0)(name).map(|value| without_line_end(&value).to_string()).filter(|value| !value.is_empty())
+    }
 }
 
-fn credentials(env: &impl Fn(&str) -> Option<String>) -> Result<Option<Arc<Credentials>>, ConfigError> {
-    let user = env("FLOTA_USER");
-    match (user, env("FLOTA_PASSWORD")) {
-        (user, Some(password)) => Ok(Some(Arc::new(Credentials { user: user.unwrap_or_default(), password }))),
-        (Some(user), None) => Err(ConfigError::new("credentials", &user, "FLOTA_USER needs FLOTA_PASSWORD")),
-        (None, None) => Ok(None),
+fn fleet(env: Env<'_>) -> Result<Options, ConfigError> {
+    let listed = |field, list: &str| {
+        let options = BrokerUrl::parse_list(list).and_then(|urls| Options::new(Config::default()).brokers(urls));
+        options.map_err(|error| ConfigError { field, ..error })
+    };
+    let mut options = listed("FLOTA_BROKERS", &env.get("FLOTA_BROKERS").unwrap_or_default())?;
+    let switch = env.get("FLOTA_DISCOVER");
+    let mut discovery = switch.as_deref().map_or(Ok(None), discovery)?;
+    if options.config().brokers.is_empty() && discovery.is_none() {
+        if env.get("DISABLE_CLUSTER_MANAGER").is_some_and(|flag| is_number_other_than_zero(&flag)) {
+            return listed("REDIS_CLUSTER", env.get("REDIS_CLUSTER").as_deref().unwrap_or("localhost"));
+        }
+        if let Some(off) = switch {
+            let must = "discovery is off and no broker is configured; set FLOTA_BROKERS, or turn discovery on";
+            return Err(ConfigError::new("FLOTA_DISCOVER", &off, must));
+        }
+        discovery = Some(Discovery::default());
     }
+    if let Some(discovery) = &mut discovery {
+        if let Some(name) = env.get("REDIS_BROADCAST_NAME") {
+            discovery.name = (name != "*").then_some(name);
+        }
+        let allow = env.get("FLOTA_ALLOW").unwrap_or_default();
+        let networks = allow.split([',', ' ']).filter(|item| !item.is_empty()).map(str::parse);
+        discovery.allow =
+            networks.collect::<Result<Vec<_>, _>>().map_err(|error| ConfigError { field: "FLOTA_ALLOW", ..error })?;
+    }
+    options.config_mut().discovery = discovery;
+    Ok(options)
+}
+
+fn discovery(text: &str) -> Result<Option<Discovery>, ConfigError> {
+    match (boolean(text), text.parse()) {
+        (Some(on), _) => Ok(on.then(Discovery::default)),
+        (None, Ok(listen)) => Ok(Some(Discovery { listen, ..Discovery::default() })),
+        (None, Err(_)) => Err(ConfigError::new("FLOTA_DISCOVER", &redact(text), "use IP:PORT, \"on\" or \"off\"")),
+    }
+}
+
+fn credentials(mut options: Options, env: Env<'_>) -> Result<Options, ConfigError> {
+    let user = env.get("FLOTA_USER").unwrap_or_default();
+    if let Some(file) = env.get("FLOTA_PASSWORD_FILE") {
+        return Ok(options.password_file(user, file));
+    }
+    match env.secret("FLOTA_PASSWORD") {
+        Some(password) => options.config_mut().credentials = Some(Arc::new(Credentials { user, password })),
+        None if user.is_empty() => {}
+        None => {
+            let must = "the user has no password; set FLOTA_PASSWORD or a password file";
+            return Err(ConfigError::new("FLOTA_USER", &redact(&user), must));
+        }
+    }
+    Ok(options)
 }
 
 /// As services in the field know it: nothing, zero and no number mean the default; a negative or broken one means that

@@ -1,16 +1,18 @@
 //! One connection: its dial or stream, what is to be written, what has been read, and the window between them.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::future::Future;
 use core::mem;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, ready};
 use std::io;
 
 use super::net::{Net, Stream};
 use super::resp::{Limits, Scan, Writer};
+use super::tls::{Session, TlsStream};
 use crate::command::Command;
 use crate::id::ConnId;
 use crate::output::{Closed, ClosedReason};
@@ -47,8 +49,22 @@ pub(super) struct Lane<N: Net> {
 }
 
 enum Phase<N: Net> {
-    Dialling(N::Dial),
-    Open(N::Stream),
+    /// With the TLS session to start once the socket is connected.
+    Dialling(N::Dial, Option<Session>),
+    Plain(N::Stream),
+    Tls {
+        stream: Box<TlsStream<N::Stream>>,
+        is_handshaking: bool,
+    },
+}
+
+/// A completed step of a dial.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Dialled {
+    /// The socket is connected and the TLS handshake is next.
+    Socket,
+    /// The lane is ready for commands.
+    Open,
 }
 
 /// What writing or reading came to.
@@ -63,24 +79,33 @@ pub(super) enum Next {
 }
 
 impl<N: Net> Lane<N> {
-    pub(super) fn new(conn: ConnId, dial: N::Dial) -> Self {
-        Self { conn, phase: Phase::Dialling(dial), traffic: Traffic::new(), to_write: false, to_read: false }
+    pub(super) fn new(conn: ConnId, dial: N::Dial, tls: Option<Session>) -> Self {
+        Self { conn, phase: Phase::Dialling(dial, tls), traffic: Traffic::new(), to_write: false, to_read: false }
     }
 
     pub(super) fn is_dialling(&self) -> bool {
-        matches!(self.phase, Phase::Dialling(_))
+        matches!(self.phase, Phase::Dialling(..) | Phase::Tls { is_handshaking: true, .. })
     }
 
-    /// Drives the dial; ready once, when the stream is open or refused.
-    pub(super) fn poll_dial(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Closed>> {
-        let Phase::Dialling(dial) = &mut self.phase else { return Poll::Pending };
-        match Pin::new(dial).poll(cx) {
-            Poll::Pending => Poll::Pending,
-            Poll::Ready(Ok(stream)) => {
-                self.phase = Phase::Open(stream);
-                Poll::Ready(Ok(()))
+    /// Drives the dial to the end of its next step.
+    pub(super) fn poll_dial(&mut self, cx: &mut Context<'_>) -> Poll<Result<Dialled, Closed>> {
+        let closed = |error| Closed::from(&error);
+        match &mut self.phase {
+            Phase::Dialling(dial, tls) => {
+                let socket = ready!(Pin::new(dial).poll(cx)).map_err(closed)?;
+                let Some(session) = tls.take() else {
+                    self.phase = Phase::Plain(socket);
+                    return Poll::Ready(Ok(Dialled::Open));
+                };
+                self.phase = Phase::Tls { stream: Box::new(TlsStream::new(socket, session)), is_handshaking: true };
+                Poll::Ready(Ok(Dialled::Socket))
             }
-            Poll::Ready(Err(error)) => Poll::Ready(Err(Closed::from(&error))),
+            Phase::Tls { stream, is_handshaking: is_handshaking @ true } => {
+                ready!(stream.poll_handshake(cx)).map_err(closed)?;
+                *is_handshaking = false;
+                Poll::Ready(Ok(Dialled::Open))
+            }
+            Phase::Plain(_) | Phase::Tls { .. } => Poll::Pending,
         }
     }
 
@@ -110,8 +135,11 @@ impl<N: Net> Lane<N> {
 
     /// See [`Traffic::write`]; nothing before it is open.
     pub(super) fn write(&mut self, cx: &mut Context<'_>, sent: impl FnMut(u64)) -> bool {
-        let Phase::Open(stream) = &mut self.phase else { return false };
-        self.traffic.write(stream, cx, sent)
+        match &mut self.phase {
+            Phase::Plain(stream) => self.traffic.write(stream, cx, sent),
+            Phase::Tls { stream, is_handshaking: false } => self.traffic.write(&mut **stream, cx, sent),
+            Phase::Dialling(..) | Phase::Tls { .. } => false,
+        }
     }
 
     /// See [`Traffic::has_progressed`].
@@ -121,8 +149,11 @@ impl<N: Net> Lane<N> {
 
     /// See [`Traffic::read`]; nothing before it is open.
     pub(super) fn read(&mut self, cx: &mut Context<'_>, spare: &mut Vec<u8>, heard: impl FnMut(Reply)) -> Next {
-        let Phase::Open(stream) = &mut self.phase else { return Next::Wait };
-        self.traffic.read(stream, cx, spare, heard)
+        match &mut self.phase {
+            Phase::Plain(stream) => self.traffic.read(stream, cx, spare, heard),
+            Phase::Tls { stream, is_handshaking: false } => self.traffic.read(&mut **stream, cx, spare, heard),
+            Phase::Dialling(..) | Phase::Tls { .. } => Next::Wait,
+        }
     }
 }
 

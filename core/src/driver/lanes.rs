@@ -4,11 +4,11 @@ use alloc::vec::Vec;
 use core::mem;
 use core::task::{Context, Poll, Waker};
 
-use super::lane::{Lane, Next};
+use super::lane::{Dialled, Lane, Next};
 use super::net::Net;
 use super::ready::ReadySet;
 use crate::command::Command;
-use crate::config::Endpoint;
+use crate::conn::DialStage;
 use crate::engine::Engine;
 use crate::id::{ConnId, Id};
 use crate::mutant::Mutant;
@@ -69,14 +69,14 @@ impl<N: Net> Lanes<N> {
         port
     }
 
-    pub(super) fn dial(&mut self, net: &mut N, conn: ConnId, to: &Endpoint) {
-        let index = conn.index();
+    pub(super) fn insert(&mut self, lane: Lane<N>) {
+        let index = lane.conn.index();
         while self.slots.len() <= index as usize {
             let link = u32::try_from(self.slots.len()).unwrap_or(u32::MAX - 1) + PORT + 1;
             self.slots.push(Slot { lane: None, waker: self.ready.waker(link) });
         }
         if let Some(slot) = self.slots.get_mut(index as usize) {
-            slot.lane = Some(Lane::new(conn, net.dial(to)));
+            slot.lane = Some(lane);
             self.woken(index);
         }
     }
@@ -143,7 +143,11 @@ impl<N: Net> Lanes<N> {
         if lane.is_dialling() {
             match lane.poll_dial(&mut cx) {
                 Poll::Pending => return false,
-                Poll::Ready(Ok(())) => {
+                Poll::Ready(Ok(Dialled::Socket)) => {
+                    list_to_read(&mut self.to_read, lane, index);
+                    engine.handle_dial_stage(now, conn, DialStage::Tls);
+                }
+                Poll::Ready(Ok(Dialled::Open)) => {
                     list_to_read(&mut self.to_read, lane, index);
                     engine.handle_connected(now, conn);
                 }

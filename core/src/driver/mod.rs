@@ -14,6 +14,7 @@ mod connection;
 #[cfg(all(any(test, fuzzing), feature = "lists", not(loom)))]
 pub(crate) mod correlation;
 mod diagnostics;
+mod dialler;
 mod env;
 #[cfg(all(any(test, fuzzing), not(loom)))]
 #[cfg_attr(not(test), allow(dead_code, reason = "tests use more of it than fuzzers"))]
@@ -29,14 +30,18 @@ mod lanes;
 pub(crate) mod list;
 mod message;
 pub mod net;
+mod password;
 mod port;
 mod ready;
 mod resolver;
 pub mod resp;
 mod routes;
 mod run;
+mod secret_file;
 mod service;
 pub mod sockets;
+#[cfg_attr(not(feature = "tls-no-provider"), path = "tls/absent.rs")]
+mod tls;
 mod topic;
 mod turn;
 #[cfg(feature = "serde")]
@@ -90,6 +95,8 @@ pub mod app {
     pub use crate::config::Config;
     pub use crate::diagnostic::Diagnostic;
     pub use crate::options::Options;
+    pub use crate::tls::Tls;
     pub use crate::topic::Message;
+    pub use crate::url::BrokerUrl;
     pub use crate::{call, config, diagnostic, list, op, output, reply, topic};
 }

@@ -67,6 +67,10 @@ pub trait Stream: Unpin {
 
     /// Takes bytes from the beginning of `from` and says how many.
     ///
+    /// An error or `Pending` must mean that no byte of `from` was taken: the driver sends such commands again, even
+    /// at-most-once ones. A stream that writes to a socket several times per call, as `tokio-rustls` does, breaks this
+    /// rule; use [`Options::tls`](crate::options::Options::tls) instead.
+    ///
     /// # Errors
     ///
     /// When the connection is broken.

@@ -2,11 +2,15 @@
 //!
 //! A name with one server stays one broker under that name, however many addresses it has. Once a [`Census`] finds a
 //! second server, the name is replaced by its addresses for the life of the client.
+//!
+//! The runtime resolves a name again at each dial. If lookups are slow, dials use the latest result instead.
 
 mod census;
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::task::{Context, Poll};
@@ -15,12 +19,16 @@ use std::sync::{Mutex, PoisonError};
 
 use census::{Census, Count};
 
+use super::dialler::{Dialler, Target};
 use super::lanes::Lanes;
-use super::net::{Lookup, Net};
-use crate::config::{Config, Endpoint, Placement};
+use super::net::{DialError, Lookup, Net};
+use crate::config::{Config, Credentials, Endpoint, Placement};
+use crate::conn::DialStage;
 use crate::diagnostic::Diagnostic;
 use crate::engine::Engine;
 use crate::id::ConnId;
+use crate::options::Options;
+use crate::output::Closed;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::time::{Mono, Now};
 
@@ -31,10 +39,11 @@ const RECOUNT: Duration = Duration::from_secs(60);
 
 pub(super) struct Resolver<N: Net> {
     names: Vec<Name<N>>,
-    config: Config,
+    options: Options,
     rng: Rng,
     /// Dials that wait for the first lookups, so that the client does not start with a part of its fleet.
     held: Vec<(ConnId, Endpoint)>,
+    /// Until then, strict placement also holds the dials of other brokers.
     hold_until: Mono,
 }
 
@@ -50,33 +59,61 @@ struct Name<N: Net> {
     expanded: bool,
     starting: bool,
     failures: u32,
+    /// The latest lookup took a large part of `Timing::connect`.
+    is_slow: bool,
+    /// Why the latest lookup failed.
+    error: Option<String>,
+    /// Rotates dials over the known addresses.
+    dials: usize,
 }
 
 enum Step<N: Net> {
     Sleep(Mono),
-    /// The mutex is never locked: it keeps the driver `Sync`.
-    Lookup(Mutex<Lookup>),
+    /// The mutex is never locked: it keeps the driver `Sync`. With the time at which the lookup began.
+    Lookup(Mutex<Lookup>, Mono),
     Census(Box<Census<N>>),
 }
 
 impl<N: Net> Resolver<N> {
-    /// None if there is no name to expand. An announcer speaks for exactly one server.
-    pub(super) fn new(config: &Config, seed: Seed, now: Mono) -> Option<Box<Self>> {
-        let names = config.brokers.iter().filter(|broker| matches!(broker, Endpoint::Name(..)));
+    /// None if no broker is configured by name.
+    pub(super) fn new(options: &Options, seed: Seed, now: Mono) -> Option<Box<Self>> {
+        let names = options.config().brokers.iter().filter(|broker| matches!(broker, Endpoint::Name(..)));
         let names: Vec<_> = names.map(|name| Name::new(name.clone(), now)).collect();
-        (config.announce.is_none() && !names.is_empty()).then(|| {
-            let (rng, hold_until) = (Rng::new(seed, Purpose::Census), now + config.timing.connect);
-            Box::new(Self { names, config: config.clone(), rng, held: Vec::new(), hold_until })
+        (!names.is_empty()).then(|| {
+            let (rng, hold_until) = (Rng::new(seed, Purpose::Census), now + options.config().timing.connect);
+            Box::new(Self { names, options: options.clone(), rng, held: Vec::new(), hold_until })
         })
     }
 
-    /// Takes over a dial if it has to wait for a first lookup.
-    pub(super) fn holds(&mut self, conn: ConnId, to: &Endpoint, now: Mono) -> bool {
-        let waits = now < self.hold_until && self.must_wait(to);
-        if waits {
-            self.held.push((conn, to.clone()));
+    pub(super) fn set_credentials(&mut self, credentials: Arc<Credentials>) {
+        self.options.config_mut().credentials = Some(credentials);
+    }
+
+    /// Starts a dial, or holds it until a first lookup has ended.
+    pub(super) fn dial(
+        &mut self,
+        conn: ConnId,
+        to: Endpoint,
+        dialler: &mut Dialler<N>,
+        engine: &mut Engine,
+        lanes: &mut Lanes<N>,
+        now: Now,
+    ) {
+        if self.must_wait(&to, now.mono) {
+            engine.handle_dial_stage(now, conn, DialStage::Resolving);
+            return self.held.push((conn, to));
         }
-        waits
+        let address = match self.names.iter_mut().find(|name| name.endpoint == to) {
+            Some(name) => name.address(now.mono),
+            None => Ok(to.clone()),
+        };
+        match address {
+            Ok(address) => {
+                let broker = engine.configured_as(&to).clone();
+                dialler.dial(&Target { conn, address: &address, broker: &broker }, lanes, engine, now);
+            }
+            Err(error) => engine.handle_closed(now, conn, Closed::from(&error.into())),
+        }
     }
 
     pub(super) fn hang_up(&mut self, conn: ConnId) {
@@ -86,26 +123,23 @@ impl<N: Net> Resolver<N> {
     /// Advances lookups and censuses. The engine's outputs must be drained afterwards.
     pub(super) fn poll(
         &mut self,
-        net: &mut N,
+        dialler: &mut Dialler<N>,
         engine: &mut Engine,
         lanes: &mut Lanes<N>,
         now: Now,
         cx: &mut Context<'_>,
     ) {
         for name in &mut self.names {
-            name.poll(net, engine, &self.config, &mut self.rng, now, cx);
+            name.poll(dialler, engine, &self.options, &mut self.rng, now, cx);
         }
         for (conn, to) in core::mem::take(&mut self.held) {
-            match self.names.iter().find(|name| name.endpoint == to) {
-                _ if self.must_wait(&to) => self.held.push((conn, to)),
-                // The engine has hung up.
-                Some(name) if name.expanded => {}
-                // A second lookup could exceed the connection's deadline.
-                Some(name) => match name.usable[..] {
-                    [only] => lanes.dial(net, conn, &only.into()),
-                    _ => lanes.dial(net, conn, &to),
-                },
-                None => lanes.dial(net, conn, &to),
+            // The engine hangs up on a name that was expanded.
+            let is_replaced = self.names.iter().any(|name| name.endpoint == to && name.expanded);
+            if self.must_wait(&to, now.mono) {
+                self.held.push((conn, to));
+            } else if !is_replaced {
+                engine.handle_dial_stage(now, conn, DialStage::Connecting);
+                self.dial(conn, to, dialler, engine, lanes, now);
             }
         }
     }
@@ -113,15 +147,15 @@ impl<N: Net> Resolver<N> {
     pub(super) fn deadline(&self) -> Option<Mono> {
         let deadline = |name: &Name<N>| match &name.step {
             Step::Sleep(until) => Some(*until).filter(|until| *until != Mono::NEVER),
-            Step::Lookup(_) => None,
+            Step::Lookup(..) => None,
             Step::Census(census) => Some(census.deadline()),
         };
         self.names.iter().filter_map(deadline).min()
     }
 
     /// Under strict placement every key depends on the whole fleet.
-    fn must_wait(&self, to: &Endpoint) -> bool {
-        let is_strict = self.config.placement == Placement::Strict;
+    fn must_wait(&self, to: &Endpoint, now: Mono) -> bool {
+        let is_strict = self.options.config().placement == Placement::Strict && now < self.hold_until;
         self.names.iter().any(|name| name.starting && (is_strict || name.endpoint == *to))
     }
 }
@@ -138,14 +172,29 @@ impl<N: Net> Name<N> {
             expanded: false,
             starting: true,
             failures: 0,
+            is_slow: false,
+            error: None,
+            dials: 0,
+        }
+    }
+
+    /// What to dial: the name, for a fresh lookup, or a known address if lookups are slow or one has just ended.
+    fn address(&mut self, now: Mono) -> Result<Endpoint, DialError> {
+        let known = if self.usable.is_empty() { &self.listed } else { &self.usable };
+        let is_fresh = matches!(self.step, Step::Sleep(until) if until == now + REFRESH);
+        self.dials = self.dials.wrapping_add(1);
+        match (known.get(self.dials % known.len().max(1)), &self.error) {
+            (Some(address), _) if self.is_slow || (is_fresh && known.len() == 1) => Ok((*address).into()),
+            (None, Some(error)) if self.is_slow => Err(DialError::Unresolved(error.clone())),
+            _ => Ok(self.endpoint.clone()),
         }
     }
 
     fn poll(
         &mut self,
-        net: &mut N,
+        dialler: &mut Dialler<N>,
         engine: &mut Engine,
-        config: &Config,
+        options: &Options,
         rng: &mut Rng,
         now: Now,
         cx: &mut Context<'_>,
@@ -153,22 +202,25 @@ impl<N: Net> Name<N> {
         if let (Step::Sleep(until), Endpoint::Name(host, port)) = (&self.step, &self.endpoint)
             && *until <= now.mono
         {
-            let lookup = net.resolve(host, *port);
+            let lookup = dialler.net.resolve(host, *port);
             self.starting &= lookup.is_some();
-            self.step = lookup.map_or(Step::Sleep(Mono::NEVER), |lookup| Step::Lookup(Mutex::new(lookup)));
+            self.step = lookup.map_or(Step::Sleep(Mono::NEVER), |lookup| Step::Lookup(Mutex::new(lookup), now.mono));
         }
-        if let Step::Lookup(lookup) = &mut self.step
+        if let Step::Lookup(lookup, begun) = &mut self.step
             && let Poll::Ready(result) = lookup.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx)
         {
+            let config = options.config();
+            self.is_slow = now.mono.since(*begun) >= config.timing.connect / 8;
+            self.error = result.as_ref().err().map(ToString::to_string);
             self.report(result.as_ref().err(), engine);
             let to_count = self.on_listed(result.unwrap_or_default(), config, now.mono);
-            match to_count.and_then(|addresses| Census::new(config, addresses, rng, now)) {
+            match to_count.and_then(|addresses| Census::new(options, &self.endpoint, addresses, rng, now)) {
                 Some(census) => self.step = Step::Census(Box::new(census)),
                 None => self.finish(engine, now),
             }
         }
         if let Step::Census(census) = &mut self.step
-            && let Poll::Ready(count) = census.poll(net, &self.listed, now, cx)
+            && let Poll::Ready(count) = census.poll(dialler, &self.listed, now, cx)
         {
             self.on_counted(count, now.mono);
             self.finish(engine, now);
@@ -183,6 +235,10 @@ impl<N: Net> Name<N> {
             return None;
         }
         let before = core::mem::replace(&mut self.listed, listed.clone());
+        // An announcer speaks for exactly one server, so its name is never expanded.
+        if config.announce.is_some() {
+            return None;
+        }
         if !self.expanded && config.placement != Placement::Strict {
             // The name may have moved to another server while the connected one is still running.
             listed.extend(before.into_iter().filter(|address| !self.listed.contains(address)));

@@ -12,9 +12,11 @@ use core::time::Duration;
 
 use super::client::{BACKGROUND_GRACE, Client};
 use super::diagnostics::Reporter;
+use super::dialler::{Dialler, Target};
 use super::front::Front;
 use super::lanes::Lanes;
 use super::net::{Alarm, Net};
+use super::password::PasswordFile;
 use super::port::Port;
 use super::resolver::Resolver;
 use super::sockets::Gauge;
@@ -62,10 +64,11 @@ pub struct Setup<N: Net> {
 /// and what was under way has finished. Dropped earlier, everybody who waits for it is told.
 #[must_use = "without its driver a client waits for ever"]
 pub struct Driver<N: Net> {
-    net: N,
+    dialler: Dialler<N>,
     engine: Engine,
     lanes: Lanes<N>,
     resolver: Option<Box<Resolver<N>>>,
+    password: Option<Box<PasswordFile>>,
     port: Option<Port<N::Socket>>,
     alarm: N::Alarm,
     /// What the engine, or a handle, wants to be woken for.
@@ -106,7 +109,7 @@ impl<N: Net> Driver<N> {
     ///
     /// # Errors
     ///
-    /// When a setting is invalid.
+    /// When a setting is invalid, or a password or TLS file cannot be used.
     pub fn with_options(
         options: impl Into<Options>,
         net: N,
@@ -115,21 +118,26 @@ impl<N: Net> Driver<N> {
         alarm: N::Alarm,
         (incarnation, seed): (Incarnation, Seed),
     ) -> Result<(Self, Client), ConfigError> {
-        let options = options.into();
+        let mut options = options.into();
+        let password = PasswordFile::open(&mut options)?;
+        let dialler = Dialler::new(net, &options)?;
         let client = Client::new(&options, seed);
         let front = Front::new(&client, Reporter::new(options.settings().tracing));
-        let now = net.now();
-        let resolver = Resolver::new(options.config(), seed, now.mono);
+        let now = dialler.net.now();
+        let resolver = Resolver::new(&options, seed, now.mono);
         let engine = Engine::with_options(options, incarnation, seed, now)?;
         let lanes = Lanes::new();
         let port = socket.map(|socket| Port::new(socket, gauge, lanes.port_waker()));
         let pace = Pace::default();
         let (deadline, resumed, postponed) = (None, None, 0);
-        Ok((Self { net, engine, lanes, resolver, port, alarm, deadline, resumed, postponed, pace, front }, client))
+        Ok((
+            Self { dialler, engine, lanes, resolver, password, port, alarm, deadline, resumed, postponed, pace, front },
+            client,
+        ))
     }
 
     fn round(&mut self, cx: &mut Context<'_>) -> Round {
-        let now = self.net.now();
+        let now = self.dialler.net.now();
         // Something is due. It fires at the end of the round, when what has arrived was read: a process that was suspended
         // must not give up connections whose answers wait in their sockets, nor members whose announcements do.
         let late = self.is_late(cx, now);
@@ -151,8 +159,12 @@ impl<N: Net> Driver<N> {
             self.front.abandoned(BACKGROUND_GRACE);
         }
         self.drain(now);
+        if let Some(credentials) = self.password.as_mut().and_then(|file| file.poll(&mut self.engine, now)) {
+            self.resolver.iter_mut().for_each(|resolver| resolver.set_credentials(credentials.clone()));
+            self.drain(now);
+        }
         if let Some(resolver) = &mut self.resolver {
-            resolver.poll(&mut self.net, &mut self.engine, &mut self.lanes, now, cx);
+            resolver.poll(&mut self.dialler, &mut self.engine, &mut self.lanes, now, cx);
             self.drain(now);
         }
         if self.front.shut_down(&mut self.engine, now) {
@@ -168,7 +180,7 @@ impl<N: Net> Driver<N> {
         if !late && taken.messages == 0 && self.hand_over_one(now) {
             moved |= self.lanes.read(&mut self.engine, now);
             if !self.lanes.have_work() && !self.has_announcements() && self.is_alarm_set(cx, now) {
-                self.net.let_others_run(cx);
+                self.dialler.net.let_others_run(cx);
                 return Round::Idle;
             }
         }
@@ -264,6 +276,7 @@ impl<N: Net> Driver<N> {
                 break;
             }
         }
+        self.dialler.report(&mut self.engine);
         self.front.report(&mut self.engine);
     }
 
@@ -272,11 +285,13 @@ impl<N: Net> Driver<N> {
         match output {
             Output::Send { conn, command } => self.lanes.send(conn, command),
             Output::Event(event) => self.front.event(&mut self.engine, now, event),
-            Output::Dial { conn, to } => {
-                if !self.resolver.as_mut().is_some_and(|resolver| resolver.holds(conn, &to, now.mono)) {
-                    self.lanes.dial(&mut self.net, conn, &to);
+            Output::Dial { conn, to } => match &mut self.resolver {
+                Some(resolver) => resolver.dial(conn, to, &mut self.dialler, &mut self.engine, &mut self.lanes, now),
+                None => {
+                    let target = Target { conn, address: &to, broker: &to };
+                    self.dialler.dial(&target, &mut self.lanes, &mut self.engine, now);
                 }
-            }
+            },
             Output::Hangup(conn) => {
                 if let Some(resolver) = &mut self.resolver {
                     resolver.hang_up(conn);
@@ -292,6 +307,9 @@ impl<N: Net> Driver<N> {
                 self.deadline = deadline.into_iter().chain(self.front.next_timer()).min();
                 if let Some(resolver) = &self.resolver {
                     self.deadline = self.deadline.into_iter().chain(resolver.deadline()).min();
+                }
+                if let Some(password) = &self.password {
+                    self.deadline = self.deadline.into_iter().chain(password.deadline()).min();
                 }
                 return false;
             }

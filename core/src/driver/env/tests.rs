@@ -3,11 +3,16 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::{Config, ConfigError};
+use crate::options::Options;
 
 fn from(variables: &[(&str, &str)]) -> Result<Config, ConfigError> {
     Config::from_lookup(|name| {
         variables.iter().find(|(found, _)| *found == name).map(|(_, value)| (*value).to_string())
     })
+}
+
+fn options(variables: &[(&str, &str)]) -> Result<Options, ConfigError> {
+    Options::from_lookup(|name| variables.iter().find(|pair| pair.0 == name).map(|pair| pair.1.to_string()))
 }
 
 fn brokers(config: &Config) -> Vec<String> {
@@ -92,7 +97,61 @@ fn credentials_come_in_pairs_or_as_a_password() {
 
 #[test]
 fn what_is_wrong_is_named() {
-    assert_eq!(from(&[("FLOTA_BROKERS", "a")]).unwrap_err().value, "a");
+    assert_eq!(from(&[("FLOTA_BROKERS", "a:0")]).unwrap_err().value, "a:0");
+    assert_eq!(from(&[("FLOTA_BROKERS", "a:0")]).unwrap_err().field, "brokers");
+    assert_eq!(options(&[("FLOTA_BROKERS", "a:0")]).unwrap_err().field, "FLOTA_BROKERS");
+    assert_eq!(options(&[("FLOTA_TLS", "ture")]).unwrap_err().field, "FLOTA_TLS");
     assert_eq!(from(&[("FLOTA_DISCOVER", "localhost")]).unwrap_err().field, "discovery.listen");
     assert_eq!(from(&[("FLOTA_ALLOW", "ten")]).unwrap_err().field, "allow");
+}
+
+#[test]
+fn discovery_stays_off_when_it_is_turned_off() {
+    assert!(from(&[("FLOTA_DISCOVER", "off")]).unwrap_err().must.contains("no broker is configured"));
+    for fleet in [("FLOTA_BROKERS", "a"), ("DISABLE_CLUSTER_MANAGER", "1")] {
+        assert!(from(&[("FLOTA_DISCOVER", "off"), fleet]).unwrap().discovery.is_none());
+    }
+}
+
+#[test]
+fn a_config_takes_a_url_only_if_no_setting_is_lost() {
+    let config = from(&[("FLOTA_BROKERS", "redis://u:p@a/0,redis://u:p@b")]).unwrap();
+    assert_eq!((brokers(&config).len(), config.credentials.unwrap().password.as_str()), (2, "p"));
+    for variables in [
+        &[("FLOTA_BROKERS", "rediss://a")][..],
+        &[("FLOTA_BROKERS", "redis://a/1")],
+        &[("FLOTA_BROKERS", "redis://:p@a,b")],
+        &[("FLOTA_BROKERS", "redis://:p@a"), ("FLOTA_DISCOVER", "on")],
+        &[("FLOTA_TLS_CA", "ca.crt")],
+        &[("FLOTA_NAMESPACE", "shop")],
+        &[("FLOTA_PASSWORD_FILE", "password")],
+    ] {
+        assert!(from(variables).unwrap_err().must.contains("Options::from_env"), "{variables:?}");
+        assert!(options(variables).is_ok());
+    }
+    assert!(from(&[("IMQ_REDIS_TLS", "1")]).is_ok(), "released programs ignore this variable");
+}
+
+#[test]
+fn tls_variables_follow_their_precedence() {
+    let (ca, name) = (("IMQ_REDIS_TLS_CA_FILE", "imq.crt"), ("IMQ_REDIS_TLS_SERVERNAME", "n"));
+    let unverified = ("IMQ_REDIS_TLS_REJECT_UNAUTHORIZED", "0");
+    for (variables, is_on, ca_file, accepts_invalid) in [
+        (&[("IMQ_REDIS_TLS", " YES ")][..], true, None, false),
+        (&[("IMQ_REDIS_TLS", "maybe")], false, None, false),
+        (&[ca], true, Some("imq.crt"), false),
+        (&[name, unverified, ("IMQ_REDIS_TLS_KEY_PASSPHRASE", "p")], false, None, true),
+        (&[ca, unverified, ("IMQ_REDIS_TLS", "false")], false, None, false),
+        (&[ca, unverified, ("FLOTA_TLS_CA", "own.crt")], true, Some("own.crt"), false),
+        (&[("IMQ_REDIS_TLS", "0"), ("FLOTA_TLS_SERVER_NAME", "n")], true, None, false),
+        (&[("FLOTA_TLS", "off"), ("FLOTA_TLS_CA", "own.crt")], false, Some("own.crt"), false),
+    ] {
+        let options = options(variables).unwrap();
+        let tls = &options.settings().connection.tls;
+        let file = tls.ca_file.as_ref().and_then(|path| path.to_str());
+        let seen = (options.uses_tls(&"a:1".parse().unwrap()), file, tls.accept_invalid_certs);
+        assert_eq!(seen, (is_on, ca_file, accepts_invalid), "{variables:?}");
+    }
+    let by_url = options(&[("FLOTA_TLS", "off"), ("FLOTA_BROKERS", "rediss://a:1")]).unwrap();
+    assert!(by_url.uses_tls(&"a:1".parse().unwrap()));
 }

@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::{BUSY, LARGE, Lane, Next, READ, WINDOW};
+use super::{BUSY, Dialled, LARGE, Lane, Next, READ, WINDOW};
 use crate::command::Command;
 use crate::driver::fake::{Wakes, Wire, World};
 use crate::driver::net::Net;
@@ -18,9 +18,9 @@ use crate::reply::Reply;
 fn open() -> (Lane<World>, Wire) {
     let mut world = World::new();
     let dial = world.dial(&"10.0.0.1:6379".parse().unwrap());
-    let mut lane = Lane::new(ConnId::from_parts(0, 0), dial);
+    let mut lane = Lane::new(ConnId::from_parts(0, 0), dial, None);
     let (_, waker) = Wakes::new();
-    assert_eq!(lane.poll_dial(&mut Context::from_waker(&waker)), Poll::Ready(Ok(())));
+    assert_eq!(lane.poll_dial(&mut Context::from_waker(&waker)), Poll::Ready(Ok(Dialled::Open)));
     (lane, world.wires().remove(0))
 }
 
@@ -271,7 +271,7 @@ fn a_failed_dial_says_of_which_kind() {
     let mut world = World::new();
     world.state().refuse = Some(io::ErrorKind::ConnectionRefused);
     let dial = world.dial(&"10.0.0.1:6379".parse().unwrap());
-    let mut lane: Lane<World> = Lane::new(ConnId::from_parts(0, 0), dial);
+    let mut lane: Lane<World> = Lane::new(ConnId::from_parts(0, 0), dial, None);
     let (_, waker) = Wakes::new();
     match lane.poll_dial(&mut Context::from_waker(&waker)) {
         Poll::Ready(Err(why)) => assert_eq!(why.reason, ClosedReason::Refused),

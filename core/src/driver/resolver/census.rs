@@ -8,10 +8,12 @@ use core::net::SocketAddr;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use crate::config::{Config, Endpoint};
+use crate::config::Endpoint;
+use crate::driver::dialler::{Dialler, Target};
 use crate::driver::lanes::Lanes;
 use crate::driver::net::Net;
 use crate::engine::{BrokerView, Engine, Incarnation};
+use crate::options::Options;
 use crate::output::Output;
 use crate::rng::{Rng, Seed};
 use crate::time::{Mono, Now};
@@ -22,6 +24,7 @@ const STRAGGLERS: Duration = Duration::from_millis(500);
 pub(super) struct Census<N: Net> {
     engine: Engine,
     lanes: Lanes<N>,
+    name: Endpoint,
     addresses: Vec<SocketAddr>,
     until: Mono,
 }
@@ -34,14 +37,19 @@ pub(super) struct Count {
 }
 
 impl<N: Net> Census<N> {
-    pub(super) fn new(config: &Config, addresses: Vec<SocketAddr>, rng: &mut Rng, now: Now) -> Option<Self> {
-        let brokers = addresses.iter().copied().map(Endpoint::Ip).collect();
-        let until = now.mono + config.timing.connect;
-        let config = Config { brokers, discovery: None, ..config.clone() };
+    pub(super) fn new(
+        options: &Options,
+        name: &Endpoint,
+        addresses: Vec<SocketAddr>,
+        rng: &mut Rng,
+        now: Now,
+    ) -> Option<Self> {
+        let until = now.mono + options.config().timing.connect;
+        let options = options.for_addresses(name, addresses.iter().copied().map(Endpoint::Ip).collect());
         let mut seed = Seed::from_u64(0);
         rng.fill(&mut seed.0);
-        let engine = Engine::new(config, Incarnation(rng.next_u64()), seed, now).ok()?;
-        Some(Self { engine, lanes: Lanes::new(), addresses, until })
+        let engine = Engine::with_options(options, Incarnation(rng.next_u64()), seed, now).ok()?;
+        Some(Self { engine, lanes: Lanes::new(), name: name.clone(), addresses, until })
     }
 
     pub(super) fn deadline(&self) -> Mono {
@@ -49,12 +57,21 @@ impl<N: Net> Census<N> {
     }
 
     /// `listed` are the addresses that the name has now; any others count only if they are ready.
-    pub(super) fn poll(&mut self, net: &mut N, listed: &[SocketAddr], now: Now, cx: &mut Context<'_>) -> Poll<Count> {
+    pub(super) fn poll(
+        &mut self,
+        dialler: &mut Dialler<N>,
+        listed: &[SocketAddr],
+        now: Now,
+        cx: &mut Context<'_>,
+    ) -> Poll<Count> {
         self.lanes.look(cx.waker());
         self.lanes.read(&mut self.engine, now);
         loop {
             match self.engine.poll_output() {
-                Output::Dial { conn, to } => self.lanes.dial(net, conn, &to),
+                Output::Dial { conn, to } => {
+                    let target = Target { conn, address: &to, broker: &self.name };
+                    dialler.dial(&target, &mut self.lanes, &mut self.engine, now);
+                }
                 Output::Send { conn, command } => self.lanes.send(conn, command),
                 Output::Hangup(conn) => self.lanes.hang_up(conn),
                 Output::Event(_) | Output::Datagram { .. } => {}

@@ -1,0 +1,64 @@
+//! Files that hold passwords, certificates and keys.
+
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use crate::config::ConfigError;
+
+/// A bundle of all public root certificates has about 250 KiB.
+const LIMIT: u64 = 4 << 20;
+
+/// A file and its contents as last read.
+#[derive(Clone)]
+pub(super) struct SecretFile {
+    setting: &'static str,
+    path: PathBuf,
+    contents: Vec<u8>,
+}
+
+impl SecretFile {
+    /// Reads the file. Errors name `setting` and the path.
+    pub(super) fn open(setting: &'static str, path: &Path) -> Result<Self, ConfigError> {
+        let mut file = Self { setting, path: path.into(), contents: Vec::new() };
+        file.contents = file.read()?;
+        Ok(file)
+    }
+
+    /// Reads the file again and returns whether it has changed. A pipe, such as `<(command)`, can be read only once.
+    pub(super) fn reload(&mut self) -> Result<bool, ConfigError> {
+        if self.path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+            return Ok(false);
+        }
+        let contents = self.read()?;
+        Ok(core::mem::replace(&mut self.contents, contents) != self.contents)
+    }
+
+    /// The contents without a UTF-8 byte order mark.
+    pub(super) fn contents(&self) -> &[u8] {
+        self.contents.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.contents)
+    }
+
+    pub(super) fn error(&self, problem: &'static str) -> ConfigError {
+        ConfigError::new(self.setting, &self.path.display().to_string(), problem)
+    }
+
+    fn read(&self) -> Result<Vec<u8>, ConfigError> {
+        let mut contents = Vec::new();
+        match File::open(&self.path).and_then(|file| file.take(LIMIT + 1).read_to_end(&mut contents)) {
+            Ok(length) if length as u64 > LIMIT => Err(self.error("the file is larger than 4 MiB")),
+            Ok(_) if contents.starts_with(b"\xff\xfe") || contents.starts_with(b"\xfe\xff") => {
+                Err(self.error("the file is in UTF-16; save it as UTF-8"))
+            }
+            Ok(_) => Ok(contents),
+            Err(error) => Err(self.error(match error.kind() {
+                io::ErrorKind::NotFound => "cannot read the file: it does not exist",
+                io::ErrorKind::PermissionDenied => "cannot read the file: permission denied",
+                io::ErrorKind::IsADirectory => "cannot read the file: it is a directory",
+                _ => "cannot read the file",
+            })),
+        }
+    }
+}

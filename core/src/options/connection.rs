@@ -1,0 +1,143 @@
+//! The [`Options`] for broker URLs, TLS and password files.
+
+use alloc::collections::BTreeSet;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use std::path::PathBuf;
+
+use super::Options;
+use crate::config::{Config, ConfigError, Endpoint};
+use crate::tls::Tls;
+use crate::url::BrokerUrl;
+
+/// The settings that the driver applies; the engine does no I/O.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Connection {
+    pub(crate) tls: Tls,
+    tls_for_all: bool,
+    /// The brokers whose URL asks for TLS.
+    tls_brokers: BTreeSet<Endpoint>,
+    /// The user and the file.
+    pub(crate) password_file: Option<(String, PathBuf)>,
+}
+
+impl Connection {
+    pub(crate) fn uses_tls(&self, broker: &Endpoint) -> bool {
+        self.tls_for_all || self.tls_brokers.contains(broker)
+    }
+
+    pub(crate) fn uses_any_tls(&self) -> bool {
+        self.tls_for_all || !self.tls_brokers.is_empty()
+    }
+}
+
+impl Options {
+    /// A fixed fleet from one [`BrokerUrl`] or a comma-separated list of them.
+    ///
+    /// ```
+    /// use flota_core::options::Options;
+    ///
+    /// let options = Options::from_url("rediss://app:s3cret@a.example.com:6380/2, b.example.com")?;
+    /// assert_eq!(options.config().brokers.len(), 2);
+    /// # Ok::<(), flota_core::config::ConfigError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// An entry is invalid, or an address is listed twice with different settings.
+    pub fn from_url(urls: &str) -> Result<Self, ConfigError> {
+        Self::new(Config::default()).brokers(BrokerUrl::parse_list(urls)?)
+    }
+
+    /// Adds brokers to the fixed fleet. A URL's TLS scheme, credentials and database apply to that broker only.
+    ///
+    /// # Errors
+    ///
+    /// An address is listed twice with different settings.
+    pub fn brokers(mut self, urls: impl IntoIterator<Item = BrokerUrl>) -> Result<Self, ConfigError> {
+        for url in urls {
+            let (endpoint, settings) = (url.endpoint(), &mut self.settings);
+            let tls_brokers = &mut settings.connection.tls_brokers;
+            if let Some(known) = settings.access.get(endpoint)
+                && (known != url.access() || tls_brokers.contains(endpoint) != url.uses_tls())
+            {
+                let must =
+                    "is listed twice with a different scheme, login or database; a server can be one broker only";
+                return Err(ConfigError::new("brokers", &endpoint.to_string(), must));
+            }
+            settings.access.insert(endpoint.clone(), url.access().clone());
+            if url.uses_tls() {
+                tls_brokers.insert(endpoint.clone());
+            }
+            if !self.config.brokers.contains(endpoint) {
+                self.config.brokers.push(endpoint.clone());
+            }
+        }
+        Ok(self)
+    }
+
+    /// Uses TLS for every broker, including discovered ones and those with a `redis://` URL. Announcements never turn TLS
+    /// on or off.
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.settings.connection.tls_for_all = true;
+        self.tls_for_urls(tls)
+    }
+
+    /// Sets the certificates for brokers with a `rediss://` URL, without turning TLS on for the others.
+    pub fn tls_for_urls(mut self, tls: Tls) -> Self {
+        self.settings.connection.tls = tls;
+        self
+    }
+
+    /// Whether connections to this broker must use TLS. The driver does this itself; a program that owns the sockets of a
+    /// bare [`Engine`](crate::Engine) must check.
+    #[must_use]
+    pub fn uses_tls(&self, broker: &Endpoint) -> bool {
+        self.settings.connection.uses_tls(broker)
+    }
+
+    /// Reads the fleet's password from a file, in place of [`Config::credentials`]. `user` is empty for `requirepass`.
+    ///
+    /// A byte order mark and a final line end are ignored. While a broker rejects the password, the driver reads the file
+    /// again every second, so a rotation needs no restart.
+    pub fn password_file(mut self, user: impl Into<String>, path: impl Into<PathBuf>) -> Self {
+        self.settings.connection.password_file = Some((user.into(), path.into()));
+        self
+    }
+
+    /// The equivalent [`Config`], if dropping the other settings would not change what is connected to or how.
+    pub(crate) fn into_plain(self) -> Result<Config, ConfigError> {
+        let Self { mut config, settings } = self;
+        let access = || config.brokers.iter().filter_map(|broker| settings.access.get(broker));
+        let mut logins: Vec<_> = access().map(|access| access.credentials(config.credentials.as_ref())).collect();
+        logins.extend(config.discovery.as_ref().map(|_| config.credentials.clone()));
+        logins.dedup();
+        let unsupported = [
+            ("TLS", settings.connection.uses_any_tls()),
+            ("FLOTA_PASSWORD_FILE", settings.connection.password_file.is_some()),
+            ("FLOTA_NAMESPACE", settings.namespace.is_some()),
+            ("a database number", access().any(|access| access.database() != 0)),
+            ("a password per broker", logins.len() > 1),
+        ];
+        if let Some((setting, _)) = unsupported.iter().find(|(_, is_used)| *is_used) {
+            return Err(ConfigError::new(
+                setting,
+                "",
+                "not supported by Config; use Options::from_env and connect_with",
+            ));
+        }
+        config.credentials = logins.pop().flatten();
+        Ok(config)
+    }
+
+    /// The options for contacting these addresses of the configured host `name`, and nothing else.
+    pub(crate) fn for_addresses(&self, name: &Endpoint, addresses: Vec<Endpoint>) -> Self {
+        let mut options = self.clone();
+        let access = self.settings.access.get(name).cloned().unwrap_or_default();
+        for address in &addresses {
+            options.settings.access.insert(address.clone(), access.clone());
+        }
+        (options.config.brokers, options.config.discovery) = (addresses, None);
+        options
+    }
+}

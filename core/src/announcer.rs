@@ -3,15 +3,20 @@
 //! A broker is announced only while it answers `PING` and takes writes. Its GUID is made from the server's run id, so
 //! it changes exactly when the server restarts; where it does not say that, from the address.
 
+mod listeners;
+
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
 
+pub use self::listeners::AnnouncePort;
+use self::listeners::Listeners;
 use crate::announce::{Address, Announcement, EncodeError, Guid, Host, Interval, Status};
 use crate::command::Command;
 use crate::config::{Announce, Endpoint};
+use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::BrokerId;
 use crate::output::{Output, Unready, UnreadyReason};
@@ -30,7 +35,11 @@ const GOODBYES: usize = 3;
 /// The announcer's state.
 #[derive(Debug)]
 pub(crate) struct Announcer {
+    /// With the port and transport of the chosen listener.
     what: Announce,
+    listeners: Listeners,
+    /// Whether the server has a listener that may be advertised.
+    has_listener: bool,
     timer: TimerSlot,
     broker: Option<BrokerId>,
     guid: Option<Guid>,
@@ -43,9 +52,21 @@ pub(crate) struct Announcer {
 }
 
 impl Announcer {
-    pub(crate) fn new(what: Announce, timers: &mut Timers<Timer>) -> Self {
+    pub(crate) fn new(what: Announce, port: AnnouncePort, timers: &mut Timers<Timer>) -> Self {
         let timer = timers.register(Timer::Announce);
-        Self { what, timer, broker: None, guid: None, up: false, asked: None, misses: 0, stopped: false }
+        let listeners = Listeners::new(port, (what.advertise.port(), what.transport));
+        Self {
+            what,
+            listeners,
+            has_listener: true,
+            timer,
+            broker: None,
+            guid: None,
+            up: false,
+            asked: None,
+            misses: 0,
+            stopped: false,
+        }
     }
 
     /// The server can be used: the first announcement leaves at once.
@@ -59,6 +80,7 @@ impl Announcer {
         }
         self.broker = Some(broker);
         self.guid = Some(guid);
+        self.listeners.on_connected();
         self.misses = 0;
         self.asked = None;
         self.tick(cx);
@@ -91,9 +113,34 @@ impl Announcer {
             return self.miss(cx);
         }
         self.misses = 0;
-        self.up = true;
+        if !self.has_listener {
+            return;
+        }
+        if !core::mem::replace(&mut self.up, true) && !self.listeners.is_fixed() {
+            cx.report(Diagnostic::info("announcing", "announcing the broker").with_broker(self.what.advertise.clone()));
+        }
         let status = up(&self.what);
         self.say(status, 1, cx);
+    }
+
+    /// The server's ports, which arrive just before the reply to `PING`.
+    pub(crate) fn on_listeners(&mut self, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(choice) = self.listeners.choose(reply) else { return };
+        if choice.ok().is_none_or(|(port, _)| port != self.what.advertise.port()) {
+            self.say_down(1, cx);
+        }
+        let had_listener = core::mem::replace(&mut self.has_listener, choice.is_ok());
+        match choice {
+            Ok((port, transport)) => {
+                self.what.advertise = self.what.advertise.with_port(port);
+                self.what.transport = transport;
+            }
+            Err(why) if had_listener => {
+                let warning = Diagnostic::warning("no_listener", alloc::format!("not announcing: {why}"));
+                cx.report(warning.with_remedy("open that listener, or change REDIS_BROADCAST_TLS"));
+            }
+            Err(_) => {}
+        }
     }
 
     pub(crate) fn on_stop(&mut self, cx: &mut Cx<'_>) {
@@ -118,6 +165,9 @@ impl Announcer {
     fn ask(&mut self, cx: &mut Cx<'_>) {
         if let Some(broker) = self.broker {
             self.asked = Some(cx.now.mono);
+            if let Some(command) = self.listeners.query() {
+                cx.effect(Effect::Command { broker, command, route: Route::Listeners });
+            }
             cx.effect(Effect::Command { broker, command: Command::Ping, route: Route::Announcer });
         }
     }
@@ -223,7 +273,7 @@ mod tests {
                 transport: crate::announce::Transport::Unspecified,
             };
             let mut timers = Timers::new();
-            let announcer = Announcer::new(what, &mut timers);
+            let announcer = Announcer::new(what, AnnouncePort::Fixed, &mut timers);
             let now = Now { mono: Mono(1_000_000), wall: Wall(0) };
             Self { announcer, timers, config: Config::default(), now }
         }

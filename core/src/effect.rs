@@ -149,6 +149,8 @@ pub(crate) enum Route {
     Own(Own),
     /// The announcer's sign of life.
     Announcer,
+    /// The announcer's query for the server's ports.
+    Listeners,
     /// Whether a broker has memory again.
     Memory,
     /// An operation's.

@@ -157,6 +157,7 @@ impl Engine {
         let stalls = Stalls::new(options.settings().stall_after);
         let namespace = options.settings().namespace.as_deref().map(Namespace::new).transpose()?;
         let access = options.settings().access.clone();
+        let announce_port = options.settings().announce_port;
         let config = options.into_config();
         config.validate()?;
         let service = config.service.as_deref().unwrap_or("flota");
@@ -164,7 +165,7 @@ impl Engine {
         let mut timers = Timers::new();
         let is_strict = config.placement == config::Placement::Strict;
         let one_of_a_key = is_strict && !config.is_mutant(Mutant::StrictPipelined);
-        let announcer = config.announce.clone().map(|what| Announcer::new(what, &mut timers));
+        let announcer = config.announce.clone().map(|what| Announcer::new(what, announce_port, &mut timers));
         let mut engine = Self {
             key_prefix: namespace.as_ref().map(Namespace::prefix),
             now,

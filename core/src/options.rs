@@ -8,6 +8,7 @@ use core::time::Duration;
 #[cfg(feature = "std")]
 pub(crate) use self::connection::Connection;
 use crate::access::AccessTable;
+pub use crate::announcer::AnnouncePort;
 use crate::config::Config;
 
 /// All settings of an engine or client.
@@ -35,6 +36,7 @@ pub(crate) struct Settings {
     pub(crate) stall_after: Duration,
     pub(crate) namespace: Option<alloc::string::String>,
     pub(crate) access: AccessTable,
+    pub(crate) announce_port: AnnouncePort,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
     #[cfg(feature = "std")]
@@ -48,6 +50,7 @@ impl Options {
             stall_after: Duration::from_secs(5),
             namespace: None,
             access: AccessTable::default(),
+            announce_port: AnnouncePort::default(),
             #[cfg(feature = "std")]
             tracing: true,
             #[cfg(feature = "std")]

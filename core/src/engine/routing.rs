@@ -379,6 +379,11 @@ impl Engine {
                     self.effects.push_back(Effect::Memory(broker, false));
                 }
             }
+            Route::Listeners => {
+                if let Some((announcer, mut cx)) = self.lend_announcer() {
+                    announcer.on_listeners(&reply, &mut cx);
+                }
+            }
             Route::Announcer => {
                 if let Some((announcer, mut cx)) = self.lend_announcer() {
                     announcer.on_pong(&reply, &mut cx);
@@ -425,6 +430,7 @@ impl Engine {
             | Route::Draining
             | Route::Duplicate(_)
             | Route::Announcer
+            | Route::Listeners
             | Route::Own(_)
             | Route::Memory
             | Route::Discard => {}

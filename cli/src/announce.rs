@@ -2,12 +2,12 @@
 
 use std::env;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use flota_core::announce::Transport;
-use flota_core::config::{Announce, Config, Credentials, Endpoint};
-use flota_tokio::{Client, Diagnostic};
+use flota_core::config::{Announce, Endpoint};
+use flota_core::options::AnnouncePort;
+use flota_tokio::{Client, Diagnostic, Options};
 
 use crate::args::AnnounceArgs;
 use crate::error::{Failure, Outcome};
@@ -23,9 +23,20 @@ const PORT: u16 = 63000;
 pub(crate) const CLOSE: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
-    let what = what(args)?;
+    let options = args.connection.options_for_server(args.redis.as_str())?;
+    let [server] = &options.config().brokers[..] else {
+        return Err(Failure::usage("--redis names several servers").hint("run one announcer for each server"));
+    };
+    let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref());
+    let what = what(args, server, preference.unwrap_or_else(|| options.uses_tls(server)))?;
+    let port = match preference {
+        _ if args.advertise.as_ref().is_some_and(|advertise| advertise.has_port) => AnnouncePort::Configured,
+        Some(true) => AnnouncePort::Tls,
+        Some(false) => AnnouncePort::Plain,
+        None => AnnouncePort::Any,
+    };
     let mut signals = Signals::new()?;
-    let client = start(args.redis.clone(), args.credentials.read()?, what.clone()).await?;
+    let client = start(options.announce_port(port), what.clone()).await?;
     let mut diagnostics = client.diagnostics();
     let end = loop {
         tokio::select! {
@@ -38,26 +49,23 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
 }
 
 /// Starts the announcer of one broker. Closing the client says `down`.
-pub(crate) async fn start(
-    redis: Endpoint,
-    credentials: Option<Arc<Credentials>>,
-    what: Announce,
-) -> Result<Client, Failure> {
-    let mut config = Config { brokers: vec![redis], credentials, ..Config::default() };
+pub(crate) async fn start(mut options: Options, what: Announce) -> Result<Client, Failure> {
+    let config = options.config_mut();
     // It has one server to look at, on its own machine: a restarted one is to be announced within an interval.
     config.timing.backoff_cap = what.interval.max(config.timing.backoff_base);
     config.announce = Some(what);
-    Ok(flota_tokio::connect(config).await?)
+    Ok(flota_tokio::connect_with(options).await?)
 }
 
 /// People watch this in a terminal or a journal: it says when it begins, when it ends, and why.
 fn tell(args: &AnnounceArgs, what: &Announce, diagnostic: &Diagnostic) {
     let say = |line: &str| say(line, args.json);
     match diagnostic.code() {
-        "broker_ready" | "broker_restarted" => {
+        "announcing" => {
+            let address = diagnostic.broker().unwrap_or(&what.advertise);
             let to: Vec<String> = what.to.iter().map(SocketAddr::to_string).collect();
             let every = what.interval.as_secs_f64();
-            say(&format!("announcing {} as {:?} to {} every {every} s", what.advertise, what.name, to.join(", ")));
+            say(&format!("announcing {address} as {:?} to {} every {every} s", what.name, to.join(", ")));
         }
         "broker_unready" => say(&format!("not announcing: {diagnostic}")),
         "risky_setting" => tracing::warn!(code = diagnostic.code(), "{diagnostic}"),
@@ -72,11 +80,12 @@ fn say(line: &str, json: bool) {
     }
 }
 
-fn what(args: &AnnounceArgs) -> Result<Announce, Failure> {
+fn what(args: &AnnounceArgs, server: &Endpoint, is_tls: bool) -> Result<Announce, Failure> {
     let name = fleet_name(args.name.as_deref());
     let advertise = match &args.advertise {
-        Some(advertise) => advertise.clone(),
-        None => advertise(&args.redis, variable("SELECTED_INTERFACES").as_deref())?,
+        Some(advertise) if advertise.has_port => advertise.address.clone(),
+        Some(advertise) => advertise.address.with_port(server.port()),
+        None => advertise(server, variable("SELECTED_INTERFACES").as_deref())?,
     };
     if let Endpoint::Name(..) = advertise {
         tracing::warn!(
@@ -90,7 +99,7 @@ fn what(args: &AnnounceArgs) -> Result<Announce, Failure> {
     } else {
         args.to.clone()
     };
-    let transport = transport(variable("REDIS_BROADCAST_TLS").as_deref());
+    let transport = if is_tls { Transport::Tls } else { Transport::Plain };
     Ok(Announce { name, advertise, interval, to, transport })
 }
 
@@ -111,13 +120,9 @@ fn advertise(redis: &Endpoint, selected: Option<&str>) -> Result<Endpoint, Failu
         return Err(missing("neither --advertise nor SELECTED_INTERFACES is given").hint(hint));
     };
     let local = interfaces::local_v4()?;
-    let port = match redis {
-        Endpoint::Ip(address) => address.port(),
-        Endpoint::Name(_, port) => *port,
-    };
     let picked = interfaces::selected(&local, selected);
     match picked[..] {
-        [one] => Ok(SocketAddr::from((one, port)).into()),
+        [one] => Ok(SocketAddr::from((one, redis.port())).into()),
         [] => Err(missing(&format!("SELECTED_INTERFACES={selected:?} matches none of {}", listed(&local))).hint(hint)),
         _ => Err(missing(&format!("SELECTED_INTERFACES={selected:?} matches {}", listed(&picked))).hint(hint)),
     }
@@ -143,15 +148,13 @@ fn whole(text: &str) -> Option<u64> {
     if digits.bytes().all(|b| b.is_ascii_digit()) { digits.parse().ok() } else { None }
 }
 
-fn transport(text: Option<&str>) -> Transport {
-    match text.map(str::to_ascii_lowercase).as_deref() {
-        Some("1" | "yes" | "true" | "on") => Transport::Tls,
-        None | Some("0" | "no" | "false" | "off") => Transport::Plain,
-        Some(other) => {
-            tracing::warn!("REDIS_BROADCAST_TLS={other:?} is neither yes nor no: taken as no");
-            Transport::Plain
-        }
+/// Whether `REDIS_BROADCAST_TLS` asks for the TLS listener or the plaintext one.
+fn preference(text: Option<&str>) -> Option<bool> {
+    let preference = flota_core::parse::boolean(text?);
+    if preference.is_none() {
+        tracing::warn!("ignoring REDIS_BROADCAST_TLS={:?}: use 1 or 0", text?);
     }
+    preference
 }
 
 #[cfg(test)]
@@ -176,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn the_marker_says_what_the_variable_says() {
+    fn the_variable_chooses_the_listener() {
         for yes in ["1", "YES", "true", "On"] {
-            assert_eq!(transport(Some(yes)), Transport::Tls);
+            assert_eq!(preference(Some(yes)), Some(true));
         }
-        for no in ["0", "no", "FALSE", "off", "maybe"] {
-            assert_eq!(transport(Some(no)), Transport::Plain);
+        for no in ["0", "no", "FALSE", "off"] {
+            assert_eq!(preference(Some(no)), Some(false));
         }
-        assert_eq!(transport(None), Transport::Plain);
+        assert_eq!((preference(None), preference(Some("maybe"))), (None, None));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use clap_complete::Shell;
 
 pub(crate) use self::broadcast::{PublishArgs, SubscribeArgs};
 pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, DevArgs, DrainArgs, WatchArgs};
-pub(crate) use self::fleet::{CredentialArgs, FleetArgs, with_discover_joined};
+pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, with_discover_joined};
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
 pub(crate) use self::letters::{
     DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs,

@@ -94,7 +94,8 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
             to: vec![args.to],
             transport: Transport::Plain,
         };
-        let announcer = announce::start(broker.address().into(), None, what).await?;
+        let config = flota_tokio::Config { brokers: vec![broker.address().into()], ..Default::default() };
+        let announcer = announce::start(config.into(), what).await?;
         crate::logs::follow(announcer.events());
         members.push(Member { broker, announcer });
     }

@@ -25,10 +25,9 @@ use self::relay::{OnStall, Relay};
 use crate::error::Failure;
 use crate::input::body_limit;
 use crate::output::one_line;
+use crate::secrets;
 use crate::sink::STDOUT;
 
-/// Taken away from commands: what they print or start shall not carry them on.
-const SECRETS: [&str; 3] = ["FLOTA_USER", "FLOTA_PASSWORD", "REDISCLI_AUTH"];
 /// Only set where a message has them: those of whoever started this process are not theirs.
 const OPTIONAL: [&str; 3] = ["FLOTA_KEY", "FLOTA_FENCE", "FLOTA_CONTENT_TYPE"];
 const HEADER: &str = "FLOTA_HEADER_";
@@ -48,6 +47,7 @@ pub(crate) struct Exec {
     guard: Guard,
     /// Variables of ours that no command may see.
     unset: Vec<OsString>,
+    broker_lists: Vec<(&'static str, String)>,
 }
 
 /// Where a command's standard output goes.
@@ -91,8 +91,8 @@ impl Exec {
         command.push(script);
         let inherited = std::env::vars_os().map(|(name, _)| name);
         let headers = inherited.filter(|name| name.as_bytes().starts_with(HEADER.as_bytes()));
-        let unset = SECRETS.iter().chain(&OPTIONAL).map(Into::into).chain(headers).collect();
-        Ok(Self { command, timeout, output, guard, unset })
+        let unset = secrets::REMOVED.iter().chain(&OPTIONAL).map(Into::into).chain(headers).collect();
+        Ok(Self { command, timeout, output, guard, unset, broker_lists: secrets::broker_lists() })
     }
 
     /// Runs the command for one message. Cancelling kills the command and its descendants.
@@ -202,6 +202,7 @@ impl Exec {
         for name in &self.unset {
             command.env_remove(name);
         }
+        command.envs(self.broker_lists.iter().cloned());
         command.stdin(Stdio::piped()).stderr(Stdio::piped());
         // Commands keep a terminal, since it decides their colours and buffering.
         let inherit = self.output == Output::Stdout && io::stdout().is_terminal();

@@ -1,27 +1,23 @@
 //! Finding the fleet: the configuration, the connection, and what to say when nobody is there.
 
+mod options;
+
 use std::collections::BTreeMap;
-use std::env;
 use std::future::pending;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use flota_core::announce::Reject;
-use flota_core::config::{Config, Credentials};
+use flota_core::config::Config;
 use flota_core::id::BrokerId;
 use flota_core::output::UnreadyReason;
 use flota_core::stats::Stats;
-use flota_tokio::{BrokerInfo, Client, Inspection};
+use flota_tokio::{BrokerInfo, Client, Inspection, Options};
 use tokio::time::{Instant, timeout_at};
 
-use crate::args::{CredentialArgs, FleetArgs};
+use crate::args::FleetArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::output::one_line;
 use crate::signal::Signals;
-
-/// A command line has no use for more: a watcher of a larger fleet is a service.
-const BROKERS_MAX: u32 = 1_024;
 
 /// How long a command that asks every broker listens for more of them after the last one: announcers speak once a
 /// second unless told otherwise.
@@ -29,70 +25,6 @@ const SETTLED_AFTER: Duration = Duration::from_millis(1_200);
 
 /// How long `close` may take where nothing is under way.
 pub(crate) const CLOSE: Duration = Duration::from_secs(1);
-
-impl FleetArgs {
-    /// Flags come before `FLOTA_*`, those before the older names.
-    pub(crate) fn config(&self) -> Result<Config, Failure> {
-        self.config_in(|name| env::var(name).ok())
-    }
-
-    fn config_in(&self, environment: impl Fn(&str) -> Option<String>) -> Result<Config, Failure> {
-        let found_by_flag = !self.brokers.is_empty() || self.discover.is_some();
-        let mut config = Config::from_lookup(|name| match name {
-            "FLOTA_BROKERS" if found_by_flag => Some(joined(&self.brokers)),
-            "FLOTA_DISCOVER" if found_by_flag => self.discover.map(|listen| listen.to_string()),
-            "REDIS_BROADCAST_NAME" if self.name.is_some() => self.name.clone(),
-            // Flags of their own type: read below.
-            "FLOTA_ALLOW" if !self.allow.is_empty() => None,
-            "FLOTA_USER" | "FLOTA_PASSWORD" => None,
-            _ => environment(name),
-        })?;
-        if let Some(discovery) = &mut config.discovery
-            && !self.allow.is_empty()
-        {
-            discovery.allow.clone_from(&self.allow);
-        }
-        config.credentials = self.credentials.read_in(&environment)?;
-        if let Some(wait) = self.wait {
-            config.timing.send_init = wait;
-        }
-        config.limits.brokers = BROKERS_MAX;
-        Ok(config)
-    }
-}
-
-fn joined<T: ToString>(items: &[T]) -> String {
-    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-}
-
-impl CredentialArgs {
-    /// From the flags, or the environment.
-    pub(crate) fn read(&self) -> Result<Option<Arc<Credentials>>, Failure> {
-        self.read_in(&|name: &str| env::var(name).ok())
-    }
-
-    fn read_in(&self, environment: &impl Fn(&str) -> Option<String>) -> Result<Option<Arc<Credentials>>, Failure> {
-        let given = |name| environment(name).filter(|value| !value.is_empty());
-        let user = self.user.clone().or_else(|| given("FLOTA_USER"));
-        let password = match &self.password_file {
-            Some(file) => Some(password_in(file)?),
-            None => given("FLOTA_PASSWORD"),
-        };
-        match (user, password) {
-            (user, Some(password)) => Ok(Some(Arc::new(Credentials { user: user.unwrap_or_default(), password }))),
-            (Some(user), None) => Err(Failure::usage(format!("user {user:?} has no password"))
-                .hint("give it with --password-file FILE or in FLOTA_PASSWORD")),
-            (None, None) => Ok(None),
-        }
-    }
-}
-
-fn password_in(file: &Path) -> Result<String, Failure> {
-    let text = std::fs::read_to_string(file)
-        .map_err(|error| Failure::io(format!("cannot read the password from {}", file.display()), &error))?;
-    let line = text.strip_suffix('\n').unwrap_or(&text);
-    Ok(line.strip_suffix('\r').unwrap_or(line).to_string())
-}
 
 /// A client of the fleet, and how to find out why it is not there.
 #[derive(Debug)]
@@ -103,11 +35,12 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     pub(crate) async fn connect(args: &FleetArgs) -> Result<Self, Failure> {
-        Self::connect_as(args.config()?).await
+        Self::connect_as(args.options()?).await
     }
 
-    pub(crate) async fn connect_as(config: Config) -> Result<Self, Failure> {
-        let client = flota_tokio::connect(config.clone()).await?;
+    pub(crate) async fn connect_as(options: Options) -> Result<Self, Failure> {
+        let config = options.config().clone();
+        let client = flota_tokio::connect_with(options).await?;
         crate::logs::follow(client.events());
         Ok(Self { client, config })
     }
@@ -118,7 +51,7 @@ impl Fleet {
     pub(crate) async fn settled(&self) -> Result<(), Failure> {
         let begun = Instant::now();
         let deadline = begun + self.wait();
-        if !self.until(deadline, any_ready).await? {
+        if !self.first_ready(deadline).await? {
             return Err(self.nobody(begun.elapsed()).await?);
         }
         self.complete(deadline).await?;
@@ -138,9 +71,35 @@ impl Fleet {
         Ok(())
     }
 
+    /// Waits for the first attempt to connect to a fixed fleet, and fails if every broker has rejected this client.
+    pub(crate) async fn admitted(&self) -> Result<(), Failure> {
+        if self.config.discovery.is_none() {
+            let deadline = Instant::now() + self.wait().min(self.config.timing.connect);
+            let is_decided = |fleet: &[BrokerInfo]| {
+                let failed_otherwise = |broker: &BrokerInfo| broker.unready.is_some() && !is_rejected(broker);
+                any_ready(fleet) || fleet.iter().any(failed_otherwise) || all_rejected(fleet)
+            };
+            self.until(deadline, is_decided).await?;
+            self.first_ready(Instant::now()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a broker was ready by the deadline. Fails immediately if every broker of a fixed fleet rejects this client.
+    async fn first_ready(&self, deadline: Instant) -> Result<bool, Failure> {
+        let is_fixed = self.config.discovery.is_none();
+        let is_hopeless = |fleet: &[BrokerInfo]| is_fixed && all_rejected(fleet);
+        let is_ready = self.until(deadline, |fleet| any_ready(fleet) || is_hopeless(fleet)).await?;
+        if is_hopeless(&self.client.fleet()) {
+            let failure = Failure::new("no_broker", "no broker can be used with these settings");
+            return Err(explain(failure, &self.config, &self.client.inspect().await?));
+        }
+        Ok(is_ready)
+    }
+
     /// Ends only when no broker was ready for as long as one is waited for.
     pub(crate) async fn missed(&self) -> Result<(), Failure> {
-        if self.until(Instant::now() + self.wait(), any_ready).await? { pending().await } else { Ok(()) }
+        if self.first_ready(Instant::now() + self.wait()).await? { pending().await } else { Ok(()) }
     }
 
     /// Until no new member has been heard of for a while, and each is ready or known not to be.
@@ -168,7 +127,8 @@ impl Fleet {
     /// Why no broker was ready after this time: what was listened to, what was heard, who is there and why not.
     pub(crate) async fn nobody(&self, waited: Duration) -> Result<Failure, Failure> {
         let inspection = self.client.inspect().await?;
-        Ok(explain(&self.config, waited, &inspection))
+        let failure = Failure::new("no_broker", format!("no broker was ready after {}", rounded(waited)));
+        Ok(explain(failure, &self.config, &inspection))
     }
 
     /// How long to wait for a broker.
@@ -179,6 +139,21 @@ impl Fleet {
 
 pub(crate) fn any_ready(fleet: &[BrokerInfo]) -> bool {
     fleet.iter().any(|broker| broker.ready)
+}
+
+fn all_rejected(fleet: &[BrokerInfo]) -> bool {
+    !fleet.is_empty() && fleet.iter().all(is_rejected)
+}
+
+/// Whether the broker is unusable until an operator changes its settings or this client's.
+fn is_rejected(broker: &BrokerInfo) -> bool {
+    broker.unready.as_ref().is_some_and(|why| match why.reason {
+        UnreadyReason::Auth | UnreadyReason::Tls => true,
+        UnreadyReason::NotRedis => {
+            ["cluster mode", "cannot select database"].iter().any(|text| why.detail.contains(text))
+        }
+        _ => false,
+    })
 }
 
 /// Runs what has an end of its own, unless a signal comes first.
@@ -213,8 +188,7 @@ impl Addresses {
     }
 }
 
-fn explain(config: &Config, waited: Duration, inspection: &Inspection) -> Failure {
-    let mut failure = Failure::new("no_broker", format!("no broker was ready after {}", rounded(waited)));
+fn explain(mut failure: Failure, config: &Config, inspection: &Inspection) -> Failure {
     if let Some(discovery) = &config.discovery {
         let name = discovery.name.as_ref().map_or("any name".to_string(), |name| format!("the name {name:?}"));
         failure = failure.detail(format!("listened on udp {} for announcements with {name}", discovery.listen));
@@ -278,11 +252,12 @@ fn next_step(config: &Config, inspection: &Inspection) -> String {
             |broker: &BrokerInfo| broker.unready.as_ref().is_some_and(|why| why.reason == UnreadyReason::Auth);
         let had_no_time = |broker: &BrokerInfo| broker.ready || broker.unready.is_none();
         return if inspection.fleet.iter().any(wants_password) {
-            "give credentials with --user and --password-file, or FLOTA_USER and FLOTA_PASSWORD".to_string()
+            "check the credentials: in the URL, in --user and --password-file, or in FLOTA_USER and FLOTA_PASSWORD"
+                .to_string()
         } else if inspection.fleet.iter().any(had_no_time) {
             "allow more time with --wait, and with --timeout, --idle or --expires where they end it before".to_string()
         } else {
-            "see to the brokers named above, or name others with --broker HOST:PORT".to_string()
+            "fix the causes above, or name other brokers with --broker".to_string()
         };
     };
     if stats.datagrams == 0 {
@@ -305,60 +280,6 @@ fn next_step(config: &Config, inspection: &Inspection) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn config(args: &FleetArgs, variables: &[(&str, &str)]) -> Config {
-        let find =
-            |name: &str| variables.iter().find(|(found, _)| *found == name).map(|(_, value)| (*value).to_string());
-        args.config_in(find).unwrap()
-    }
-
-    #[test]
-    fn flags_come_before_the_environment() {
-        let everything = [
-            ("FLOTA_BROKERS", "a:1"),
-            ("FLOTA_DISCOVER", "127.0.0.1:1"),
-            ("DISABLE_CLUSTER_MANAGER", "1"),
-            ("REDIS_CLUSTER", "b:2"),
-            ("REDIS_BROADCAST_NAME", "blue"),
-            ("FLOTA_ALLOW", "10.0.0.0/8,11.0.0.0/8"),
-            ("IMQ_SEND_INIT_TIMEOUT", "5000"),
-        ];
-        let flags = FleetArgs { brokers: vec!["c:3".parse().unwrap(), "d:4".parse().unwrap()], ..FleetArgs::default() };
-        let fixed = config(&flags, &everything);
-        assert_eq!(joined(&fixed.brokers), "c:3,d:4");
-        assert!(fixed.discovery.is_none());
-        assert_eq!(fixed.timing.send_init, Duration::from_secs(5));
-
-        let flags = FleetArgs {
-            discover: Some("127.0.0.1:9".parse().unwrap()),
-            name: Some("*".to_string()),
-            allow: vec!["127.0.0.0/8".parse().unwrap()],
-            wait: Some(Duration::from_millis(500)),
-            ..FleetArgs::default()
-        };
-        let discovered = config(&flags, &everything);
-        let discovery = discovered.discovery.unwrap();
-        assert_eq!((discovery.listen.port(), discovery.name, discovery.allow.len()), (9, None, 1));
-        assert!(discovered.brokers.is_empty());
-        assert_eq!(discovered.timing.send_init, Duration::from_millis(500));
-
-        let environment = config(&FleetArgs::default(), &everything);
-        assert_eq!(joined(&environment.brokers), "a:1");
-        assert_eq!(environment.discovery.unwrap().name.as_deref(), Some("blue"));
-        assert_eq!(joined(&config(&FleetArgs::default(), &everything[2..]).brokers), "b:2");
-    }
-
-    #[test]
-    fn a_user_by_flag_goes_with_a_password_from_the_environment() {
-        let flags = FleetArgs {
-            credentials: CredentialArgs { user: Some("me".to_string()), password_file: None },
-            ..FleetArgs::default()
-        };
-        let variables = [("FLOTA_USER", "you"), ("FLOTA_PASSWORD", " secret ")];
-        let credentials = config(&flags, &variables).credentials.unwrap();
-        assert_eq!((credentials.user.as_str(), credentials.password.as_str()), ("me", " secret "));
-        assert!(flags.config_in(|_| None).is_err(), "a user without a password");
-    }
 
     #[test]
     fn times_are_said_as_exactly_as_they_matter() {

@@ -28,6 +28,7 @@ mod printer;
 mod publish;
 mod push;
 mod receipts;
+mod secrets;
 mod send;
 mod serve;
 mod signal;
@@ -39,6 +40,7 @@ mod topic;
 mod topics;
 mod watch;
 
+use std::ffi::OsString;
 use std::future::Future;
 use std::io;
 use std::process::ExitCode;
@@ -63,7 +65,7 @@ fn parse_and_run() -> ExitCode {
     let given = args::with_discover_joined(std::env::args_os());
     let cli = match Cli::try_parse_from(&given) {
         Ok(cli) => cli,
-        Err(error) => return not_understood(&error, given.iter().any(|arg| arg == "--json")),
+        Err(error) => return not_understood(&error, &given),
     };
     let json = cli.command.json();
     match logs::start(&cli.logs, json).and_then(|()| run(&cli.command)) {
@@ -73,13 +75,18 @@ fn parse_and_run() -> ExitCode {
 }
 
 /// Help and version are asked for; the rest is wrong usage.
-fn not_understood(error: &clap::Error, json: bool) -> ExitCode {
+fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
+    let json = given.iter().any(|arg| arg == "--json");
+    let text = secrets::without_url_secrets(&error.to_string(), given);
     if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand || !json {
-        // Nobody is left to be told that this cannot be said.
-        let _ = error.print();
+        if error.use_stderr() && text != error.to_string() {
+            output::show(format_args!("{text}"));
+        } else {
+            // Nobody is left to be told that this cannot be said.
+            let _ = error.print();
+        }
         return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
     }
-    let text = error.to_string();
     // What follows the first paragraph is how to call it.
     let message: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
     Failure::usage(message.join(" ").trim_start_matches("error: "))

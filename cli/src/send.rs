@@ -31,11 +31,11 @@ const LAST_BATCH: Duration = Duration::from_secs(1);
 pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let signals = Signals::new()?;
     let sending = Sending::new(&args.topic, args.body.as_deref(), args.lines, Format::Bytes, args.json);
-    let mut config = args.fleet.config()?;
+    let mut options = args.fleet.options()?;
     if args.strict {
-        config.placement = Placement::Strict;
+        options.config_mut().placement = Placement::Strict;
     }
-    let fleet = Fleet::connect_as(config).await?;
+    let fleet = Fleet::connect_as(options).await?;
     let topic = fleet.client.topic(&args.topic);
     let topic = args.partitions.map_or(topic.clone(), |partitions| topic.partitions(partitions));
     let store = async |bodies: Vec<Bytes>| topic.send_all(bodies.into_iter().map(|body| message(args, body))).await;
@@ -96,6 +96,10 @@ impl<'a> Sending<'a> {
         waited: &mut Duration,
     ) -> Outcome {
         let begun = Instant::now();
+        tokio::select! {
+            _ = signals.next() => return Ok(End::Interrupted),
+            admitted = fleet.admitted() => admitted?,
+        }
         if self.many {
             // The first broker that is ready must not get them all.
             tokio::select! {

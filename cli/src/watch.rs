@@ -24,9 +24,9 @@ const MARKS: Duration = Duration::from_secs(2);
 const REDRAW: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &WatchArgs) -> Outcome {
-    let config = args.fleet.config()?;
+    let options = args.fleet.options()?;
     let mut signals = Signals::new()?;
-    let client = flota_tokio::connect(config).await?;
+    let client = flota_tokio::connect_with(options).await?;
     // Asked for in this order, nothing can happen between the two.
     let mut events = client.events();
     let present = client.inspect().await?;

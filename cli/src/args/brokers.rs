@@ -5,23 +5,26 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use flota_core::config::Endpoint;
+use flota_core::config::{ConfigError, Endpoint};
+use flota_tokio::BrokerUrl;
 
-use super::fleet::{CredentialArgs, FleetArgs};
+use super::fleet::{ConnectionArgs, FleetArgs, Urls};
 use super::values::seconds;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The broker is announced only while it answers PING and has its data loaded. At SIGTERM `down` is said three times.
 The GUID is made from the server's run id, so it changes exactly when the server restarts.
-Also read: REDIS_BROADCAST_PORT (of the default destination), REDIS_BROADCAST_TLS (the marker).")]
+Unless --advertise has a port, the server's plaintext port is announced, or its TLS port if plaintext is off.
+REDIS_BROADCAST_TLS=1 announces only the TLS port, and =0 only the plaintext port. The --tls flags apply to the
+announcer's own connection. REDIS_BROADCAST_PORT sets the port of the default destination.")]
 pub(crate) struct AnnounceArgs {
-    /// The broker
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
-    pub(crate) redis: Endpoint,
-    /// The address services shall dial; needed unless SELECTED_INTERFACES picks exactly one
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) advertise: Option<Endpoint>,
+    /// The server to announce: HOST[:PORT] or a redis:// or rediss:// URL
+    #[arg(long, value_name = "URL", default_value = "127.0.0.1:6379")]
+    pub(crate) redis: Urls,
+    /// The address that services dial; required unless SELECTED_INTERFACES selects exactly one
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = advertised)]
+    pub(crate) advertise: Option<Advertised>,
     /// Time between two announcements; default 1s [env: REDIS_BROADCAST_INTERVAL]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) interval: Option<Duration>,
@@ -32,7 +35,7 @@ pub(crate) struct AnnounceArgs {
     #[arg(long)]
     pub(crate) name: Option<String>,
     #[command(flatten)]
-    pub(crate) credentials: CredentialArgs,
+    pub(crate) connection: ConnectionArgs,
     /// Write errors as JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -99,7 +102,7 @@ will not go by itself, and says what that is. It can be interrupted and run agai
 --cancel.")]
 pub(crate) struct DrainArgs {
     /// Which broker, by the address at which services know it
-    #[arg(value_name = "BROKER")]
+    #[arg(value_name = "BROKER", value_parser = broker)]
     pub(crate) address: Endpoint,
     /// Move to other brokers what nobody consumes: backlog of groups without consumers, retries and scheduled messages
     /// that are not due yet, dead letters
@@ -120,4 +123,24 @@ pub(crate) struct DrainArgs {
     /// Write JSON: a line for each look, the last one with how it ended
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// The value of `--advertise`.
+#[derive(Clone, Debug)]
+pub(crate) struct Advertised {
+    pub(crate) address: Endpoint,
+    /// If not, the port of `address` has no meaning.
+    pub(crate) has_port: bool,
+}
+
+fn advertised(text: &str) -> Result<Advertised, &'static str> {
+    match (text.parse(), format!("{text}:6379").parse()) {
+        (Ok(address), _) => Ok(Advertised { address, has_port: true }),
+        (_, Ok(address)) => Ok(Advertised { address, has_port: false }),
+        _ => Err("expected HOST, or HOST:PORT with a port from 1 to 65535"),
+    }
+}
+
+fn broker(text: &str) -> Result<Endpoint, &'static str> {
+    text.parse().map(|url: BrokerUrl| url.endpoint().clone()).map_err(|error: ConfigError| error.must)
 }

@@ -1,0 +1,77 @@
+//! Broker URLs, passwords and the commands that give up at once.
+
+use std::process::{Command, Stdio};
+
+use crate::support::{Redis, Said, flota, free_tcp_port, redis_is_there};
+
+pub(crate) fn run_with(args: &[&str], variables: &[(&str, &str)]) -> Said {
+    let mut command: Command = flota(args);
+    let output = command.envs(variables.iter().copied()).stdin(Stdio::null()).output().unwrap();
+    Said { status: output.status, out: output.stdout, err: String::from_utf8_lossy(&output.stderr).into_owned() }
+}
+
+#[test]
+fn a_url_works_and_its_password_reaches_neither_logs_nor_handlers() {
+    if !redis_is_there() {
+        return;
+    }
+    let server = Redis::with(free_tcp_port(), &["--user", "app", "on", ">s3cret#pw", "~*", "&*", "+@all"]);
+    let url = format!("redis://app:s3cret%23pw@{}/3", server.address);
+    let variables = [("FLOTA_BROKERS", url.as_str()), ("REDIS_CLUSTER", &url), ("FLOTA_TLS_KEY_PASSPHRASE", "s3cret")];
+    let sent = run_with(&["-vvv", "send", "t", "a"], &variables).succeeded();
+    let keyspace = server.ask(&["INFO", "keyspace"]);
+    assert!(keyspace.contains("db3:") && !keyspace.contains("db0:"), "{keyspace}");
+    let consumed =
+        run_with(&["-vvv", "consume", "t", "-g", "g", "--max", "1", "--exec", "env"], &variables).succeeded();
+    let shown = format!("{}{}{}", sent.err, consumed.text(), consumed.err);
+    assert!(shown.contains(&format!("FLOTA_BROKERS=redis://{}/3\n", server.address)), "{shown}");
+    assert!(!shown.contains("s3cret"), "{shown}");
+}
+
+#[test]
+fn a_usage_error_does_not_show_a_password() {
+    let (good, bad) = ("rediss://app:s3cret@127.0.0.1:1", "rediss://app:s3,cret@127.0.0.1:99999");
+    let by_equals = format!("--wait={good}");
+    for args in [
+        &["topics", "--broker", bad][..],
+        &["topics", good],
+        &["topics", "t", good],
+        &["topics", &by_equals],
+        &["announce", "--redis", bad],
+        &["announce", "--advertise", good],
+        &["drain", bad],
+        &[good],
+    ] {
+        for json in [&[][..], &["--json"]] {
+            let said = run_with(&[args, json].concat(), &[]);
+            assert!(said.code() == 2 && said.err.contains("rediss://***@") && !said.err.contains("cret"), "{said:?}");
+        }
+    }
+    let said = run_with(&["topics"], &[("FLOTA_BROKERS", bad)]);
+    assert!(said.code() == 2 && said.err.contains("FLOTA_BROKERS=") && !said.err.contains("cret"), "{said:?}");
+}
+
+#[test]
+fn discovery_off_without_brokers_is_a_usage_error() {
+    let said = run_with(&["topics"], &[("FLOTA_DISCOVER", "off")]);
+    assert!(said.code() == 2 && said.err.contains("discovery is off and no broker is configured"), "{said:?}");
+    assert_eq!(run_with(&["topics", "--broker", ""], &[]).code(), 2);
+}
+
+#[test]
+fn one_shot_commands_do_not_wait_if_every_broker_rejects_the_password() {
+    if !redis_is_there() {
+        return;
+    }
+    let [one, two] = ["right", "other"].map(|password| Redis::with(free_tcp_port(), &["--requirepass", password]));
+    let brokers = format!("{},{}", one.address, two.address);
+    let run = |args: &[&str], password| run_with(args, &[("FLOTA_BROKERS", &brokers), ("FLOTA_PASSWORD", password)]);
+    for args in [&["topics"][..], &["send", "t", "a"], &["push", "l", "1"], &["publish", "c", "a"], &["call", "s", "a"]]
+    {
+        let said = run(args, "wrong");
+        // After waiting, the message would be "no broker was ready after 30 s".
+        assert!(said.code() == 1 && said.err.contains("no broker can be used with these settings"), "{said:?}");
+        assert_eq!(said.err.matches("is not ready: auth: WRONGPASS").count(), 2, "{said:?}");
+    }
+    run(&["send", "t", "one broker is enough"], "right\n").succeeded();
+}

@@ -14,6 +14,7 @@ pub(crate) mod job;
 mod peers;
 mod raw;
 mod table;
+pub(crate) mod tls;
 
 use contender::{Contender, Task, Turn, YARDSTICK};
 use flota_benches::server::Server;

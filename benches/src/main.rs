@@ -20,6 +20,8 @@ enum Command {
     /// What more costs: processor time per message with more brokers, partitions and messages in hand, and hearing ten
     /// thousand brokers.
     Scale(scale::Options),
+    /// Throughput over mutual TLS, relative to plaintext.
+    Tls(e2e::tls::Options),
     /// Sends per second of one client that several threads share.
     Producers(producers::Options),
     /// Writes tables and drawings of `docs/performance.md` from what the others printed with `--json`.
@@ -33,6 +35,7 @@ fn main() -> Outcome<()> {
     match Command::parse() {
         Command::E2e(options) => e2e::run(&options),
         Command::Scale(options) => scale::run(&options),
+        Command::Tls(options) => e2e::tls::run(&options),
         Command::Producers(options) => producers::run(&options),
         Command::Publish => publish::run(),
         Command::Contender(play) => e2e::play(play),

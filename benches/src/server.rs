@@ -5,6 +5,8 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use flota_test_certs::Authority;
+
 use crate::Outcome;
 
 /// A server of this run, without persistence, on one core, stopped by its process id.
@@ -12,6 +14,8 @@ pub struct Server {
     process: Child,
     /// Where it listens, on the loopback network.
     pub port: u16,
+    /// The port and the authority of the TLS listener, if there is one.
+    tls: Option<(u16, Authority)>,
     folder: PathBuf,
     connection: redis::Connection,
 }
@@ -23,8 +27,31 @@ impl Server {
     ///
     /// When there is no free port, no `redis-server`, `setpriv` or `taskset`, or when it ends.
     pub fn start(core: u32) -> Outcome<Self> {
-        let port =
-            (20_000..32_000).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).ok_or("no free port")?;
+        Self::spawn(core, free_port(20_000)?, &[])
+    }
+
+    /// Like [`start`](Self::start), with an additional listener for mutual TLS.
+    ///
+    /// # Errors
+    ///
+    /// As for `start`, or the server was built without TLS.
+    pub fn start_with_tls(core: u32) -> Outcome<Self> {
+        let (port, ca) = (free_port(20_000)?, Authority::new());
+        let tls_port = free_port(port + 1)?;
+        let mut server = Self::spawn(core, port, &ca.server_args(tls_port, &ca.issue("server", &["127.0.0.1"])))?;
+        server.tls = Some((tls_port, ca));
+        Ok(server)
+    }
+
+    /// The TLS port, and the `FLOTA_TLS_*` variables for connecting to it.
+    #[must_use]
+    pub fn tls(&self) -> Option<(u16, [(&'static str, String); 3])> {
+        let (port, ca) = self.tls.as_ref()?;
+        let client = ca.issue("client", &[]);
+        Some((*port, [("FLOTA_TLS_CA", ca.ca()), ("FLOTA_TLS_CERT", client.cert), ("FLOTA_TLS_KEY", client.key)]))
+    }
+
+    fn spawn(core: u32, port: u16, more: &[String]) -> Outcome<Self> {
         let folder = std::env::temp_dir().join(format!("flota-bench-{}-{port}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
         // It ends with us, however we end.
@@ -33,6 +60,7 @@ impl Server {
             .args(["redis-server", "--port", &port.to_string(), "--bind", "127.0.0.1"])
             .args(["--save", "", "--appendonly", "no", "--dir"])
             .arg(&folder)
+            .args(more)
             .stdout(Stdio::piped())
             .spawn()
             .map_err(|error| format!("setpriv (util-linux) does not start: {error}"))?;
@@ -43,7 +71,7 @@ impl Server {
         }
         std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
         let connection = redis::Client::open(("127.0.0.1", port))?.get_connection()?;
-        Ok(Self { process, port, folder, connection })
+        Ok(Self { process, port, tls: None, folder, connection })
     }
 
     /// Forgets everything it has stored.
@@ -68,6 +96,10 @@ impl Server {
         };
         Ok(value("used_cpu_sys")? + value("used_cpu_user")?)
     }
+}
+
+fn free_port(from: u16) -> Outcome<u16> {
+    Ok((from..32_000).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).ok_or("no free port")?)
 }
 
 impl Drop for Server {

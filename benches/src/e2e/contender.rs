@@ -21,6 +21,8 @@ pub(crate) struct Contender {
     pub(crate) jobs: &'static [&'static str],
     /// It gets no more messages than that, because it takes longer with them or cannot have more.
     pub(crate) most: u64,
+    /// It connects to the TLS listener of its one server.
+    pub(crate) tls: bool,
     /// Its program, with the arguments before the job's.
     pub(crate) command: Vec<OsString>,
 }
@@ -107,7 +109,7 @@ impl Contender {
         let program = std::env::current_exe()?.into_os_string();
         let args = ["contender", player, &workers.to_string(), &tasks.to_string()].map(OsString::from);
         let command = std::iter::once(program).chain(args).collect();
-        Ok(Self { name, setup: "", promise: ACK_EACH, jobs: ALL_JOBS, most: u64::MAX, command })
+        Ok(Self { name, setup: "", promise: ACK_EACH, jobs: ALL_JOBS, most: u64::MAX, tls: false, command })
     }
 
     /// One turn with these servers, which are emptied and, where something is to be consumed, filled before.
@@ -130,7 +132,10 @@ impl Contender {
 
     fn play(&self, servers: &[Server], core: u32, task: Task) -> Outcome<Turn> {
         let ports = servers.iter().map(|server| server.port.to_string()).collect::<Vec<_>>().join(",");
+        let tls = servers.first().filter(|_| self.tls).and_then(Server::tls);
+        let ports = tls.as_ref().map_or(ports, |(port, _)| port.to_string());
         let output = Command::new("taskset")
+            .envs(tls.into_iter().flat_map(|(_, variables)| variables))
             .args(["-c", &core.to_string()])
             .args(&self.command)
             .args([&ports, task.what, &task.count.to_string(), &task.size.to_string(), &task.load.to_string()])

@@ -5,7 +5,7 @@ use std::future::{Future, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use flota_tokio::{Client, Config, Job as Delivery, Message, Request, Topic, connect};
+use flota_tokio::{Client, Job as Delivery, Message, Options, Request, Topic, connect_with};
 
 use super::job::{Figures, Job, Outcome, Tally, Watch, percentiles, resident};
 
@@ -46,7 +46,12 @@ pub(crate) async fn run(job: Job, senders: u64) -> Outcome<Figures> {
 }
 
 async fn client(job: &Job) -> Outcome<Client> {
-    let client = connect(Config::brokers(job.ports.iter().map(|port| format!("127.0.0.1:{port}")))?).await?;
+    let options = Options::from_lookup(|name| match name {
+        "FLOTA_BROKERS" => Some(job.ports.iter().map(|port| format!("127.0.0.1:{port},")).collect()),
+        _ if name.starts_with("FLOTA_TLS") => std::env::var(name).ok(),
+        _ => None,
+    });
+    let client = connect_with(options?).await?;
     client.until(|brokers| brokers.iter().filter(|broker| broker.ready).count() == job.ports.len()).await?;
     Ok(client)
 }

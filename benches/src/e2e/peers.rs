@@ -18,7 +18,7 @@ pub(crate) fn all() -> Vec<Contender> {
     if has("shove, apalis", build.current_dir(&folder)) {
         let contender = |name, setup, promise, jobs, most| {
             let command = vec![target.join("release").join(name).into()];
-            Contender { name, setup, promise, jobs, most, command }
+            Contender { name, setup, promise, jobs, most, tls: false, command }
         };
         let jobs = &["send", "consume", "both", "latency", "loaded"];
         all.push(contender("shove", "default runtime, 256 tasks", ACK_EACH, jobs, 100_000));
@@ -30,7 +30,7 @@ pub(crate) fn all() -> Vec<Contender> {
     if has("bullmq, imqueue", install.current_dir(&node)) {
         let contender = |name, program: &str, promise, most| {
             let command = vec!["node".into(), node.join(program).into()];
-            Contender { name, setup: "Node, 64 loops", promise, jobs: JOBS, most, command }
+            Contender { name, setup: "Node, 64 loops", promise, jobs: JOBS, most, tls: false, command }
         };
         all.push(contender("bullmq", "bullmq.mjs", ACK_EACH, 10_000));
         all.push(contender("imqueue", "imqueue.mjs", "gone when read: what a dying reader has is lost", 20_000));

@@ -1,0 +1,51 @@
+//! Throughput over mutual TLS, relative to plaintext against the same server in the same round.
+
+use clap::Args;
+
+use super::contender::{Contender, DEFAULT_RUNTIME, Task};
+use super::job::Outcome;
+use super::{Score, medians, placements, rounds, warn_if_busy};
+use flota_benches::server::Server;
+
+/// How long to measure.
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    /// Rounds that count
+    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// Messages per turn
+    #[arg(long, default_value_t = 200_000)]
+    messages: u64,
+}
+
+/// Prints a Markdown table.
+///
+/// # Errors
+///
+/// The server does not start, or a turn fails.
+pub(crate) fn run(options: &Options) -> Outcome<()> {
+    warn_if_busy();
+    let plain = Contender::own("flota", "flota", DEFAULT_RUNTIME, 256)?;
+    let tls = Contender { tls: true, ..Contender::own("flota-tls", "flota", DEFAULT_RUNTIME, 256)? };
+    println!("| | cores | plaintext: thousand/s | TLS | TLS / plaintext | client CPU: plaintext, TLS | server CPU |");
+    println!("| --- | --- | --: | --: | --: | --: | --: |");
+    for (cores, server_core, client_core) in placements()? {
+        let mut servers = [Server::start_with_tls(server_core)?];
+        for (what, size) in ["send", "consume", "both"].into_iter().flat_map(|what| [(what, 64), (what, 1024)]) {
+            let task = Task { what, count: options.messages, size, load: 0 };
+            let rounds = rounds(&[&plain, &tls], &mut servers, client_core, task, options.rounds.into())?;
+            let [plain, tls]: [Score; 2] = [0, 1].map(|who| medians(&rounds, who));
+            println!(
+                "| {what}, {size} B | {cores} | {:.0} | {:.0} | {:.2} | {:.2}, {:.2} | {:.2}, {:.2} |",
+                plain.per_second / 1e3,
+                tls.per_second / 1e3,
+                tls.ratio,
+                plain.client_cpu,
+                tls.client_cpu,
+                plain.server_cpu,
+                tls.server_cpu
+            );
+        }
+    }
+    Ok(())
+}

@@ -21,6 +21,7 @@ mod groups;
 mod input;
 mod lists;
 mod messages;
+mod namespace;
 mod outages;
 mod partitions;
 mod spread;

@@ -79,7 +79,9 @@ fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
     let json = given.iter().any(|arg| arg == "--json");
     let text = secrets::without_url_secrets(&error.to_string(), given);
     if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand || !json {
-        if error.use_stderr() && text != error.to_string() {
+        // clap repeats a rejected argument without escaping it.
+        let has_controls = given.iter().any(|arg| arg.to_string_lossy().contains(char::is_control));
+        if error.use_stderr() && (has_controls || text != error.to_string()) {
             output::show(format_args!("{text}"));
         } else {
             // Nobody is left to be told that this cannot be said.

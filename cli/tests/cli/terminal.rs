@@ -112,3 +112,9 @@ fn log_lines_keep_their_colour_and_escape_server_replies() {
     let text = shown(&["consume", "t", "-g", "g", "--broker", &address], &[], &["\u{1b}[33m WARN", "title", ">"]);
     assert!(!text.contains(['\u{7}', '\u{b}']) && !text.contains("\u{1b}]"), "{text:?}");
 }
+
+#[test]
+fn a_rejected_argument_is_not_echoed_as_a_terminal_command() {
+    let text = shown(&["send", HOSTILE, "x"], &[], &["not a name"]);
+    assert!(!text.contains(['\u{7}', '\u{9b}']) && !text.contains("\u{1b}]"), "{text:?}");
+}

@@ -204,3 +204,17 @@ fn a_dry_drain_lists_the_messages_and_leaves_the_broker_in_use() {
     assert!(text.contains("7 unprocessed messages"), "{text}");
     assert_eq!(ask(&other, "KEYS *topic*"), "");
 }
+
+#[test]
+fn counts_cover_only_the_namespace() {
+    if !redis_is_there() {
+        return;
+    }
+    let redis = Redis::start();
+    fill(&redis, 40);
+    at(&redis, "send t --namespace shop", "a\nb\nc\n").succeeded();
+    ok(&redis, "consume t -g g --max 1 --exec false --namespace shop");
+    ask(&redis, &format!("XREADGROUP GROUP g c COUNT 1 STREAMS shop:{} >", stream_of("t")));
+    predicts(&redis, "groups delete t g --namespace shop", 3);
+    predicts(&redis, "topic retain t --max-len 1 --namespace shop", 1);
+}

@@ -9,7 +9,7 @@ fn wrong_usage_is_2_and_says_what_is_wrong() {
     for (args, what) in [
         (&["send"][..], "<TOPIC>"),
         (&["send", "a:b", "x"], "not a name"),
-        (&["send", "t", "x", "--broker", "nowhere"], "HOST:PORT"),
+        (&["send", "t", "x", "--broker", "127.0.0.1:99999"], "HOST:PORT"),
         (&["send", "t", "x", "--allow", "ten"], "10.0.0.0/8"),
         (&["send", "t", "x", "--wait", "soon"], "number of seconds"),
         (&["send", "t", "x", "--delay", "soon"], "number of seconds"),
@@ -31,7 +31,8 @@ fn wrong_usage_is_2_and_says_what_is_wrong() {
 
 #[test]
 fn the_environment_can_be_wrong_usage_as_well() {
-    let output = flota(&["send", "t", "x"]).env("FLOTA_BROKERS", "nowhere").stdin(Stdio::null()).output().unwrap();
+    let output =
+        flota(&["send", "t", "x"]).env("FLOTA_BROKERS", "127.0.0.1:99999").stdin(Stdio::null()).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
 }
 

@@ -3,6 +3,8 @@
 //! Each client is a process of its own. The suite is polled between the world's events, and what it wants of the world it
 //! writes down, to be done when it has been polled. Networks with a flaw show that its checks can fail.
 
+mod logins;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -86,17 +88,29 @@ const EVENTS_MAX: u64 = 20_000_000;
 
 /// Runs the suite in a world of its own.
 fn run(seed: u64, flaw: Option<Flaw>, namespace: Option<&str>) -> Result<(), Failure> {
-    let mut world = World::new(plan(seed));
+    let options = |config| namespace.into_iter().fold(Options::from(config), Options::namespace);
+    let check = |world: &World| check_keys(world, namespace);
+    simulate(&mut World::new(plan(seed)), flaw, &options, check, async |host| conformance(host).await)
+}
+
+/// Runs `scenario` to its end. `check` sees the world before each crash and at the end.
+fn simulate<T>(
+    world: &mut World,
+    flaw: Option<Flaw>,
+    options: &dyn Fn(Config) -> Options,
+    check: impl Fn(&World),
+    scenario: impl AsyncFnOnce(&mut Simulated) -> T,
+) -> T {
     let desk = Rc::new(RefCell::new(Desk::default()));
     let woken = Arc::new(Woken(AtomicBool::new(true)));
     let waker = Waker::from(Arc::clone(&woken));
     let mut host = Simulated(Rc::clone(&desk));
-    let mut suite = pin!(conformance(&mut host));
+    let mut suite = pin!(scenario(&mut host));
     let mut clients = 0;
     for _ in 0..EVENTS_MAX {
         while woken.0.swap(false, Ordering::Relaxed) {
             if let Poll::Ready(result) = suite.as_mut().poll(&mut Context::from_waker(&waker)) {
-                check_keys(&world, namespace);
+                check(world);
                 return result;
             }
             let wishes = std::mem::take(&mut desk.borrow_mut().wishes);
@@ -104,11 +118,11 @@ fn run(seed: u64, flaw: Option<Flaw>, namespace: Option<&str>) -> Result<(), Fai
                 woken.0.store(true, Ordering::Relaxed);
                 match wish {
                     Wish::Connect(config, slot) => {
-                        *slot.borrow_mut() = Some(connect(&mut world, clients, *config, flaw, namespace));
+                        *slot.borrow_mut() = Some(connect(world, clients, *config, flaw, options));
                         clients += 1;
                     }
                     Wish::Crash => {
-                        check_keys(&world, namespace);
+                        check(world);
                         world.with_broker(0, |host, k| host.crash(k, false));
                     }
                     Wish::Restart => world.with_broker(0, |host, k| host.start(k)),
@@ -128,7 +142,7 @@ fn run(seed: u64, flaw: Option<Flaw>, namespace: Option<&str>) -> Result<(), Fai
         world.k.seen.clear();
         desk.borrow_mut().ring(world.k.at);
     }
-    panic!("seed {seed}: the suite has not ended after {EVENTS_MAX} events");
+    panic!("the scenario has not ended after {EVENTS_MAX} events");
 }
 
 /// Asserts that the brokers hold keys, and that all of them are in the namespace.
@@ -147,15 +161,14 @@ fn connect(
     index: u32,
     config: Config,
     flaw: Option<Flaw>,
-    namespace: Option<&str>,
+    options: &dyn Fn(Config) -> Options,
 ) -> Result<Client, ConnectError> {
     config.validate().map_err(ConnectError::Config)?;
     let make = |Setup { config, net, socket, gauge, alarm, incarnation, seed }: Setup<SimNet>| {
         let (net, socket, alarm) =
             (FlawedNet(net, flaw), socket.map(|socket| Flawed(socket, flaw)), Flawed(alarm, flaw));
-        let options = namespace.into_iter().fold(Options::from(config), Options::namespace);
-        let (driver, client) =
-            Driver::with_options(options, net, socket, gauge, alarm, (incarnation, seed)).expect("it was validated");
+        let (driver, client) = Driver::with_options(options(config), net, socket, gauge, alarm, (incarnation, seed))
+            .expect("it was validated");
         Ok::<_, Infallible>((Box::pin(driver) as Task, client))
     };
     let host = world.services.get_mut(index as usize).expect("more clients than the plan has services");

@@ -1,3 +1,5 @@
+#![allow(clippy::unwrap_used, reason = "a test")]
+
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;

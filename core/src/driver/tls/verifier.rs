@@ -32,7 +32,7 @@ impl Verifier {
     ) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
-        (!roots.is_empty()).then(|| Self { trust: Some(Trust { roots, certificates }), algorithms })
+        (!roots.is_empty()).then_some(Self { trust: Some(Trust { roots, certificates }), algorithms })
     }
 
     pub(super) fn accepting_all(algorithms: WebPkiSupportedAlgorithms) -> Self {

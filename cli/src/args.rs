@@ -91,7 +91,7 @@ pub(crate) enum Command {
     /// Change or delete a topic
     Topic(TopicArgs),
     /// Show the groups of a topic; pause, resume, reset or delete one
-    Groups(GroupsArgs),
+    Groups(Box<GroupsArgs>),
     /// Look at dead letters, send them again or drop them
     Dlq(DlqArgs),
     /// Take a broker out for good: nothing new goes there, and what is there goes first

@@ -53,9 +53,10 @@ impl PasswordFile {
         match self.file.reload().and_then(|changed| changed.then(|| self.credentials()).transpose()) {
             Ok(credentials) => {
                 self.failure_reported = false;
-                engine.set_credentials(now, Some(credentials.clone()?));
+                let credentials = credentials?;
+                engine.set_credentials(now, Some(credentials.clone()));
                 engine.report(Diagnostic::info("password_reloaded", "the password file has changed; logging in again"));
-                credentials
+                Some(credentials)
             }
             Err(error) => {
                 if !core::mem::replace(&mut self.failure_reported, true) {

@@ -15,7 +15,7 @@ impl Engine {
         if self.life != Life::Stopped {
             self.with(now, |engine, _| {
                 let (links, mut cx) = engine.lend_links();
-                links.redial_all(&mut cx);
+                links.on_new_credentials(&mut cx);
             });
         }
     }

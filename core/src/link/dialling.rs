@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 use super::Links;
 use crate::conn::{Conn, DialStage, Phase};
 use crate::effect::Cx;
-use crate::id::BrokerId;
+use crate::id::{BrokerId, ConnId};
 use crate::output::{Closed, ClosedReason};
 
 impl Links {
     #[cfg(feature = "std")]
-    pub(crate) fn on_dial_stage(&mut self, id: crate::id::ConnId, stage: DialStage, cx: &mut Cx<'_>) {
+    pub(crate) fn on_dial_stage(&mut self, id: ConnId, stage: DialStage, cx: &mut Cx<'_>) {
         if let Some(conn) = self.conns.get_mut(id).filter(|conn| conn.phase == Phase::ExpectConnect) {
             conn.set_stage(stage, cx.now.mono);
             cx.timers.arm(conn.timer, conn.deadline(&cx.config.timing));
@@ -25,10 +25,16 @@ impl Links {
     }
 
     /// Dials every connection that is waiting out its backoff.
-    pub(crate) fn redial_all(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn on_new_credentials(&mut self, cx: &mut Cx<'_>) {
+        self.credentials_changed = Some(cx.now.mono);
         for broker in self.links.iter().map(|(broker, _)| broker).collect::<Vec<_>>() {
             self.redial(broker, cx);
         }
+    }
+
+    /// Whether the connection may have logged in with credentials that were replaced since.
+    pub(super) fn has_old_credentials(&self, id: ConnId) -> bool {
+        self.conns.get(id).is_some_and(|conn| Some(conn.dialled()) <= self.credentials_changed)
     }
 
     /// The database that the broker's connections use.

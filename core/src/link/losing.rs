@@ -59,12 +59,14 @@ impl Links {
         let now = cx.now.mono;
         let timed_out = self.conns.get(id).filter(|_| why.reason == UnreadyReason::Timeout);
         let since = timed_out.map_or(now, |conn| conn.silent_since().min(now));
+        let has_new_password = why.reason == UnreadyReason::Auth && self.has_old_credentials(id);
         let Some((broker, lane, client, phase)) = self.bury(id, cx) else { return };
         self.auth_failed |= why.reason == UnreadyReason::Auth;
         let sub = if let Lane::Reader(sub) = lane { Some(sub) } else { None };
         cx.effect(Effect::ConnectionFailed { broker, sub, why: why.clone().into(), since });
         let Some(link) = self.links.get_mut(broker) else { return };
         let most = if cx.mutant(Mutant::BackoffSkipped) { Duration::from_millis(1) } else { Duration::MAX };
+        let most = if has_new_password { cx.config.timing.backoff_base } else { most };
         match lane {
             Lane::Command => {
                 let at = now + link.backoff.after_loss(why.reason, now, &cx.config.timing, &mut self.rng).min(most);

@@ -49,6 +49,7 @@ pub(crate) struct Links {
     namespace: Option<Namespace>,
     /// A broker has rejected credentials since the driver last asked.
     auth_failed: bool,
+    credentials_changed: Option<Mono>,
 }
 
 /// The connections to one broker.
@@ -115,6 +116,7 @@ impl Links {
             client_name,
             namespace: None,
             auth_failed: false,
+            credentials_changed: None,
         }
     }
 

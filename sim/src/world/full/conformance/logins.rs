@@ -53,6 +53,24 @@ fn a_changed_password_file_is_used_within_two_seconds_whenever_it_changes() {
 }
 
 #[test]
+fn a_login_that_was_under_way_with_the_old_password_is_repeated_promptly() {
+    let file = std::env::temp_dir().join(format!("flota-sim-rotation-{}", std::process::id()));
+    for seed in 0..20 {
+        fs::write(&file, "old").expect("a temporary file");
+        let scenario = async |host: &mut Simulated| {
+            let client = host.connect(fleet(host)).await.expect("valid options");
+            // The first rejection reloads the file while the other broker's is on its way.
+            fs::write(&file, "new").expect("a temporary file");
+            host.sleep(Duration::from_secs(2)).await;
+            assert!(client.fleet().iter().all(|broker| broker.ready), "seed {seed}: {:?}", client.fleet());
+        };
+        let options = |config| Options::from(config).password_file("", &file);
+        simulate(&mut world_with_passwords(seed, ["new"; 2]), None, &options, |_| {}, scenario);
+    }
+    fs::remove_file(file).expect("a temporary file");
+}
+
+#[test]
 fn a_broker_that_lacks_the_database_gets_no_key() {
     for seed in 0..5 {
         let mut world = world_with_passwords(seed, ["own", "other"]);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 
-/// A certificate authority. Its files are in a temporary folder that is deleted on drop.
+/// A certificate authority. Its files, `ca.crt` and `ca.key`, are in a temporary folder that is deleted on drop.
 #[derive(Debug)]
 pub struct Authority {
     folder: PathBuf,
@@ -42,6 +42,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         fs::write(folder.join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
+        fs::write(folder.join("ca.key"), key.serialize_pem()).unwrap();
         Self { folder, issuer: Issuer::new(params, key) }
     }
 

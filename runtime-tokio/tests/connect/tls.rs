@@ -1,6 +1,7 @@
 //! Certificate verification, its errors, and certificate renewal.
 
 use std::fs;
+use std::process::Command;
 
 use flota_core::output::UnreadyReason;
 use flota_test_certs::Authority;
@@ -128,4 +129,27 @@ async fn new_connections_use_renewed_files() {
     assert_eq!(server.redis.ask(&["CONFIG", "SET", "tls-ca-cert-file", &new.ca()]), ["OK"]);
     reconnect().await;
     reported(&mut diagnostics, "tls_reloaded").await;
+}
+
+/// Before OpenSSL 3.2, `openssl x509 -req` without extensions issues X.509 version 1 certificates, which servers accept.
+#[tokio::test]
+async fn a_client_certificate_and_an_encrypted_rsa_key_from_openssl_work() {
+    if !redis_is_there() {
+        return;
+    }
+    if Command::new("openssl").arg("version").output().is_err() {
+        return eprintln!("SKIPPED: openssl is not installed");
+    }
+    let ca = Authority::new();
+    for args in [
+        "req -newkey rsa:2048 -nodes -subj /CN=client -keyout plain.key -out client.csr",
+        "x509 -req -in client.csr -CA ca.crt -CAkey ca.key -set_serial 1 -out client.crt",
+        "pkcs8 -topk8 -v2 aes-256-cbc -in plain.key -passout pass:phrase -out client.key",
+    ] {
+        let output = Command::new("openssl").args(args.split(' ')).current_dir(ca.path("")).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    let tls = Tls::new().ca_file(ca.ca()).server_name(NAME).client_cert(ca.path("client.crt"), ca.path("client.key"));
+    let server = Secured::start(&ca);
+    ready(server.options(tls.key_passphrase("phrase"))).await;
 }

@@ -9,7 +9,8 @@ use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use rustls::{ClientConfig, Error};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, InconsistentKeys};
 
 use super::explain::Context;
 use super::verifier::Verifier;
@@ -63,14 +64,15 @@ impl Material {
                 let chain = certificates(cert_file)?;
                 let own = chain.first().cloned();
                 let key = private_key(key_file, self.settings.key_passphrase.as_deref())?;
-                let config = builder.with_client_auth_cert(chain, key).map_err(|error| match error {
-                    Error::InconsistentKeys(_) => key_file.error("the key does not belong to the client certificate"),
-                    Error::InvalidCertificate(_) => cert_file.error(UNUSABLE_CERTIFICATE),
-                    _ => {
-                        key_file.error("the key is not supported; use RSA (2048 bits or more), P-256, P-384 or Ed25519")
-                    }
+                let key = self.provider.key_provider.load_private_key(key).map_err(|_| {
+                    key_file.error("the key is not supported; use RSA (2048 bits or more), P-256, P-384 or Ed25519")
                 })?;
-                (config, own)
+                let certified = CertifiedKey::new(chain, key);
+                // Other errors are left to the server, which accepts X.509 version 1 certificates that rustls cannot parse.
+                if certified.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+                    return Err(key_file.error("the key does not belong to the client certificate"));
+                }
+                (builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))), own)
             }
         };
         // Brokers that share a server name do not share tickets, and a resumed session would skip the expiry check.
@@ -86,7 +88,7 @@ impl Material {
         }
         match &self.ca {
             Some(file) => {
-                Verifier::new(certificates(file)?, algorithms).ok_or_else(|| file.error(UNUSABLE_CERTIFICATE))
+                Verifier::new(certificates(file)?, algorithms).ok_or_else(|| file.error("the certificates are damaged"))
             }
             None => Verifier::new(rustls_native_certs::load_native_certs().certs, algorithms).ok_or_else(|| {
                 let must = "the system has no root certificates; install ca-certificates, or set a CA file (--tls-ca)";
@@ -95,8 +97,6 @@ impl Material {
         }
     }
 }
-
-const UNUSABLE_CERTIFICATE: &str = "the certificate is damaged, or is not in X.509 version 3; issue it with extensions";
 
 /// The application's default provider, or else ring.
 pub(super) fn provider() -> Result<Arc<CryptoProvider>, ConfigError> {

@@ -130,7 +130,12 @@ const BROKEN_PIPE: &str = "broken_pipe";
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        Self::usage(error.to_string())
+        match error.field {
+            "password_file" => {
+                Self::new("io", format!("cannot read the password from {}: {}", error.value, error.must))
+            }
+            _ => Self::usage(error.to_string()),
+        }
     }
 }
 

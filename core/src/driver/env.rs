@@ -159,7 +159,7 @@ fn credentials(mut options: Options, env: Env<'_>) -> Result<Options, ConfigErro
         Some(password) => options.config_mut().credentials = Some(Arc::new(Credentials { user, password })),
         None if user.is_empty() => {}
         None => {
-            let must = "the user has no password; set FLOTA_PASSWORD or a password file";
+            let must = "the user has no password; set FLOTA_PASSWORD or a password file (--password-file)";
             return Err(ConfigError::new("FLOTA_USER", &redact(&user), must));
         }
     }

@@ -54,10 +54,10 @@ impl SecretFile {
             }
             Ok(_) => Ok(contents),
             Err(error) => Err(self.error(match error.kind() {
-                io::ErrorKind::NotFound => "cannot read the file: it does not exist",
-                io::ErrorKind::PermissionDenied => "cannot read the file: permission denied",
-                io::ErrorKind::IsADirectory => "cannot read the file: it is a directory",
-                _ => "cannot read the file",
+                io::ErrorKind::NotFound => "the file does not exist",
+                io::ErrorKind::PermissionDenied => "permission to read the file is denied",
+                io::ErrorKind::IsADirectory => "this is a directory",
+                _ => "the file cannot be read",
             })),
         }
     }

@@ -58,7 +58,6 @@ pub(crate) struct LogArgs {
 
 /// Every subcommand.
 #[derive(Debug, Subcommand)]
-#[allow(clippy::large_enum_variant, reason = "a process parses one command")]
 pub(crate) enum Command {
     /// Announce one broker, for as long as it answers
     Announce(AnnounceArgs),

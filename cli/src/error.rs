@@ -130,7 +130,14 @@ const BROKEN_PIPE: &str = "broken_pipe";
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
+        let file = |setting: &str| {
+            let path = if error.value.is_empty() { String::new() } else { format!(" {}", error.value) };
+            Self::usage(format!("cannot use the {setting}{path}: {}", error.must))
+        };
         match error.field {
+            "tls.ca_file" => file("CA file"),
+            "tls.cert_file" => file("client certificate file"),
+            "tls.key_file" => file("client key file"),
             "password_file" => {
                 Self::new("io", format!("cannot read the password from {}: {}", error.value, error.must))
             }

@@ -77,7 +77,7 @@ fn parse_and_run() -> ExitCode {
 /// Help and version are asked for; the rest is wrong usage.
 fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
     let json = given.iter().any(|arg| arg == "--json");
-    let text = secrets::without_url_secrets(&error.to_string(), given);
+    let text = secrets::without_secrets(&error.to_string(), given);
     if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand || !json {
         // clap repeats a rejected argument without escaping it.
         let has_controls = given.iter().any(|arg| arg.to_string_lossy().contains(char::is_control));

@@ -26,8 +26,11 @@ pub(crate) fn broker_lists() -> Vec<(&'static str, String)> {
     ["FLOTA_BROKERS", "REDIS_CLUSTER"].into_iter().filter_map(rewritten).collect()
 }
 
-/// Redacts the URLs among `args` wherever `message` quotes them.
-pub(crate) fn without_url_secrets(message: &str, args: &[OsString]) -> String {
+/// Redacts the URLs among `args` wherever `message` quotes them, and replaces a message that quotes a private key.
+pub(crate) fn without_secrets(message: &str, args: &[OsString]) -> String {
+    if message.contains("PRIVATE KEY-----") {
+        return "error: an argument contains a private key; pass the path of its file\n".to_string();
+    }
     args.iter().map(|arg| arg.to_string_lossy()).fold(message.to_string(), |message, arg| {
         let value = arg.split_once('=').filter(|_| arg.starts_with('-')).map_or(&*arg, |(_, value)| value);
         if value.contains("://") || value.contains('@') { message.replace(value, &redact(value)) } else { message }

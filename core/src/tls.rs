@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 use core::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// How brokers' certificates are verified, and which certificate this client presents.
 ///
@@ -71,11 +71,18 @@ impl Tls {
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = |path: &PathBuf| if is_contents(path) { "***".into() } else { path.clone() };
         f.debug_struct("Tls")
-            .field("ca_file", &self.ca_file)
-            .field("client_cert", &self.client_cert)
+            .field("ca_file", &self.ca_file.as_ref().map(shown))
+            .field("client_cert", &self.client_cert.as_ref().map(|(cert, key)| (shown(cert), shown(key))))
             .field("server_name", &self.server_name)
             .field("accept_invalid_certs", &self.accept_invalid_certs)
             .finish_non_exhaustive()
     }
+}
+
+/// Whether a setting holds PEM text, plain or in base64, where a path belongs. Such a value may be a key, so it is never shown.
+pub(crate) fn is_contents(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    text.contains('\n') || text.contains("-----BEGIN") || text.starts_with("LS0tLS1CRUdJTi")
 }

@@ -75,3 +75,20 @@ fn one_shot_commands_do_not_wait_if_every_broker_rejects_the_password() {
     }
     run(&["send", "t", "one broker is enough"], "right\n").succeeded();
 }
+
+#[test]
+fn a_secret_in_the_wrong_setting_is_not_shown() {
+    let ca = flota_test_certs::Authority::new();
+    let client = ca.issue("client", &[]);
+    let key = std::fs::read_to_string(&client.key).unwrap();
+    let secret = &key.lines().nth(2).unwrap()[..20];
+    let (user, topics) = (format!("app:{secret}"), ["topics", "--broker", "127.0.0.1:1", "--tls-cert", &client.cert]);
+    for (more, variables, expected) in [
+        (&[][..], &[("FLOTA_TLS_KEY", key.as_str())][..], "not its contents"),
+        (&["--tls-key", &key], &[], "pass the path"),
+        (&["--user", &user], &[], "has no password"),
+    ] {
+        let said = run_with(&[&topics, more].concat(), variables);
+        assert!(said.code() == 2 && said.err.contains(expected) && !said.err.contains(secret), "{said:?}");
+    }
+}

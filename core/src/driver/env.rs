@@ -160,7 +160,7 @@ fn credentials(mut options: Options, env: Env<'_>) -> Result<Options, ConfigErro
         None if user.is_empty() => {}
         None => {
             let must = "the user has no password; set FLOTA_PASSWORD or a password file (--password-file)";
-            return Err(ConfigError::new("FLOTA_USER", &redact(&user), must));
+            return Err(ConfigError::new("FLOTA_USER", user.split(':').next().unwrap_or_default(), must));
         }
     }
     Ok(options)

@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use crate::config::ConfigError;
+use crate::tls::is_contents;
 
 /// A bundle of all public root certificates has about 250 KiB.
 const LIMIT: u64 = 4 << 20;
@@ -22,6 +23,9 @@ pub(super) struct SecretFile {
 impl SecretFile {
     /// Reads the file. Errors name `setting` and the path.
     pub(super) fn open(setting: &'static str, path: &Path) -> Result<Self, ConfigError> {
+        if is_contents(path) {
+            return Err(ConfigError::new(setting, "", "expected the path of a file, not its contents"));
+        }
         let mut file = Self { setting, path: path.into(), contents: Vec::new() };
         file.contents = file.read()?;
         Ok(file)

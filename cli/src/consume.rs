@@ -32,6 +32,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let mut consumer =
         Consumer { jobs, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
     if let Some(exec) = exec {
+        let exec = exec.in_namespace(fleet.client.namespace());
         return Worker::new(args, exec).run(&fleet, consumer, &mut signals).await;
     }
     let mut printer = Printer::default();

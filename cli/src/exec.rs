@@ -47,7 +47,7 @@ pub(crate) struct Exec {
     guard: Guard,
     /// Variables of ours that no command may see.
     unset: Vec<OsString>,
-    broker_lists: Vec<(&'static str, String)>,
+    set: Vec<(&'static str, String)>,
 }
 
 /// Where a command's standard output goes.
@@ -92,7 +92,13 @@ impl Exec {
         let inherited = std::env::vars_os().map(|(name, _)| name);
         let headers = inherited.filter(|name| name.as_bytes().starts_with(HEADER.as_bytes()));
         let unset = secrets::REMOVED.iter().chain(&OPTIONAL).map(Into::into).chain(headers).collect();
-        Ok(Self { command, timeout, output, guard, unset, broker_lists: secrets::broker_lists() })
+        Ok(Self { command, timeout, output, guard, unset, set: secrets::broker_lists() })
+    }
+
+    /// Passes `--namespace` on, so that a command that runs `flota` does not write outside the namespace.
+    pub(crate) fn in_namespace(mut self, namespace: Option<&str>) -> Self {
+        self.set.extend(namespace.map(|name| ("FLOTA_NAMESPACE", name.to_string())));
+        self
     }
 
     /// Runs the command for one message. Cancelling kills the command and its descendants.
@@ -202,7 +208,7 @@ impl Exec {
         for name in &self.unset {
             command.env_remove(name);
         }
-        command.envs(self.broker_lists.iter().cloned());
+        command.envs(self.set.iter().cloned());
         command.stdin(Stdio::piped()).stderr(Stdio::piped());
         // Commands keep a terminal, since it decides their colours and buffering.
         let inherit = self.output == Output::Stdout && io::stdout().is_terminal();

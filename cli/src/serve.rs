@@ -17,7 +17,8 @@ const ANSWER: Duration = Duration::from_secs(5);
 pub(crate) async fn run(args: &ServeArgs) -> Outcome {
     let mut signals = Signals::new()?;
     let fleet = Fleet::connect(&args.fleet).await?;
-    let exec = Arc::new(Exec::new(&args.exec, args.handler_timeout, args.concurrency, Output::Answer)?);
+    let exec = Exec::new(&args.exec, args.handler_timeout, args.concurrency, Output::Answer)?;
+    let exec = Arc::new(exec.in_namespace(fleet.client.namespace()));
     let service = fleet
         .client
         .service(&args.service)

@@ -92,3 +92,16 @@ fn a_secret_in_the_wrong_setting_is_not_shown() {
         assert!(said.code() == 2 && said.err.contains(expected) && !said.err.contains(secret), "{said:?}");
     }
 }
+
+#[test]
+fn a_handler_inherits_the_namespace_flag() {
+    if !redis_is_there() {
+        return;
+    }
+    let server = Redis::start();
+    let variables = [("FLOTA_BROKERS", &*server.address()), ("FLOTA", env!("CARGO_BIN_EXE_flota"))];
+    run_with(&["send", "t", "a", "--namespace", "shop"], &variables).succeeded();
+    let consume = ["consume", "t", "-g", "g", "--max", "1", "--namespace", "shop", "--exec", r#""$FLOTA" send next b"#];
+    run_with(&consume, &variables).succeeded();
+    assert_eq!(server.ask(&["KEYS", "*next:p:0"]), "shop:stream:topic:next:p:0");
+}

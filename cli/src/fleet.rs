@@ -4,6 +4,7 @@ mod options;
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use flota_core::announce::Reject;
@@ -169,20 +170,22 @@ pub(crate) async fn interruptible(work: impl Future<Output = Outcome>) -> Outcom
 #[derive(Debug)]
 pub(crate) struct Addresses {
     client: Client,
+    seen: Arc<Vec<BrokerInfo>>,
     known: BTreeMap<BrokerId, String>,
 }
 
 impl Addresses {
     pub(crate) fn of(client: &Client) -> Self {
-        Self { client: client.clone(), known: BTreeMap::new() }
+        Self { client: client.clone(), seen: Arc::default(), known: BTreeMap::new() }
     }
 
     pub(crate) fn of_broker(&mut self, broker: BrokerId) -> String {
-        if let Some(address) = self.known.get(&broker) {
-            return address.clone();
-        }
+        // A broker's address changes, for example when it moves to its TLS port.
         let fleet = self.client.fleet();
-        self.known.extend(fleet.iter().map(|broker| (broker.id, broker.address.to_string())));
+        if !Arc::ptr_eq(&fleet, &self.seen) {
+            self.known.extend(fleet.iter().map(|broker| (broker.id, broker.address.to_string())));
+            self.seen = fleet;
+        }
         // It can only be gone if it was forgotten within the moment.
         self.known.get(&broker).cloned().unwrap_or_else(|| "a broker that is gone".to_string())
     }

@@ -12,7 +12,7 @@ use flota_test_certs::Authority;
 
 use crate::connect::run_with;
 use crate::support::{
-    PATIENCE, Redis, Running, eventually, everybody, flota, free_tcp_port, free_udp_port, redis_is_there,
+    PATIENCE, Redis, Running, eventually, everybody, flota, free_tcp_port, free_udp_port, redis_is_there, shout,
 };
 
 const NAME: &str = "fleet.invalid";
@@ -223,4 +223,29 @@ fn a_fleet_moves_from_plaintext_to_tls_without_losing_a_message() {
     eventually(missing, |missing| *missing == 0);
     handled += &stop(new_consumer);
     println!("{} sent, {} handled", sent.len(), handled.lines().count());
+}
+
+#[test]
+fn output_names_the_port_in_use_after_a_switch() {
+    if !redis_is_there() {
+        return;
+    }
+    let (certificates, servers, port) = (Certificates::new(), [Redis::start(), Redis::start()], free_udp_port());
+    let tls = servers.each_ref().map(|server| format!("127.0.0.1:{}", certificates.listen(server)));
+    let discover = format!("--discover=0.0.0.0:{port}");
+    let consumer = Running::of(certificates.command(&["consume", "t", "-g", "g", "--json", &discover], true));
+    let deliver = |at: usize, announced: [&str; 2]| {
+        servers[at].ask(&["XADD", "stream:topic:t:p:0", "*", "payload", "a"]);
+        let announce = || {
+            for (guid, address) in announced.iter().enumerate() {
+                shout(port, &format!("imq-broker\t{guid:08x}-0000-4000-8000-000000000000\tup\t{address}\t1"));
+            }
+            consumer.lines().len()
+        };
+        eventually(announce, |lines| *lines > at);
+    };
+    // The second broker is first known by its plaintext port.
+    deliver(0, [&tls[0], &servers[1].address()]);
+    deliver(1, [&tls[0], &tls[1]]);
+    assert!(consumer.lines()[1].contains(&tls[1]), "{:?}", consumer.lines());
 }

@@ -47,7 +47,10 @@ impl BrokerUrl {
     /// The first entry that is invalid, without its credentials.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, ConfigError> {
         let mut brokers = Vec::new();
-        let mut rest = text.trim_start_matches('\u{feff}').trim_start_matches(SEPARATORS);
+        let text = text.trim_start_matches('\u{feff}').trim_matches(SEPARATORS);
+        // `docker run --env-file` keeps the quotes around a value.
+        let unquoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
+        let mut rest = unquoted('"').or_else(|| unquoted('\'')).unwrap_or(text).trim_start_matches(SEPARATORS);
         while !rest.is_empty() {
             let (entry, more) = rest.split_at(entry_length(rest));
             brokers.push(entry.parse()?);
@@ -125,7 +128,11 @@ fn database(path: &str, query: &str) -> Result<u32, &'static str> {
         ("", "") => return Ok(0),
         (number, "") => number,
         ("", query) if query.starts_with("db=") && !query.contains('&') => &query["db=".len()..],
-        _ => return Err("query parameters are not supported; remove them, and use the TLS settings for certificates"),
+        _ => {
+            return Err(
+                "remove the query parameters: only ?db=N is supported, and certificates have their own settings",
+            );
+        }
     };
     number.parse().map_err(|_| "the path must be a database number, such as /0")
 }

@@ -31,6 +31,7 @@ fn accepts_hosts_and_urls() {
         ("[::1]", "[::1]:6379"),
         ("app_redis_1:7000", "app_redis_1:7000"),
         ("redis.default.svc.:7000", "redis.default.svc.:7000"),
+        ("\"redis://:p@host:1\"", "host:1"),
         ("redis://host/", "host:6379"),
         ("VALKEY://host:7000/0", "host:7000"),
         ("redis://[::1]:7000/3", "redis://[::1]:7000/3"),

@@ -135,7 +135,8 @@ impl Handler {
             result = run => result,
             _ = kill.wait_for(|kill| *kill) => Ok(()),
         };
-        let id = output::one_line(job.id());
+        // Other programs may write entries without an id.
+        let id = if job.id().is_empty() { format!("entry {}", job.entry()) } else { output::one_line(job.id()) };
         let receipt = match exit {
             Some(Exit::Done) => job.done(),
             Some(Exit::Failed { reason, .. }) => {
@@ -143,9 +144,10 @@ impl Handler {
                 if job.attempt() < limit {
                     tracing::warn!(code = "handler_failed", "{id} will be tried again: {reason}");
                 } else {
+                    let see = if job.id().is_empty() { format!("list {topic}") } else { format!("show {topic} {id}") };
                     tracing::warn!(
                         code = "dead_lettered",
-                        "{id} is a dead letter after {limit} deliveries: {reason}; see flota dlq show {topic} {id}"
+                        "{id} is a dead letter after {limit} deliveries: {reason}; see flota dlq {see}"
                     );
                 }
                 job.retry(reason)

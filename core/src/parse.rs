@@ -40,7 +40,7 @@ const NOT_A_DURATION: ParseError =
     ParseError("expected a number of seconds or a duration such as 500ms, 30s, 5m, 1h30m or 7d");
 const OUT_OF_RANGE: ParseError = ParseError("the duration is too long or too precise");
 const NEGATIVE: ParseError = ParseError("a duration cannot be negative");
-const AMBIGUOUS_M: ParseError = ParseError("the unit M is ambiguous: use m for minutes, or months");
+const AMBIGUOUS_M: ParseError = ParseError("the unit M is ambiguous: write 5m for minutes or 5months for months");
 const NOT_A_MOMENT: ParseError = ParseError("expected an age (90s, 15m, 2h, 3d) or a time (2026-01-31T18:30:00Z)");
 const NOT_A_POSITION: ParseError =
     ParseError("expected `start`, `now`, an age (15m, 2h), a time (2026-01-31T18:30:00Z) or an entry id");

@@ -28,7 +28,7 @@ pub(crate) fn for_connection(why: &Unready) -> &'static str {
 pub(crate) fn for_error(text: &str) -> &'static str {
     match ErrorClass::of(text) {
         ErrorClass::Oom => MEMORY,
-        ErrorClass::NoPerm => "allow the command and its keys in the user's ACL",
+        ErrorClass::NoPerm => "allow the command and its keys in the user's ACL, or set the namespace that it allows",
         ErrorClass::WrongType => "rename or delete the key of the wrong type",
         ErrorClass::UnknownCommand => "use Redis 6.2 or later, or Valkey, without renamed commands",
         _ => "check the server's log and the user's ACL",

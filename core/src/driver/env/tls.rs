@@ -7,6 +7,9 @@ use crate::parse::boolean;
 use crate::tls::Tls;
 
 pub(super) fn apply(options: Options, env: Env<'_>) -> Result<Options, ConfigError> {
+    if let (Some(text), None) = (env.get("IMQ_REDIS_TLS"), imq_switch(env)) {
+        tracing::warn!("ignoring IMQ_REDIS_TLS={:?}: use 1 or 0", redact(&text));
+    }
     // As in @imqueue/core, `IMQ_REDIS_TLS=false` overrides its other variables.
     let has_imq = imq_switch(env) != Some(false);
     let lookup = |name: &str| (env.0)(name).filter(|_| has_imq);

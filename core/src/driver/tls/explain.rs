@@ -63,7 +63,10 @@ impl Context {
     fn server_problem(&self, problem: &CertificateError) -> String {
         match (problem, &self.ca_file) {
             (CertificateError::UnknownIssuer | CertificateError::BadSignature, Some(file)) => {
-                format!("is not signed by a CA in {}; check the CA file", file.display())
+                format!(
+                    "is not signed by a CA in {}; check that file, and that the server sends its intermediates",
+                    file.display()
+                )
             }
             (CertificateError::UnknownIssuer | CertificateError::BadSignature, None) => {
                 "is not signed by a CA that the system trusts; set the CA file (--tls-ca)".into()
@@ -107,6 +110,7 @@ fn validity(problem: &CertificateError) -> Option<String> {
     let date = |time: &UnixTime| humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
     match problem {
         CertificateError::ExpiredContext { not_after, .. } => Some(format!("expired at {}; renew it", date(not_after))),
+        CertificateError::Expired => Some("has an empty validity period; issue it again".into()),
         CertificateError::NotValidYetContext { not_before, .. } => {
             Some(format!("is not valid before {}; check this machine's clock", date(not_before)))
         }

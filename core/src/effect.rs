@@ -187,6 +187,7 @@ pub(crate) enum Own {
     SetName,
     Select,
     ClientId,
+    Unblock,
     Info,
     Ping,
     Time,

@@ -144,6 +144,8 @@ conversations! {
     handshake_old_server
     handshake_refused
     handshake_renamed
+    idle_timeout
+    unblock_refused
     keys_departed
     keys_move
     keys_parked

@@ -31,6 +31,12 @@ impl Links {
             Own::SetName => self.select_database(id, cx),
             Own::Select => self.on_selected(id, reply, cx),
             Own::ClientId => self.on_client_id(id, reply, cx),
+            Own::Unblock => {
+                self.on_unblocked(id, reply);
+                if let Reply::Error(error) = reply {
+                    self.on_refusal(id, error.class(), error.text().to_string(), cx);
+                }
+            }
             Own::Info => {
                 self.on_info(id, reply, cx);
                 self.on_reader_facts(id, cx);
@@ -195,8 +201,10 @@ impl Links {
         }
         link.facts = facts;
         link.state = State::Ready;
+        link.allows_unblock = None;
         link.backoff.on_ready(cx.now.mono);
         cx.timers.disarm(link.timer);
+        self.start_keepalive(id, broker, cx);
         self.close_stale_readers(broker, cx);
         cx.effect(Effect::Ready(broker));
         self.resume_readers(broker, cx);
@@ -238,7 +246,7 @@ fn without_arguments(error: &str) -> &str {
 }
 
 /// Whether the operator has forbidden, renamed or removed the command.
-fn is_unavailable(class: ErrorClass) -> bool {
+pub(super) fn is_unavailable(class: ErrorClass) -> bool {
     matches!(class, ErrorClass::NoPerm | ErrorClass::UnknownCommand)
 }
 

@@ -65,6 +65,7 @@ impl Links {
         let sub = if let Lane::Reader(sub) = lane { Some(sub) } else { None };
         cx.effect(Effect::ConnectionFailed { broker, sub, why: why.clone().into(), since });
         let Some(link) = self.links.get_mut(broker) else { return };
+        link.keepalive.on_failure();
         let most = if cx.mutant(Mutant::BackoffSkipped) { Duration::from_millis(1) } else { Duration::MAX };
         let most = if has_new_password { cx.config.timing.backoff_base } else { most };
         match lane {
@@ -106,7 +107,11 @@ impl Links {
                 cx.effects.push_back(Effect::Orphan { broker, route, sent });
             }
         }
-        let client = conn.client.map(|id| Client { run: (*conn.run).into(), id });
+        // A connection without a client id belongs to no known process, so it is waited out instead of killed.
+        let client = Some(match conn.client {
+            Some(id) => Client { run: (*conn.run).into(), id },
+            None => Client { run: "".into(), id: 0 },
+        });
         Some((broker, conn.lane, client, conn.phase))
     }
 

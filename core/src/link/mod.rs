@@ -8,10 +8,12 @@ mod audit;
 mod backoff;
 mod dialling;
 mod handshake;
+mod keepalive;
 mod losing;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod wake;
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -74,6 +76,9 @@ struct Link {
     hurried: Option<Mono>,
     full: bool,
     mismatch_reported: bool,
+    keepalive: keepalive::Keepalive,
+    /// Whether `CLIENT UNBLOCK` works; `None` until the command connection has tried it.
+    allows_unblock: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +147,8 @@ impl Links {
             hurried: None,
             full: false,
             mismatch_reported: false,
+            keepalive: keepalive::Keepalive::default(),
+            allows_unblock: None,
         };
         self.links.insert(broker, link);
         self.dial(broker, Lane::Command, cx);
@@ -249,14 +256,18 @@ impl Links {
         &mut self,
         sub: SubId,
         broker: BrokerId,
-        command: Command,
+        mut command: Command,
         route: Route,
         cx: &mut Cx<'_>,
     ) {
         match self.reader(broker, sub) {
             Some(Reader { conn: Some(conn), ready: true, .. }) => {
                 let conn = *conn;
+                self.limit_block(conn, &mut command);
                 self.emit(conn, command, route, cx);
+                if route == Route::Replies {
+                    self.keep_alive_for_call(broker, cx);
+                }
             }
             _ => cx.effect(Effect::Orphan { broker, route, sent: false }),
         }
@@ -290,17 +301,6 @@ impl Links {
         if let Some(id) = reader.conn {
             cx.out.push_back(Output::Hangup(id));
             self.bury(id, cx);
-        }
-    }
-
-    /// Wakes a blocked read without losing what it has.
-    pub(crate) fn unblock(&mut self, sub: SubId, broker: BrokerId, cx: &mut Cx<'_>) {
-        let client = self.reader(broker, sub).and_then(|r| r.conn).and_then(|c| self.conns.get(c)?.client);
-        if let Some(client) = client {
-            // Whose reads come one after the other has to know whether this one had begun to wait.
-            let is_broadcast = sub == SubId::BROADCAST;
-            let route = if is_broadcast { Route::Broadcast(Question::Wake) } else { Route::Discard };
-            self.send(broker, Command::Unblock(client), route, cx);
         }
     }
 
@@ -392,13 +392,22 @@ impl Links {
             ClosedReason::Protocol => UnreadyReason::NotRedis,
             ClosedReason::Eof | ClosedReason::Io | ClosedReason::Hangup => UnreadyReason::Closed,
         };
+        let (broker, idle) = (conn.broker, keepalive::idle_time(conn, why, cx.now.mono));
         self.lose(id, Unready { reason, detail }, cx);
+        if let Some(idle) = idle {
+            self.suspect_idle_timeout(broker, idle);
+        }
     }
 
     // ---- timers ----
 
-    /// A connection has been silent: for too long, or just until the next sign of life is due.
     pub(crate) fn on_conn_timer(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        self.check_deadline(id, cx);
+        self.keep_alive(id, cx);
+    }
+
+    /// A connection has been silent: for too long, or just until the next sign of life is due.
+    fn check_deadline(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let deadline = conn.deadline(&cx.config.timing);
         if cx.now.mono < deadline {
@@ -559,6 +568,9 @@ impl Links {
             self.on_own(id, own, &reply, cx);
         } else if let Reply::Error(error) = &reply {
             self.on_refusal(id, error.class(), error.text().to_string(), cx);
+        }
+        if matches!(matched.route, Route::Broadcast(Question::Wake)) {
+            self.on_unblocked(id, &reply);
         }
         self.note_room(broker, cx);
         let is_somebodys = !matches!(matched.route, Route::Own(_) | Route::Discard);

@@ -129,6 +129,7 @@ impl Links {
             reader.backoff.on_ready(cx.now.mono);
             cx.effect(Effect::ReaderReady { sub, broker, pushes });
         }
+        self.start_keepalive(id, broker, cx);
     }
 
     fn reject(&mut self, id: ConnId, cx: &mut Cx<'_>) {

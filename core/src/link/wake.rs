@@ -1,0 +1,65 @@
+//! Ends blocked reads early with `CLIENT UNBLOCK`, or keeps them short where the server does not allow that.
+//!
+//! A subscription wakes its read to stop, or to add a stream or a list to it. Closing the connection instead could lose
+//! a reply that is on its way.
+
+use super::Links;
+use crate::broadcast::Question;
+use crate::command::Command;
+use crate::effect::{Cx, Own, Route};
+use crate::id::{BrokerId, ConnId, SubId};
+use crate::list::OnList;
+use crate::reply::Reply;
+
+/// The longest `BLOCK` of a read that cannot be woken. Servers round it up to their next tick, usually 100 ms.
+const SHORT_BLOCK_MS: u32 = 250;
+
+impl Links {
+    /// Wakes a blocked read without losing its reply.
+    pub(crate) fn unblock(&mut self, sub: SubId, broker: BrokerId, cx: &mut Cx<'_>) {
+        let client = self.reader(broker, sub).and_then(|r| r.conn).and_then(|c| self.conns.get(c)?.client);
+        if let Some(client) = client
+            && self.links.get(broker).is_some_and(|link| link.allows_unblock != Some(false))
+        {
+            // The broadcast reader must learn whether its read had begun to block.
+            let is_broadcast = sub == SubId::BROADCAST;
+            let route = if is_broadcast { Route::Broadcast(Question::Wake) } else { Route::Own(Own::Unblock) };
+            self.send(broker, Command::Unblock(client), route, cx);
+        }
+    }
+
+    /// Records what a reply to `CLIENT UNBLOCK` says about the permission.
+    pub(super) fn on_unblocked(&mut self, id: ConnId, reply: &Reply) {
+        let Some(link) = self.conns.get(id).and_then(|conn| self.links.get_mut(conn.broker)) else { return };
+        match reply.error() {
+            None => link.allows_unblock = Some(true),
+            Some(error) if super::handshake::is_unavailable(error.class()) => link.allows_unblock = Some(false),
+            Some(_) => {}
+        }
+    }
+
+    /// Shortens a read that could not be woken on this connection.
+    pub(super) fn limit_block(&self, id: ConnId, command: &mut Command) {
+        let Some((conn, link)) = self.conns.get(id).and_then(|conn| Some((conn, self.links.get(conn.broker)?))) else {
+            return;
+        };
+        // `-@dangerous` forbids both `INFO` and `CLIENT UNBLOCK`, so the first is the best guess at the second.
+        if conn.client.is_some() && link.allows_unblock.unwrap_or(!link.facts.run_id.is_empty()) {
+            return;
+        }
+        let block_ms = match command {
+            Command::ReadGroup(read) => read.block_ms.as_mut(),
+            Command::Read(read) => Some(&mut read.block_ms),
+            Command::List(
+                OnList::Pop { block_ms, .. }
+                | OnList::Take { block_ms, .. }
+                | OnList::Left { block_ms, .. }
+                | OnList::TakeLeft { block_ms, .. },
+            ) => Some(block_ms),
+            _ => None,
+        };
+        if let Some(block_ms) = block_ms {
+            *block_ms = SHORT_BLOCK_MS.min(*block_ms);
+        }
+    }
+}

@@ -198,6 +198,20 @@ impl Broker {
         self.clients.get(&client).is_some_and(|client| client.blocked.is_some())
     }
 
+    /// The idle time that the `timeout` setting applies to, counted in whole seconds of the clock as a server does.
+    pub(crate) fn idle_seconds(&self, at: ServerTime, client: ClientId) -> u64 {
+        let client = self.clients.get(&client).filter(|client| client.blocked.is_none() && client.channels.is_empty());
+        let since = client.map_or(at, |client| client.last_seen);
+        (at.0 / 1_000_000).saturating_sub(since.0 / 1_000_000)
+    }
+
+    /// Restarts a connection's idle time, as a reply does.
+    pub(crate) fn touch(&mut self, at: ServerTime, client: ClientId) {
+        if let Some(client) = self.clients.get_mut(&client) {
+            client.last_seen = at;
+        }
+    }
+
     /// The name that a connection has set.
     pub(crate) fn client_name(&self, client: ClientId) -> Option<&[u8]> {
         self.clients.get(&client).map(|client| client.name.as_ref())

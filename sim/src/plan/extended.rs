@@ -37,6 +37,14 @@ pub struct Extensions {
     /// Together with `await_receipts`: topic and list consumers leave `in_flight` unset, so the client sizes the prefetch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub default_prefetch: bool,
+    /// Brokers refuse these commands with `NOPERM`, outside of scripts. An item is a command, such as `INFO`, or a command
+    /// and its subcommand, such as `CLIENT KILL`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub denied_commands: Vec<String>,
+    /// The brokers' `timeout` setting: they close a connection that is neither blocked nor subscribed after this many
+    /// idle seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_timeout_s: Option<u64>,
 }
 
 /// A fault of one broker that lasts to the end of the run.

@@ -70,7 +70,10 @@ pub(super) fn draw(seed: u64, for_ms: u64) -> ExtendedPlan {
     restart(rng, &mut plan);
     let await_receipts = rng.chance(500_000);
     let default_prefetch = await_receipts && rng.chance(500_000);
-    ExtendedPlan { plan, extensions: Extensions { permanent_faults, await_receipts, default_prefetch } }
+    ExtendedPlan {
+        plan,
+        extensions: Extensions { permanent_faults, await_receipts, default_prefetch, ..Extensions::default() },
+    }
 }
 
 fn knobs(rng: &mut Rng) -> Knobs {

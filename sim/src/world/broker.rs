@@ -408,6 +408,8 @@ impl BrokerHost {
         let patched = patched(k.plan.knobs.mutant.as_deref(), words);
         if self.refuses_reads && super::permanent::opens_read_connection(words) {
             out.extend([Out::Reply(client, Value::error(TOO_MANY_CLIENTS)), Out::Close(client)]);
+        } else if line != Line::OPERATOR && super::managed::is_denied(&k.extensions, words) {
+            out.push(Out::Reply(client, Value::error("NOPERM this user has no permissions to run the command")));
         } else {
             self.model.execute(at, client, patched.as_deref().unwrap_or(words), &mut out);
         }
@@ -443,6 +445,9 @@ impl BrokerHost {
                 Out::Reply(client, value) => {
                     let Some(line) = line_of(client) else { continue };
                     let resp = self.model.resp(client);
+                    if k.extensions.idle_timeout_s.is_some() {
+                        self.model.touch(self.clock(k.at), client);
+                    }
                     let Some(conn) = k.net.get_mut(line) else { continue };
                     let unsent = self.unsent.as_mut().filter(|(to, _)| *to == line).map(|(_, bytes)| bytes);
                     let bytes = load(conn, &value, resp, unsent.as_deref().copied().unwrap_or(0));

@@ -58,6 +58,8 @@ pub(crate) enum Event {
     FaultEnds(u32),
     /// A permanent fault begins.
     PermanentFault(u32),
+    /// Brokers close the connections that have outlasted their idle timeout.
+    CloseIdle,
     /// Strangers send a few datagrams.
     Flood(u32),
     /// A time of the world's own: the next part, or a look whether everything has come right.

@@ -10,7 +10,8 @@ mod faults;
 mod flood;
 mod full;
 mod kernel;
-pub(crate) mod net;
+pub(crate) mod managed;
+mod net;
 mod permanent;
 mod record;
 mod service;
@@ -192,6 +193,7 @@ impl World {
             Event::FaultBegins(fault) => self.fault_begins(fault),
             Event::FaultEnds(fault) => self.fault_ends(fault),
             Event::PermanentFault(fault) => self.permanent_fault_begins(fault),
+            Event::CloseIdle => self.close_idle(),
             Event::Flood(fault) => self.flood(fault),
             Event::Look => self.look(),
         }
@@ -218,6 +220,7 @@ impl World {
             | Event::FaultBegins(_)
             | Event::FaultEnds(_)
             | Event::PermanentFault(_)
+            | Event::CloseIdle
             | Event::Flood(_)
             | Event::Look => return None,
         };

@@ -22,6 +22,9 @@ impl World {
             self.k.at(fault.at_ms * 1000, Event::PermanentFault(index));
         }
         self.judge.expect_permanent(&extensions.permanent_faults, &self.k.plan);
+        if extensions.idle_timeout_s.is_some() {
+            self.k.at(0, Event::CloseIdle);
+        }
         self.k.extensions = extensions;
     }
 

@@ -1,0 +1,34 @@
+//! The restrictions of managed servers: denied commands and an idle timeout.
+
+use bytes::Bytes;
+
+use super::World;
+use super::faults::lines_between;
+use super::kernel::Event;
+use super::net::Toward;
+use crate::broker::ClientId;
+use crate::plan::Extensions;
+
+/// A server looks for idle clients ten times a second.
+const PERIOD_US: u64 = 100_000;
+
+pub(super) fn is_denied(extensions: &Extensions, words: &[Bytes]) -> bool {
+    let matches =
+        |rule: &String| rule.split(' ').enumerate().all(|(at, part)| words.get(at).is_some_and(|word| word == part));
+    extensions.denied_commands.iter().any(matches)
+}
+
+impl World {
+    pub(super) fn close_idle(&mut self) {
+        let Some(timeout_s) = self.k.extensions.idle_timeout_s else { return };
+        self.k.after(PERIOD_US, Event::CloseIdle);
+        for host in self.brokers.iter_mut().filter(|host| host.up && !host.paused) {
+            for line in lines_between(&self.k, None, host.index) {
+                if host.model.idle_seconds(host.clock(self.k.at), ClientId(u64::from(line.0))) > timeout_s {
+                    host.learn_closed(&mut self.k, line);
+                    self.k.part(line, Toward::Service, false);
+                }
+            }
+        }
+    }
+}

@@ -18,6 +18,7 @@ use flota_tokio::config::{Config, Discovery};
 use flota_tokio::{Client, connect};
 
 mod proxy;
+pub(crate) mod versions;
 
 pub(crate) use proxy::Proxy;
 
@@ -59,6 +60,7 @@ pub(crate) async fn eventually<T: fmt::Debug>(look: impl Fn() -> T, wanted: impl
 pub(crate) struct Redis {
     pub(crate) address: SocketAddr,
     process: Child,
+    program: PathBuf,
     folder: PathBuf,
     options: Vec<String>,
 }
@@ -72,6 +74,11 @@ impl Redis {
     /// The same with more options.
     pub(crate) fn with(options: &[&str]) -> Self {
         Self::several(1, options).remove(0)
+    }
+
+    /// Like [`with`](Self::with), with this executable instead of the default server.
+    pub(crate) fn of(program: &Path, options: &[&str]) -> Self {
+        Self::spawn_program(program.into(), free_tcp_port(), options).come_up()
     }
 
     /// Starts several at once.
@@ -91,11 +98,15 @@ impl Redis {
     }
 
     fn spawn_at(port: u16, options: &[&str]) -> Self {
+        Self::spawn_program(program().into(), port, options)
+    }
+
+    fn spawn_program(program: PathBuf, port: u16, options: &[&str]) -> Self {
         let folder = std::env::temp_dir().join(format!("flota-redis-{}-{port}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
         let options: Vec<_> = options.iter().map(|option| (*option).to_string()).collect();
-        let process = command(port, &folder, &options).spawn().unwrap();
-        Self { address: (Ipv4Addr::LOCALHOST, port).into(), process, folder, options }
+        let process = command(&program, port, &folder, &options).spawn().unwrap();
+        Self { address: (Ipv4Addr::LOCALHOST, port).into(), process, program, folder, options }
     }
 
     fn come_up(mut self) -> Self {
@@ -128,7 +139,7 @@ impl Redis {
 
     /// After [`kill`](Self::kill): another process at the same address, with the same folder.
     pub(crate) fn start_again(&mut self) {
-        self.process = command(self.address.port(), &self.folder, &self.options).spawn().unwrap();
+        self.process = command(&self.program, self.address.port(), &self.folder, &self.options).spawn().unwrap();
         self.await_ready();
     }
 
@@ -207,8 +218,8 @@ pub(crate) fn assert_all_short(server: &Redis, calls: &Calls, slow_us: u64) {
     assert!(slow <= calls.count / 1_000, "{slow} commands took longer than {slow_us} us: {calls:?}");
 }
 
-fn command(port: u16, folder: &Path, options: &[String]) -> Command {
-    let mut command = Command::new(program());
+fn command(program: &Path, port: u16, folder: &Path, options: &[String]) -> Command {
+    let mut command = Command::new(program);
     command
         .current_dir(folder)
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use super::Links;
 use crate::command::Command;
+use crate::config::Timing;
 use crate::conn::{Conn, Lane, Phase};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Route};
@@ -87,23 +88,24 @@ impl Links {
 
     /// Pings if that is due, and arms the timer. The timer runs all the time, so that replies need not move it.
     pub(super) fn keep_alive(&mut self, id: ConnId, cx: &mut Cx<'_>) {
-        if self.next_keepalive(id, cx).is_some_and(|at| at <= cx.now.mono) {
+        let Some(conn) = self.conns.get(id).filter(|conn| conn.phase == Phase::Ready) else { return };
+        let Some(interval) = self.ping_interval(conn, &cx.config.timing) else { return };
+        let (timer, now) = (conn.timer, cx.now.mono);
+        let mut since = if is_idle(conn) { conn.silent_since() } else { now };
+        // A ping that is almost due leaves now, which saves a wake-up.
+        if now.since(since) >= interval - interval / 8 {
             self.emit(id, Command::Ping, Route::Discard, cx);
+            since = now;
         }
-        if let (Some(conn), Some(at)) = (self.conns.get(id), self.next_keepalive(id, cx)) {
-            cx.timers.arm_no_later(conn.timer, at);
-        }
+        cx.timers.arm_no_later(timer, since + interval);
     }
 
-    /// When an idle connection must ping, or a busy one must be checked again.
-    fn next_keepalive(&self, id: ConnId, cx: &Cx<'_>) -> Option<Mono> {
-        let conn = self.conns.get(id).filter(|conn| conn.phase == Phase::Ready)?;
+    fn ping_interval(&self, conn: &Conn, timing: &Timing) -> Option<Duration> {
         let learned = self.links.get(conn.broker)?.keepalive.interval;
         let for_calls = (conn.lane == Lane::Command && self.awaits_replies(conn.broker)).then_some(DURING_CALLS);
         // An ordinary ping arms the timer for its reply, which would postpone the next one.
-        let configured = Some(cx.config.timing.idle_ping).filter(|ping| *ping < cx.config.timing.response);
-        let interval = learned.into_iter().chain(for_calls).chain(configured).min()?;
-        Some(if is_idle(conn) { conn.silent_since() } else { cx.now.mono } + interval)
+        let configured = Some(timing.idle_ping).filter(|ping| *ping < timing.response);
+        learned.into_iter().chain(for_calls).chain(configured).min()
     }
 
     fn awaits_replies(&self, broker: BrokerId) -> bool {

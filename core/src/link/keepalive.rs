@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use super::Links;
 use crate::command::Command;
-use crate::config::Timing;
+use crate::config::Config;
 use crate::conn::{Conn, Lane, Phase};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Route};
@@ -22,9 +22,9 @@ use crate::time::Mono;
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(900);
 /// A server counts whole seconds, so the observed time can be twice its timeout. Half of the rest is a margin.
 const PINGS_PER_TIMEOUT: u32 = 4;
-/// The interval on the command connection while a call waits for its reply. Losing that connection would fail the call,
-/// so it cannot be the one that reveals the timeout.
-const DURING_CALLS: Duration = Duration::from_millis(500);
+/// The interval on a command connection that must not be lost to find the timeout: that would fail the calls that await
+/// replies, or make an announcer withdraw its broker.
+const PRECAUTION: Duration = Duration::from_millis(500);
 
 /// What is known about one server's idle timeout.
 #[derive(Debug, Default)]
@@ -89,7 +89,7 @@ impl Links {
     /// Pings if that is due, and arms the timer. The timer runs all the time, so that replies need not move it.
     pub(super) fn keep_alive(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get(id).filter(|conn| conn.phase == Phase::Ready) else { return };
-        let Some(interval) = self.ping_interval(conn, &cx.config.timing) else { return };
+        let Some(interval) = self.ping_interval(conn, cx.config) else { return };
         let (timer, now) = (conn.timer, cx.now.mono);
         let mut since = if is_idle(conn) { conn.silent_since() } else { now };
         // A ping that is almost due leaves now, which saves a wake-up.
@@ -100,12 +100,12 @@ impl Links {
         cx.timers.arm_no_later(timer, since + interval);
     }
 
-    fn ping_interval(&self, conn: &Conn, timing: &Timing) -> Option<Duration> {
+    fn ping_interval(&self, conn: &Conn, config: &Config) -> Option<Duration> {
         let learned = self.links.get(conn.broker)?.keepalive.interval;
-        let for_calls = (conn.lane == Lane::Command && self.awaits_replies(conn.broker)).then_some(DURING_CALLS);
+        let is_critical = conn.lane == Lane::Command && (config.announce.is_some() || self.awaits_replies(conn.broker));
         // An ordinary ping arms the timer for its reply, which would postpone the next one.
-        let configured = Some(timing.idle_ping).filter(|ping| *ping < timing.response);
-        learned.into_iter().chain(for_calls).chain(configured).min()
+        let configured = Some(config.timing.idle_ping).filter(|ping| *ping < config.timing.response);
+        learned.into_iter().chain(is_critical.then_some(PRECAUTION)).chain(configured).min()
     }
 
     fn awaits_replies(&self, broker: BrokerId) -> bool {

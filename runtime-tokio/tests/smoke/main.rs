@@ -14,6 +14,7 @@ use std::io::{Write, stderr};
 use std::time::Duration;
 
 use fleet::{Fleet, Restriction};
+use flota_tokio::config::Announce;
 use flota_tokio::{BrokerInfo, Config, connect};
 use support::versions::{self, Version};
 use support::{Redis, eventually, stream, within};
@@ -109,6 +110,33 @@ fn a_consumer_that_cannot_be_woken_still_leaves_its_group() {
             client.close(&[]).await;
         });
     }
+}
+
+#[test]
+fn an_announcer_never_withdraws_a_restricted_server() {
+    let restriction = Restriction::default().without(&["CLIENT", "INFO", "CONFIG"]).with_idle_timeout();
+    on_each_server(async |version| {
+        let fleet = Fleet::start(version, restriction);
+        let (address, port) = (fleet.servers[0].address.to_string(), support::free_udp_port());
+        let listener = connect(support::discovery(port)).await.unwrap();
+        let mut diagnostics = listener.diagnostics();
+        let mut config = Config::brokers([&address]).unwrap();
+        config.announce = Some(Announce {
+            name: "imq-broker".into(),
+            advertise: address.parse().unwrap(),
+            interval: Duration::from_secs(60),
+            to: vec![([127, 255, 255, 255], port).into()],
+            transport: flota_core::announce::Transport::Plain,
+        });
+        let _announcer = connect(config).await.unwrap();
+        within(listener.ready()).await.unwrap();
+        fleet.idle().await;
+        fleet.idle().await;
+        within(listener.close(Duration::ZERO)).await.unwrap();
+        while let Some(diagnostic) = within(diagnostics.next()).await {
+            assert_ne!(diagnostic.code(), "broker_withdrawn");
+        }
+    });
 }
 
 #[test]

@@ -567,10 +567,10 @@ impl Links {
         if let Route::Own(own) = matched.route {
             self.on_own(id, own, &reply, cx);
         } else if let Reply::Error(error) = &reply {
+            if matched.route == Route::Broadcast(Question::Wake) {
+                self.on_unblocked(id, &reply);
+            }
             self.on_refusal(id, error.class(), error.text().to_string(), cx);
-        }
-        if matches!(matched.route, Route::Broadcast(Question::Wake)) {
-            self.on_unblocked(id, &reply);
         }
         self.note_room(broker, cx);
         let is_somebodys = !matches!(matched.route, Route::Own(_) | Route::Discard);

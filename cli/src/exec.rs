@@ -228,7 +228,7 @@ impl Exec {
         ];
         command.envs(numbers);
         for (name, value) in [("FLOTA_ID", job.id()), ("FLOTA_TOPIC", job.topic()), ("FLOTA_GROUP", job.group())] {
-            command.env(name, value);
+            set(&mut command, name, value.as_bytes());
         }
         command.env("FLOTA_BROKER", broker);
         if let Some(key) = job.key() {

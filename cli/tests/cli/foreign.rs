@@ -48,6 +48,10 @@ fn every_reader_gets_the_fields_as_json() {
     add_order(&server);
     let executed = flota(&[&server], &["consume", "t", "-g", "g", "--max", "1", "--idle", "20", "--exec", "cat"]);
     assert_eq!(executed.text().trim_end(), body);
+    // No environment variable can hold this id.
+    server.ask(&["XADD", &stream_of("t"), "*", "id", "a\0b"]);
+    let executed = flota(&[&server], &["consume", "t", "-g", "g", "--max", "1", "--idle", "20", "--exec", "cat"]);
+    assert_eq!(executed.text().trim_end(), r#"{"id":"a\u0000b"}"#);
 }
 
 #[test]

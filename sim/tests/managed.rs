@@ -79,15 +79,15 @@ fn an_idle_timeout_closes_each_connection_at_most_once_and_fails_no_call() {
         let (closed_at, call_ends) = (Rc::clone(&closed), Rc::clone(&ends));
         let watcher = move |seen: &Seen| match &seen.what {
             What::Closed { .. } => closed_at.borrow_mut().push(seen.at),
-            What::CallEnded { end, .. } => {
-                call_ends.borrow_mut().push(matches!(end, CallEnd::Answered(_) | CallEnd::Failed))
-            }
+            What::CallEnded { end, .. } => call_ends.borrow_mut().push((seen.at, *end)),
             _ => {}
         };
         let trial = Trial::extended(&restricted(slow_fleet(fidelity), denied, Some(1)), |world| world.watch(watcher));
         assert!(trial.report.is_ok(), "{fidelity:?} {denied:?}: {:?}", trial.report.violations);
         let (closed, ends) = (closed.borrow(), ends.borrow());
         assert!((1..=CONNECTIONS).contains(&closed.len()), "{fidelity:?} {denied:?}: {closed:?}");
-        assert!(ends.len() > 3 && ends.iter().all(|answered| *answered), "{fidelity:?} {denied:?}: {ends:?}");
+        let lost: Vec<_> =
+            ends.iter().filter(|(_, end)| !matches!(end, CallEnd::Answered(_) | CallEnd::Failed)).collect();
+        assert!(ends.len() > 3 && lost.is_empty(), "{fidelity:?} {denied:?}: {lost:?}, closed at {closed:?}");
     }
 }

@@ -11,6 +11,8 @@ use crate::plan::Extensions;
 
 /// A server looks for idle clients ten times a second.
 const PERIOD_US: u64 = 100_000;
+/// Its timer is unrelated to its clients', whose plans use round times.
+pub(super) const PHASE_US: u64 = 37_300;
 
 pub(super) fn is_denied(extensions: &Extensions, words: &[Bytes]) -> bool {
     let matches =

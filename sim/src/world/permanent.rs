@@ -23,7 +23,7 @@ impl World {
         }
         self.judge.expect_permanent(&extensions.permanent_faults, &self.k.plan);
         if extensions.idle_timeout_s.is_some() {
-            self.k.at(0, Event::CloseIdle);
+            self.k.at(super::managed::PHASE_US, Event::CloseIdle);
         }
         self.k.extensions = extensions;
     }

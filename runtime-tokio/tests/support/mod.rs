@@ -24,7 +24,8 @@ pub(crate) use proxy::Proxy;
 
 /// Whether there is a server to test with. Without one the test says so and passes, unless `FLOTA_REQUIRE_REDIS` is set.
 pub(crate) fn redis_is_there() -> bool {
-    let there = Command::new(program()).arg("--version").stdout(Stdio::null()).status().is_ok_and(|s| s.success());
+    let there = exclusively(|| Command::new(program()).arg("--version").stdout(Stdio::null()).status())
+        .is_ok_and(|s| s.success());
     if !there {
         assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "{} is not installed", program());
         eprintln!("SKIPPED: {} is not installed", program());
@@ -105,7 +106,7 @@ impl Redis {
         let folder = std::env::temp_dir().join(format!("flota-redis-{}-{port}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
         let options: Vec<_> = options.iter().map(|option| (*option).to_string()).collect();
-        let process = command(&program, port, &folder, &options).spawn().unwrap();
+        let process = exclusively(|| command(&program, port, &folder, &options).spawn()).unwrap();
         Self { address: (Ipv4Addr::LOCALHOST, port).into(), process, program, folder, options }
     }
 
@@ -139,7 +140,8 @@ impl Redis {
 
     /// After [`kill`](Self::kill): another process at the same address, with the same folder.
     pub(crate) fn start_again(&mut self) {
-        self.process = command(&self.program, self.address.port(), &self.folder, &self.options).spawn().unwrap();
+        self.process =
+            exclusively(|| command(&self.program, self.address.port(), &self.folder, &self.options).spawn()).unwrap();
         self.await_ready();
     }
 
@@ -363,6 +365,13 @@ impl Shout {
     }
 }
 
+/// Keeps port probes and process starts apart. A child that is forked during a probe holds its port until it executes.
+fn exclusively<T>(act: impl FnOnce() -> T) -> T {
+    static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    act()
+}
+
 /// Below the range that the system hands out by itself.
 fn ports() -> impl Iterator<Item = u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
@@ -371,11 +380,11 @@ fn ports() -> impl Iterator<Item = u16> {
 }
 
 pub(crate) fn free_tcp_port() -> u16 {
-    ports().take(12_000).find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()).unwrap()
+    ports().take(12_000).find(|port| exclusively(|| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())).unwrap()
 }
 
 pub(crate) fn free_udp_port() -> u16 {
-    ports().take(12_000).find(|port| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok()).unwrap()
+    ports().take(12_000).find(|port| exclusively(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok())).unwrap()
 }
 
 /// Announces a server once to everybody who listens on this port of the loopback network; it counts for a minute.

@@ -43,6 +43,7 @@ pub(crate) fn missing() -> Vec<&'static str> {
 }
 
 fn version_of(program: PathBuf) -> Option<Version> {
-    let output = String::from_utf8(Command::new(&program).arg("--version").output().ok()?.stdout).ok()?;
+    let output =
+        String::from_utf8(super::exclusively(|| Command::new(&program).arg("--version").output()).ok()?.stdout).ok()?;
     Some(Version { name: output.split_once(" sha=")?.0.into(), program })
 }

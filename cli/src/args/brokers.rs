@@ -1,5 +1,7 @@
 //! What is about brokers: announcing, watching, emptying them.
 
+#![allow(rustdoc::broken_intra_doc_links, reason = "help text marks optional parts with brackets")]
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! How the fleet is found, and who one is to its brokers.
 
+#![allow(rustdoc::broken_intra_doc_links, reason = "help text marks optional parts with brackets")]
+
 use std::ffi::OsString;
 use std::fmt;
 use std::net::SocketAddr;

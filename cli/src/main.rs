@@ -84,7 +84,7 @@ fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
         if error.use_stderr() && (has_controls || text != error.to_string()) {
             output::show(format_args!("{text}"));
         } else {
-            // Nobody is left to be told that this cannot be said.
+            // A failure to print the error cannot be reported either.
             let _ = error.print();
         }
         return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));

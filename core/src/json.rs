@@ -46,7 +46,7 @@ impl<'a> Json<'a> {
         self.step_over()?;
         let digits = value.strip_prefix('-').unwrap_or(value).bytes().take_while(u8::is_ascii_digit).count();
         let length = value.len() - value.strip_prefix('-').unwrap_or(value).len() + digits;
-        // Nobody writes a time with an exponent.
+        // Exponents are not accepted in a time.
         let exact = !value[..value.len() - self.0.len()].contains(['e', 'E']);
         Some(value[..length].parse().ok().filter(|_| exact))
     }

@@ -14,7 +14,7 @@ use crate::output::UnreadyReason;
 use crate::reply::{ErrorClass, Reply};
 
 impl Links {
-    /// Whose answer it is, unless it is the connection's own or nobody's.
+    /// Returns the reply with its route, unless the connection consumes or discards it.
     pub(crate) fn on_reply(&mut self, id: ConnId, mut reply: Reply, cx: &mut Cx<'_>) -> Option<Answered> {
         let Some(conn) = self.conns.get_mut(id) else {
             stale(cx);

@@ -66,15 +66,3 @@ pub async fn connect_with(options: impl Into<Options>) -> Result<Client, Connect
     drop(tokio::spawn(tokio::task::unconstrained(driver)));
     Ok(client)
 }
-
-#[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-struct Readme;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/diagnostics.md")]
-struct DiagnosticsGuide;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/connecting.md")]
-struct ConnectingGuide;

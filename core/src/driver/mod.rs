@@ -48,11 +48,6 @@ mod turn;
 mod typed;
 mod verdict;
 
-// What the guide shows compiles.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/embedding.md")]
-struct Embedding;
-
 pub use admin::{
     Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
     GroupReport, GroupState, GroupStatus, Grown, Left, LeftKind, Letters, Moment, PartitionReport, Position, Retained,

@@ -1,0 +1,22 @@
+//! Compiles the Rust examples of the README and the manual as doctests. The example programs are in `src/bin`.
+//!
+//! The pages are included here because this crate is not published: a published crate cannot include a file from outside
+//! its folder.
+
+#[cfg(doctest)]
+mod user_guide {
+    #[doc = include_str!("../../README.md")]
+    struct Readme;
+
+    #[doc = include_str!("../../docs/connecting.md")]
+    struct Connecting;
+
+    #[doc = include_str!("../../docs/diagnostics.md")]
+    struct Diagnostics;
+}
+
+#[cfg(doctest)]
+mod reference {
+    #[doc = include_str!("../../docs/embedding.md")]
+    struct Embedding;
+}

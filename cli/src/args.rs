@@ -29,7 +29,7 @@ pub(crate) use self::lists::{ClearArgs, ListArgs, PopArgs, PushArgs};
 pub(crate) use self::messages::{ConsumeArgs, From, OrderBy, SendArgs, TailArgs};
 pub(crate) use self::services::{CallArgs, ServeArgs};
 pub(crate) use self::topics::{DeleteArgs, GrowArgs, RetainArgs, TopicArgs, TopicCommand, TopicsArgs};
-use crate::demo;
+use crate::commands::demo;
 
 /// A fleet of plain Redis or Valkey servers as one message layer.
 #[derive(Debug, Parser)]

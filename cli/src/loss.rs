@@ -3,8 +3,8 @@
 use flota_core::driver::{Discarded, Error};
 use serde::Serialize;
 
+use crate::commands::groups::refused;
 use crate::error::Failure;
-use crate::groups::refused;
 use crate::output::count;
 use crate::partial::Marked;
 

@@ -1,20 +1,11 @@
 //! The `flota` command.
 
-mod announce;
 mod args;
-mod call;
-mod clear;
-mod consume;
-mod decode;
-mod demo;
-mod dev;
-mod dlq;
-mod drain;
+mod commands;
 mod each;
 mod error;
 mod exec;
 mod fleet;
-mod groups;
 mod idle;
 mod input;
 mod interfaces;
@@ -23,22 +14,12 @@ mod loss;
 mod moment;
 mod output;
 mod partial;
-mod pop;
 mod printer;
-mod publish;
-mod push;
 mod receipts;
 mod secrets;
-mod send;
-mod serve;
 mod signal;
 mod sink;
-mod subscribe;
-mod tail;
 mod terminal;
-mod topic;
-mod topics;
-mod watch;
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -50,6 +31,10 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
 use crate::args::{Cli, Command};
+use crate::commands::{
+    announce, call, clear, consume, decode, demo, dev, dlq, drain, groups, pop, publish, push, send, serve, subscribe,
+    tail, topic, topics, watch,
+};
 use crate::error::{End, Failure, Outcome};
 
 /// How long the exit waits for a reader of standard error that accepts nothing.

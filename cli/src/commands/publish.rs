@@ -4,9 +4,9 @@ use bytes::Bytes;
 use flota_core::topic::Message;
 
 use crate::args::PublishArgs;
+use crate::commands::send::{Format, Sending};
 use crate::error::Outcome;
 use crate::fleet::Fleet;
-use crate::send::{Format, Sending};
 use crate::signal::Signals;
 
 pub(crate) async fn run(args: &PublishArgs) -> Outcome {

@@ -174,7 +174,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Outcome {
 /// An embedded broker of a demo.
 pub(crate) async fn broker(args: &BrokerArgs) -> Outcome {
     let (address, dir) = (args.listen, Some(args.dir.clone()));
-    crate::dev::one(Options { address, dir, fsync: Fsync::Always, ..Options::default() }).await
+    crate::commands::dev::one(Options { address, dir, fsync: Fsync::Always, ..Options::default() }).await
 }
 
 /// A worker of a demo.

@@ -6,9 +6,9 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::args::CallArgs;
+use crate::commands::send::{blocked, no_text};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
-use crate::send::{blocked, no_text};
 use crate::signal::Signals;
 use crate::{input, output};
 

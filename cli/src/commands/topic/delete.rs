@@ -6,9 +6,9 @@ use flota_core::driver::{Coverage, Error, GroupReport, PartitionReport, TopicRep
 use serde::Serialize;
 
 use crate::args::DeleteArgs;
+use crate::commands::groups::refused;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
-use crate::groups::refused;
 use crate::loss::{Loss, check_groups, counted};
 use crate::output::{self, count, total};
 use crate::partial::{Marked, at_least};

@@ -4,12 +4,12 @@ use flota_core::driver::Error;
 use serde::Serialize;
 
 use crate::args::ClearArgs;
+use crate::commands::push::list;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::Loss;
 use crate::output::{self, count, total};
 use crate::partial::Marked;
-use crate::push::list;
 
 pub(crate) async fn run(args: &ClearArgs) -> Outcome {
     interruptible(async {

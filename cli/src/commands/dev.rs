@@ -12,9 +12,9 @@ use flota_sim::embedded::{Embedded, Options};
 use flota_tokio::Client;
 use serde::Serialize;
 
-use crate::announce;
 use crate::args::DevArgs;
-use crate::demo::Ports;
+use crate::commands::announce;
+use crate::commands::demo::Ports;
 use crate::error::{End, Failure, Outcome};
 use crate::output;
 use crate::signal::Signals;

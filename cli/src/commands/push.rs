@@ -9,9 +9,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::args::{ListArgs, PushArgs};
+use crate::commands::send::{Format, Sending};
 use crate::error::Outcome;
 use crate::fleet::Fleet;
-use crate::send::{Format, Sending};
 use crate::signal::Signals;
 
 pub(crate) async fn run(args: &PushArgs) -> Outcome {

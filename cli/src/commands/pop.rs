@@ -5,12 +5,12 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::args::PopArgs;
+use crate::commands::push::list;
 use crate::each::{PREFETCH, Printed, Source, each, max_within};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{Addresses, Fleet};
 use crate::output;
 use crate::printer::Printer;
-use crate::push::list;
 use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
 

@@ -1,0 +1,22 @@
+//! The subcommands, one module each. Their flags are declared in `args`.
+
+pub(crate) mod announce;
+pub(crate) mod call;
+pub(crate) mod clear;
+pub(crate) mod consume;
+pub(crate) mod decode;
+pub(crate) mod demo;
+pub(crate) mod dev;
+pub(crate) mod dlq;
+pub(crate) mod drain;
+pub(crate) mod groups;
+pub(crate) mod pop;
+pub(crate) mod publish;
+pub(crate) mod push;
+pub(crate) mod send;
+pub(crate) mod serve;
+pub(crate) mod subscribe;
+pub(crate) mod tail;
+pub(crate) mod topic;
+pub(crate) mod topics;
+pub(crate) mod watch;

@@ -2,9 +2,9 @@
 
 mod broadcast;
 mod brokers;
+mod dlq;
 mod fleet;
 mod groups;
-mod letters;
 mod lines;
 mod lists;
 mod messages;
@@ -19,11 +19,9 @@ use clap_complete::Shell;
 
 pub(crate) use self::broadcast::{PublishArgs, SubscribeArgs};
 pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, DevArgs, DrainArgs, WatchArgs};
+pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
 pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, with_discover_joined};
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
-pub(crate) use self::letters::{
-    DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs,
-};
 pub(crate) use self::lines::LineArgs;
 pub(crate) use self::lists::{ClearArgs, ListArgs, PopArgs, PushArgs};
 pub(crate) use self::messages::{ConsumeArgs, From, OrderBy, SendArgs, TailArgs};

@@ -2,7 +2,6 @@
 
 mod args;
 mod commands;
-mod each;
 mod error;
 mod exec;
 mod fleet;
@@ -11,15 +10,16 @@ mod input;
 mod interfaces;
 mod logs;
 mod loss;
-mod moment;
 mod output;
 mod partial;
+mod print_loop;
 mod printer;
 mod receipts;
 mod secrets;
 mod signal;
 mod sink;
 mod terminal;
+mod timestamp;
 
 use std::ffi::OsString;
 use std::future::Future;

@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use self::worker::Worker;
 use crate::args::{ConsumeArgs, From, OrderBy};
-use crate::each::{PREFETCH, Printed, Source, each, max_within};
 use crate::error::{End, Failure, Outcome};
 use crate::exec::{Exec, Output};
 use crate::fleet::{Addresses, Fleet};
 use crate::output;
+use crate::print_loop::{PREFETCH, Printed, Source, max_within, print_messages};
 use crate::printer::Printer;
 use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
         return Worker::new(args, exec).run(&fleet, consumer, &mut signals).await;
     }
     let mut printer = Printer::default();
-    let outcome = each(&fleet, args.max, args.idle, &mut signals, &mut printer, &mut consumer).await;
+    let outcome = print_messages(&fleet, args.max, args.idle, &mut signals, &mut printer, &mut consumer).await;
     let closed = settled(consumer.jobs.close(SETTLE), &mut signals).await;
     consumer.receipts.close(&fleet).await;
     printer.report_unread(&outcome).await;

@@ -12,9 +12,9 @@ use crate::args::{GroupArgs, GroupsArgs, GroupsCommand};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::{Loss, check_groups, counted};
-use crate::moment::utc;
 use crate::output::{self, Cell, Style, Table, ago};
 use crate::partial::{Marked, lag_cell};
+use crate::timestamp::utc;
 
 pub(crate) async fn run(args: &GroupsArgs) -> Outcome {
     interruptible(async {

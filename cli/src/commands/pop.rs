@@ -6,10 +6,10 @@ use serde_json::value::RawValue;
 
 use crate::args::PopArgs;
 use crate::commands::push::list;
-use crate::each::{PREFETCH, Printed, Source, each, max_within};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{Addresses, Fleet};
 use crate::output;
+use crate::print_loop::{PREFETCH, Printed, Source, max_within, print_messages};
 use crate::printer::Printer;
 use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
@@ -24,7 +24,7 @@ pub(crate) async fn run(args: &PopArgs) -> Outcome {
     let mut queue =
         Queue { mails, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
     let mut printer = Printer::default();
-    let outcome = each(&fleet, args.max, args.idle, &mut signals, &mut printer, &mut queue).await;
+    let outcome = print_messages(&fleet, args.max, args.idle, &mut signals, &mut printer, &mut queue).await;
     let closed = settled(queue.mails.close(SETTLE), &mut signals).await;
     queue.receipts.close(&fleet).await;
     printer.report_unread(&outcome).await;

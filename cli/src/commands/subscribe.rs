@@ -6,10 +6,10 @@ use flota_core::driver::{Listener, Overflow, Published};
 use serde::Serialize;
 
 use crate::args::SubscribeArgs;
-use crate::each::{Printed, Source, each};
 use crate::error::{Failure, Outcome};
 use crate::fleet::{Addresses, CLOSE, Fleet};
 use crate::output;
+use crate::print_loop::{Printed, Source, print_messages};
 use crate::printer::Printer;
 use crate::signal::Signals;
 
@@ -35,7 +35,7 @@ async fn subscribe(fleet: &Fleet, args: &SubscribeArgs) -> Result<Listener, Fail
 async fn listen(fleet: &Fleet, args: &SubscribeArgs, listener: Listener, signals: &mut Signals) -> Outcome {
     tracing::info!("listening to {}", args.channel);
     let mut channel = Channel { listener, addresses: Addresses::of(&fleet.client), json: args.json };
-    let heard = each(fleet, args.max, args.idle, signals, &mut Printer::default(), &mut channel).await;
+    let heard = print_messages(fleet, args.max, args.idle, signals, &mut Printer::default(), &mut channel).await;
     if channel.listener.dropped() > 0 {
         let count = output::count(channel.listener.dropped(), "message");
         tracing::warn!("{count} of {} dropped: they came faster than they were printed", args.channel);

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 use crate::args::{From, TailArgs};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, any_ready};
-use crate::moment::utc;
 use crate::output::{self, Style, one_line};
 use crate::signal::Signals;
 use crate::terminal::escape;
+use crate::timestamp::utc;
 
 /// How often brokers are asked while nothing comes: a person does not notice it, and neither do they.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);

@@ -43,7 +43,7 @@ pub(crate) fn max_within(max: Option<u64>, limit: u32) -> Option<u32> {
 }
 
 /// Prints until `max` messages were taken, none came for `idle`, a signal arrives or standard output fails.
-pub(crate) async fn each(
+pub(crate) async fn print_messages(
     fleet: &Fleet,
     max: Option<u64>,
     idle: Option<Duration>,

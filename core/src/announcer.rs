@@ -11,19 +11,19 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-pub use self::listeners::AnnouncePort;
 use self::listeners::Listeners;
-use crate::announce::{Address, Announcement, EncodeError, Guid, Host, Interval, Status};
+use crate::announce::{Guid, Status};
 use crate::command::Command;
 use crate::config::{Announce, Endpoint};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::BrokerId;
+use crate::name::fnv1a;
+use crate::options::AnnouncePort;
 use crate::output::{Output, Unready, UnreadyReason};
 use crate::reply::Reply;
 use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
-use crate::topic::fnv1a;
 
 /// How long an answer may take before it counts as a miss.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -119,7 +119,7 @@ impl Announcer {
         if !core::mem::replace(&mut self.up, true) && !self.listeners.is_fixed() {
             cx.report(Diagnostic::info("announcing", "announcing the broker").with_broker(self.what.advertise.clone()));
         }
-        let status = up(&self.what);
+        let status = self.what.up();
         self.say(status, 1, cx);
     }
 
@@ -188,7 +188,7 @@ impl Announcer {
     fn say(&self, status: Status, times: usize, cx: &mut Cx<'_>) {
         let Some(guid) = self.guid else { return };
         // It was checked with the configuration: what cannot be said was refused there.
-        let Ok(text) = datagram(&self.what, guid, status) else { return };
+        let Ok(text) = self.what.datagram(guid, status) else { return };
         let payload = Bytes::from(text);
         for _ in 0..times {
             for to in &self.what.to {
@@ -196,31 +196,6 @@ impl Announcer {
             }
         }
     }
-}
-
-/// Whether this can be announced at all.
-pub(crate) fn check(what: &Announce) -> Result<(), EncodeError> {
-    let guid = Guid::from_bytes([0; 16]);
-    datagram(what, guid, up(what))?;
-    datagram(what, guid, Status::Down)?;
-    Ok(())
-}
-
-fn up(what: &Announce) -> Status {
-    let interval_ms = u64::try_from(what.interval.as_millis()).unwrap_or(u64::MAX);
-    Status::Up { interval: Interval::from_millis(interval_ms), transport: what.transport }
-}
-
-fn datagram(what: &Announce, guid: Guid, status: Status) -> Result<Vec<u8>, EncodeError> {
-    let (host, port) = match &what.advertise {
-        Endpoint::Ip(core::net::SocketAddr::V4(at)) => (Host::V4(*at.ip()), at.port()),
-        Endpoint::Ip(core::net::SocketAddr::V6(at)) => (Host::V6(*at.ip()), at.port()),
-        Endpoint::Name(name, port) => (Host::Name(name), *port),
-    };
-    let port = port.try_into().map_err(|_| EncodeError::BadHost)?;
-    let mut text = Vec::new();
-    Announcement { name: &what.name, guid, address: Address { host, port }, status }.encode(&mut text)?;
-    Ok(text)
 }
 
 /// The first 128 bits of the run id, marked as a UUID of the application's own making (version 8, RFC 9562 §5.8).

@@ -3,6 +3,8 @@
 //! The RESP writer, a model broker and `Debug` are three sinks of the same walk, so what a simulation executes is what
 //! a server receives.
 
+pub(crate) mod list;
+
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,9 +12,9 @@ use core::fmt;
 
 use bytes::Bytes;
 
+use self::list::OnList;
 use crate::config::Credentials;
 use crate::key::{self, Key};
-use crate::list::OnList;
 use crate::reply::StreamId;
 use crate::script::Script;
 
@@ -215,6 +217,11 @@ impl From<&'static str> for Arg {
 }
 
 impl Command {
+    /// Checks whether a broker is marked as draining. The reply is 1 or 0.
+    pub(crate) fn is_draining() -> Self {
+        Self::Raw(["EXISTS", key::DRAINING].map(|word| Bytes::from_static(word.as_bytes())).into())
+    }
+
     /// Walks over the arguments, command name included.
     pub fn args(&self, sink: &mut impl ArgSink) {
         match self {

@@ -1,5 +1,6 @@
 //! Configuration: what the application decides, checked once, before anything runs.
 
+mod announce;
 mod endpoint;
 
 use alloc::string::{String, ToString};
@@ -188,7 +189,7 @@ impl Config {
             return Err(ConfigError::new("placement", "Strict", must));
         }
         if let Some(service) = &self.service
-            && !(service.len() <= 40 && crate::topic::is_name(service))
+            && !(service.len() <= 40 && crate::name::is_name(service))
         {
             return Err(ConfigError::new("service", service, "must be 1 to 40 of A-Z a-z 0-9 . _ -"));
         }
@@ -203,7 +204,7 @@ impl Config {
             if announce.interval < Duration::from_millis(1) || announce.interval > Duration::from_secs(60) {
                 return Err(ConfigError::new("announce.interval", "", "must lie between 1 ms and 60 s"));
             }
-            crate::announcer::check(announce).map_err(|why| match why {
+            announce.check().map_err(|why| match why {
                 EncodeError::EmptyName => ConfigError::new("announce.name", &announce.name, "must not be empty"),
                 EncodeError::TabInName => ConfigError::new("announce.name", &announce.name, "must not hold a TAB"),
                 EncodeError::TooLong { .. } => {

@@ -9,11 +9,11 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::time::Duration;
 
+use crate::command::list::OnList;
 use crate::command::{By, Command, Eval};
 use crate::config::Timing;
 use crate::effect::Route;
 use crate::id::{BrokerId, SubId};
-use crate::list::OnList;
 use crate::namespace::Names;
 use crate::output::{Unready, UnreadyReason};
 use crate::reply::Reply;

@@ -3,21 +3,13 @@
 //! Whoever sends learns of the mark with the registration of a topic, which is repeated every ten seconds. From then on it
 //! has no reason to register anything there, so it asks whether the mark is still there.
 
-use bytes::Bytes;
-
 use crate::command::Command;
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, Table};
-use crate::key;
 use crate::mutant::Mutant;
 use crate::reply::Reply;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::REGISTER_AGAIN;
-
-/// Asks a broker whether it is marked; it answers 1 or 0.
-pub(crate) fn ask() -> Command {
-    Command::Raw(["EXISTS", key::DRAINING].map(|word| Bytes::from_static(word.as_bytes())).into())
-}
 
 /// The brokers that are known to be marked.
 #[derive(Debug, Default)]
@@ -52,7 +44,7 @@ impl Draining {
     pub(crate) fn on_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(slot) = self.brokers.get(broker) else { return };
         cx.timers.arm(*slot, cx.now.mono + REGISTER_AGAIN);
-        cx.effect(Effect::Command { broker, command: ask(), route: Route::Draining });
+        cx.effect(Effect::Command { broker, command: Command::is_draining(), route: Route::Draining });
     }
 
     /// The answer; a refusal says nothing.

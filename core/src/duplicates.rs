@@ -14,7 +14,7 @@ use core::time::Duration;
 
 use crate::command::Command;
 use crate::diagnostic::Diagnostic;
-use crate::effect::{Cx, Effect, Route, Timer};
+use crate::effect::{Cx, DuplicateTag, Effect, Finding, Route, Timer};
 use crate::id::{BrokerId, Table};
 use crate::key;
 use crate::reply::Reply;
@@ -26,25 +26,6 @@ use crate::timers::TimerSlot;
 const COLD_START: Duration = Duration::from_secs(3);
 /// How often a store with a standby is checked for a takeover or a new store id.
 const CHECK: Duration = Duration::from_secs(1);
-
-/// A decision that other machines must apply.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Finding {
-    /// Whether the broker is excluded from sends.
-    Standby(bool),
-    /// Another live server has the broker's store id.
-    Cloned,
-    /// The broker is the same server as this one.
-    SameServer(BrokerId),
-}
-
-/// Identifies the command that a reply belongs to. The number is the serial of a comparison.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tag {
-    ProbeWritten(u32),
-    Compared(u32),
-    StoreId,
-}
 
 /// All brokers that have been ready, grouped by store id.
 #[derive(Debug)]
@@ -162,11 +143,11 @@ impl Duplicates {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, broker: BrokerId, tag: Tag, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(crate) fn on_answer(&mut self, broker: BrokerId, tag: DuplicateTag, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(store_id) = self.store_ids.get(broker) else { return };
         let Some(store) = self.stores.get_mut(store_id) else { return };
         let is_error = matches!(reply, Reply::Error(_));
-        let (Tag::ProbeWritten(serial) | Tag::Compared(serial)) = tag else {
+        let (DuplicateTag::ProbeWritten(serial) | DuplicateTag::Compared(serial)) = tag else {
             // An operator has deleted or replaced the id. The next handshake establishes the new one.
             if !is_error && reply.view().as_str() != Some(store_id) {
                 cx.effect(Effect::Restarted(broker));
@@ -180,7 +161,7 @@ impl Duplicates {
         let compared = member.broker;
         match (tag, reply) {
             _ if is_error => member.comparison = None,
-            (Tag::ProbeWritten(_), _) => {
+            (DuplicateTag::ProbeWritten(_), _) => {
                 store.ask_others(broker, &Probe::new(&self.process, serial).find(), serial, cx)
             }
             (_, Reply::Int(1)) => cx.effect(Effect::Duplicate(broker, Finding::SameServer(compared))),
@@ -196,7 +177,7 @@ impl Duplicates {
         let members: Vec<_> = members.map(|member| (member.broker, member.identity.is_cloned())).collect();
         for (broker, is_cloned) in members {
             if is_cloned {
-                send(broker, Command::ReadStore, Tag::StoreId, cx);
+                send(broker, Command::ReadStore, DuplicateTag::StoreId, cx);
             }
             self.update(broker, cx, |_| {});
             self.compare(broker, cx);
@@ -239,7 +220,7 @@ impl Duplicates {
             // The run ids differ, or the fleet would have merged the brokers. A reply proves that both are alive.
             store.ask_others(broker, &Command::Ping, serial, cx);
         } else if store.ready().count() > 1 {
-            send(broker, Probe::new(&self.process, serial).write(), Tag::ProbeWritten(serial), cx);
+            send(broker, Probe::new(&self.process, serial).write(), DuplicateTag::ProbeWritten(serial), cx);
         }
     }
 }
@@ -312,7 +293,7 @@ impl Store {
 
     fn ask_others(&self, broker: BrokerId, command: &Command, serial: u32, cx: &mut Cx<'_>) {
         for other in self.ready().filter(|other| other.broker != broker) {
-            send(other.broker, command.clone(), Tag::Compared(serial), cx);
+            send(other.broker, command.clone(), DuplicateTag::Compared(serial), cx);
         }
     }
 
@@ -335,6 +316,6 @@ impl Member {
     }
 }
 
-fn send(broker: BrokerId, command: Command, tag: Tag, cx: &mut Cx<'_>) {
+fn send(broker: BrokerId, command: Command, tag: DuplicateTag, cx: &mut Cx<'_>) {
     cx.effect(Effect::Command { broker, command, route: Route::Duplicate(tag) });
 }

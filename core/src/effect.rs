@@ -1,24 +1,22 @@
 //! How machines talk: each gets a [`Cx`] and leaves [`Effect`]s; the engine routes them until there are none.
 
+mod route;
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
-use crate::broadcast::Question;
-use crate::call::server::Asked;
+pub(crate) use self::route::{BroadcastTag, DuplicateTag, ListTag, Own, Route, ServeTag, TopicTag};
 use crate::command::Command;
 use crate::config::Config;
 use crate::diagnostic::Diagnostic;
-use crate::duplicates;
-use crate::id::{BrokerId, ConnId, OpId, SubId, TopicId};
-use crate::list::consumer as list;
+use crate::id::{BrokerId, ConnId, SubId};
 use crate::mutant::Mutant;
 use crate::output::{Event, Output, Unready};
 use crate::reply::Reply;
 use crate::stats::Stats;
 use crate::time::{Mono, Now};
 use crate::timers::Timers;
-use crate::topic::consumer::Answer;
 
 /// What a machine may touch besides itself.
 pub(crate) struct Cx<'a> {
@@ -103,7 +101,7 @@ pub(crate) enum Effect {
     /// A broker is marked as one that is being emptied, or not any more.
     Draining(BrokerId, bool),
     /// A decision about a broker whose store id is not unique.
-    Duplicate(BrokerId, duplicates::Finding),
+    Duplicate(BrokerId, Finding),
     /// A subscription has ended.
     Ended(SubId),
     /// The read connection of `sub`, or else the command connection, failed. It made no progress after `since`.
@@ -138,67 +136,6 @@ pub(crate) struct Answered {
     pub(crate) broker: BrokerId,
     pub(crate) route: Route,
     pub(crate) reply: Reply,
-}
-
-/// Whose answer a reply is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Route {
-    /// Nobody's any more.
-    Discard,
-    /// The connection's own: a step of the handshake, a sign of life.
-    Own(Own),
-    /// The announcer's sign of life.
-    Announcer,
-    /// The announcer's query for the server's ports.
-    Listeners,
-    /// Whether a broker has memory again.
-    Memory,
-    /// An operation's.
-    Op(OpId),
-    /// The registration of a topic by the producer.
-    Register(TopicId),
-    /// A partition that the producer trims, by its topic and its number.
-    Trim(TopicId, u32),
-    /// A step of the producer's trimming pass on a full broker.
-    Reclaim,
-    /// Whether a broker is still being emptied.
-    Draining,
-    /// A comparison of brokers with equal store ids.
-    Duplicate(duplicates::Tag),
-    /// A consumer's.
-    Consumer(SubId, Answer),
-    /// A consumer's of a list queue.
-    List(SubId, list::Answer),
-    /// Of a broker to requests of this process; by the number of the command.
-    Ask(u32),
-    /// Answers to such requests.
-    Replies,
-    /// A server's of requests.
-    Serve(SubId, Asked),
-    /// The listeners'.
-    Broadcast(Question),
-}
-
-/// Commands a connection sends for itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Own {
-    Hello,
-    Auth,
-    SetName,
-    Select,
-    ClientId,
-    Unblock,
-    Info,
-    Ping,
-    Time,
-    NameStore,
-    Store,
-    Identity,
-    Poll,
-    ProbeWritten,
-    ReaderStore,
-    /// Sent on the command connection to verify this read connection.
-    Verify(ConnId),
 }
 
 /// What a timer is for.
@@ -250,4 +187,15 @@ pub(crate) enum Timer {
     Shutdown,
     /// A stall or a recovery is due to be reported.
     Stalls,
+}
+
+/// A decision that other machines must apply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Finding {
+    /// Whether the broker is excluded from sends.
+    Standby(bool),
+    /// Another live server has the broker's store id.
+    Cloned,
+    /// The broker is the same server as this one.
+    SameServer(BrokerId),
 }

@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::sync::Arc;
 use core::fmt;
 
-use crate::topic::MessageId;
+use crate::name::MessageId;
 
 /// The name of a key. Cheap to clone: hot keys are made once per topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,7 +60,7 @@ pub fn broadcast(channel: &str) -> Key {
 /// The channel from the name of its stream; none for any other key.
 #[must_use]
 pub fn parse_broadcast(key: &str) -> Option<&str> {
-    key.strip_prefix("stream:broadcast:").filter(|channel| crate::topic::is_name(channel))
+    key.strip_prefix("stream:broadcast:").filter(|channel| crate::name::is_name(channel))
 }
 
 /// Finds the partitions of a topic, or of all topics, and a little more, by `SCAN`.
@@ -74,7 +74,7 @@ pub fn partition_pattern(topic: Option<&str>) -> alloc::string::String {
 pub fn parse_partition(key: &str) -> Option<(&str, u32)> {
     let (topic, number) = key.strip_prefix("stream:topic:")?.rsplit_once(":p:")?;
     let plain = number == "0" || (number.bytes().all(|b| b.is_ascii_digit()) && !number.starts_with('0'));
-    if plain && crate::topic::is_name(topic) { Some((topic, number.parse().ok()?)) } else { None }
+    if plain && crate::name::is_name(topic) { Some((topic, number.parse().ok()?)) } else { None }
 }
 
 /// The dead letters of a topic, of all its groups and partitions on this broker.
@@ -86,7 +86,7 @@ pub fn dead_letters(topic: &str) -> Key {
 /// The topic from the name of its dead letters; none for any other key.
 #[must_use]
 pub fn parse_dead_letters(key: &str) -> Option<&str> {
-    key.strip_prefix("stream:topic:")?.strip_suffix(":dlq").filter(|topic| crate::topic::is_name(topic))
+    key.strip_prefix("stream:topic:")?.strip_suffix(":dlq").filter(|topic| crate::name::is_name(topic))
 }
 
 /// What a broker knows about a topic: the partition count and what is kept.
@@ -143,7 +143,7 @@ pub fn retry_stream(topic: &str, partition: u32, group: &str) -> Key {
 pub fn parse_retry_stream(key: &str) -> Option<(&str, u32, &str)> {
     let (partition, group) = key.rsplit_once(":retry:")?;
     let (topic, number) = parse_partition(partition)?;
-    if crate::topic::is_name(group) { Some((topic, number, group)) } else { None }
+    if crate::name::is_name(group) { Some((topic, number, group)) } else { None }
 }
 
 /// Where messages wait that are not due yet: a sorted set of items by their due times, a hash of what they are, and the

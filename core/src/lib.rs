@@ -127,6 +127,7 @@ mod link;
 pub mod list;
 #[doc(hidden)]
 pub mod mutant;
+mod name;
 mod namespace;
 pub mod op;
 pub mod options;
@@ -134,11 +135,14 @@ pub mod output;
 #[cfg(feature = "std")]
 pub mod parse;
 mod placement;
+#[cfg(feature = "std")]
+mod position;
 mod redact;
 pub mod reply;
 pub mod rng;
 pub mod router;
 pub mod script;
+mod send;
 mod session;
 mod stalls;
 pub mod stats;

@@ -13,11 +13,13 @@ use crate::command::Command;
 use crate::config::Endpoint;
 use crate::id::BrokerId;
 use crate::list::Push;
-use crate::reply::{ErrorReply, Reply, StreamId};
+use crate::name::MessageId;
+use crate::reply::{Reply, StreamId};
 use crate::time::Wall;
-use crate::topic::{Message, MessageId, TopicSpec};
+use crate::topic::{Message, TopicSpec};
 
 pub use self::prefetch::Prefetch;
+pub use crate::send::{NotSent, Policy, Refused};
 pub use crate::topic::retention::Retention;
 
 /// An operation: accepted and answered exactly once, or refused at once with its argument. Sends are what most of them are,
@@ -122,16 +124,6 @@ impl Call {
     }
 }
 
-/// What to do when a connection dies between a command and its answer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Policy {
-    /// Place it again, with the same message id. It may be stored twice.
-    #[default]
-    AtLeastOnce,
-    /// Report [`OpError::Ambiguous`]. It is stored at most once.
-    AtMostOnce,
-}
-
 /// What came of an operation that succeeded.
 #[derive(Clone, Debug)]
 pub enum Outcome {
@@ -194,28 +186,6 @@ impl fmt::Display for PartitionsDiffer {
             write!(f, "say {theirs} or none; a topic does not shrink")
         }
     }
-}
-
-/// Why nothing was sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotSent {
-    /// No broker was ready within the time it may wait.
-    NoBroker,
-    /// The named broker is not there, or not ready.
-    NotReady,
-    /// The application cancelled it.
-    Cancelled,
-    /// The engine is shutting down.
-    Stopping,
-}
-
-/// A broker's refusal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
-    /// Which broker.
-    pub broker: Endpoint,
-    /// What it said.
-    pub error: ErrorReply,
 }
 
 impl fmt::Display for OpError {

@@ -1,14 +1,15 @@
 //! [`Options`]: a [`Config`] plus the settings that `Config` cannot hold.
 
+mod announce_port;
 #[cfg(feature = "std")]
 mod connection;
 
 use core::time::Duration;
 
+pub use self::announce_port::AnnouncePort;
 #[cfg(feature = "std")]
 pub(crate) use self::connection::Connection;
 use crate::access::AccessTable;
-pub use crate::announcer::AnnouncePort;
 use crate::config::Config;
 
 /// All settings of an engine or client.

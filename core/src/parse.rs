@@ -20,7 +20,7 @@ use core::fmt;
 use core::time::Duration;
 use std::time::UNIX_EPOCH;
 
-use crate::driver::{Moment, Position};
+use crate::position::{Moment, Position};
 use crate::reply::StreamId;
 use crate::time::Wall;
 

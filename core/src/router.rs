@@ -233,7 +233,7 @@ mod tests {
         (0..10).for_each(|n| router.add(id(n)));
         let weight = |key: u64| {
             move |broker: BrokerId| {
-                crate::topic::fnv1a(&[key.to_le_bytes(), u64::from(broker.index()).to_le_bytes()].concat())
+                crate::name::fnv1a(&[key.to_le_bytes(), u64::from(broker.index()).to_le_bytes()].concat())
             }
         };
         let homes: Vec<_> = (0..200).map(|key| router.pick_highest(weight(key)).unwrap()).collect();

@@ -21,25 +21,12 @@ use alloc::vec::Vec;
 
 use self::listener::Listener;
 use self::reader::Reader;
-use crate::effect::{Cx, Effect};
+use crate::effect::{BroadcastTag, Cx, Effect};
 use crate::id::{BrokerId, ListenerId, Slab, SubId, Table};
 use crate::op::{Listen, Reject, Rejected, Stale};
 use crate::reply::Reply;
 use crate::rng::Seed;
 use crate::session::{Identity, StoreMatch};
-
-/// What was asked, so that an answer finds its way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Question {
-    /// Where the streams of new listeners end; on the command lane. By its number: a script that the server had forgotten is
-    /// answered late.
-    Begin(u32),
-    /// Whether what was read last is still there; on the readers' connection, unless it was forgotten there.
-    Look(u32),
-    Read,
-    /// Whether a read that waits was woken; on the command lane.
-    Wake,
-}
 
 /// All listeners, and the connections on which they listen.
 #[derive(Debug)]
@@ -199,24 +186,24 @@ impl Broadcasts {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, broker: BrokerId, question: Question, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(crate) fn on_answer(&mut self, broker: BrokerId, question: BroadcastTag, reply: &Reply, cx: &mut Cx<'_>) {
         match question {
-            Question::Begin(number) => self.on_look(broker, number, true, reply, cx),
-            Question::Look(number) => self.on_look(broker, number, false, reply, cx),
-            Question::Read => self.on_read(broker, reply, cx),
-            Question::Wake => self.on_woken(broker, reply),
+            BroadcastTag::Begin(number) => self.on_look(broker, number, true, reply, cx),
+            BroadcastTag::Look(number) => self.on_look(broker, number, false, reply, cx),
+            BroadcastTag::Read => self.on_read(broker, reply, cx),
+            BroadcastTag::Wake => self.on_woken(broker, reply),
         }
         self.mark(broker);
     }
 
     /// No answer will come, and it is asked again. That says nothing of the readers' connection: a look may have been on its
     /// way on the other one.
-    pub(crate) fn on_orphan(&mut self, broker: BrokerId, question: Question, cx: &mut Cx<'_>) {
+    pub(crate) fn on_orphan(&mut self, broker: BrokerId, question: BroadcastTag, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
         match question {
-            Question::Read => reader.lose_read(),
-            Question::Wake => {}
-            Question::Begin(number) | Question::Look(number) => {
+            BroadcastTag::Read => reader.lose_read(),
+            BroadcastTag::Wake => {}
+            BroadcastTag::Begin(number) | BroadcastTag::Look(number) => {
                 let asked = reader.asked.remove(&number).unwrap_or_default();
                 self.look_anew(broker, number, asked, cx);
             }

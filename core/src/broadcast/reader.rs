@@ -12,11 +12,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::Broadcasts;
 use super::listener::Stage;
 use super::place::Found;
-use super::{Broadcasts, Question};
 use crate::command::{Arg, By, Command, Eval, Read};
-use crate::effect::{Cx, Effect, Route, Timer};
+use crate::effect::{BroadcastTag, Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, ListenerId, SubId};
 use crate::key::Key;
 use crate::output::{Event, Warning};
@@ -127,7 +127,7 @@ impl Broadcasts {
         let (ready, connected) = (reader.ready, reader.connected);
         if ready {
             let new = self.listeners_at(broker, Stage::New);
-            self.look(broker, Question::Begin, &new, cx);
+            self.look(broker, BroadcastTag::Begin, &new, cx);
         }
         if !connected {
             return;
@@ -142,10 +142,10 @@ impl Broadcasts {
             }
             return;
         }
-        self.look(broker, Question::Look, &unsure, cx);
+        self.look(broker, BroadcastTag::Look, &unsure, cx);
         let checked = self.listeners.iter().filter(|(_, listener)| listener.has_check(broker));
         let checked: Vec<ListenerId> = checked.map(|(id, _)| id).collect();
-        self.look(broker, Question::Look, &checked, cx);
+        self.look(broker, BroadcastTag::Look, &checked, cx);
         if self.listeners_at(broker, Stage::ExpectLook).is_empty() {
             self.read(broker, cx);
         }
@@ -156,7 +156,7 @@ impl Broadcasts {
         all.map(|(id, _)| id).collect()
     }
 
-    fn look(&mut self, broker: BrokerId, question: fn(u32) -> Question, of: &[ListenerId], cx: &mut Cx<'_>) {
+    fn look(&mut self, broker: BrokerId, question: fn(u32) -> BroadcastTag, of: &[ListenerId], cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
         for some in of.chunks(LOOK) {
             reader.looks = reader.looks.wrapping_add(1);
@@ -174,7 +174,7 @@ impl Broadcasts {
             let question = question(number);
             let route = Route::Broadcast(question);
             reader.asked.insert(number, some.to_vec());
-            cx.effect(if let Question::Begin(_) = question {
+            cx.effect(if let BroadcastTag::Begin(_) = question {
                 Effect::Command { broker, command, route }
             } else {
                 Effect::ReaderCommand { sub: SubId::BROADCAST, broker, command, route }
@@ -263,7 +263,7 @@ impl Broadcasts {
         reader.news = false;
         reader.read = Some(Outstanding { streams, count, wakes: 0, waking: false });
         let command = Command::Read(Box::new(Read { count, block_ms, from }));
-        let route = Route::Broadcast(Question::Read);
+        let route = Route::Broadcast(BroadcastTag::Read);
         cx.effect(Effect::ReaderCommand { sub: SubId::BROADCAST, broker, command, route });
     }
 

@@ -7,8 +7,8 @@ use core::hash::Hasher;
 use hashbrown::HashTable;
 use siphasher::sip::SipHasher13;
 
+use crate::name::MessageId;
 use crate::rng::{Purpose, Rng, Seed};
-use crate::topic::MessageId;
 
 /// What an entry is known by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

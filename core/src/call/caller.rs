@@ -21,14 +21,14 @@ use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, CallId, Id, Slab, SubId, Table};
 use crate::key::Key;
 use crate::mutant::Mutant;
-use crate::op::{NotSent, Refused, Reject, Rejected};
+use crate::op::{Reject, Rejected};
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorClass, ErrorReply, Reply};
 use crate::rng::{Purpose, Rng, Seed};
 use crate::script::Script;
+use crate::send::{NotSent, Refused};
 use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
-use crate::topic::producer::is_passing;
 
 /// After a refusal, before answers are waited for again.
 const REST: Duration = Duration::from_secs(1);
@@ -215,7 +215,7 @@ impl Caller {
         if class == ErrorClass::Oom {
             cx.effect(Effect::Memory(broker, true));
         }
-        if class == ErrorClass::Oom || is_passing(class) {
+        if class == ErrorClass::Oom || class.is_transient() {
             call.refused = refused;
             self.place_again(id);
         } else if let Some(refused) = refused {

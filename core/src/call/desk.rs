@@ -10,11 +10,11 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::command::Command;
+use crate::command::list::OnList;
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, CallId, SubId};
 use crate::key::Key;
-use crate::list::OnList;
 use crate::time::Mono;
 
 /// Answers that are taken at once, at first and at most, and about how many bytes.

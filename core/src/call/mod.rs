@@ -30,7 +30,7 @@ use core::time::Duration;
 use crate::config::Endpoint;
 use crate::key::Key;
 use crate::list::is_written_plainly;
-use crate::op::{NotSent, Refused};
+use crate::send::{NotSent, Refused};
 use crate::time::Wall;
 
 /// How long a request is kept for its servers, and what they hold of it.

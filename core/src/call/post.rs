@@ -15,13 +15,13 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::envelope::Envelope;
-use super::server::{Asked, Held, Server, Task, tell};
+use super::server::{Held, Server, Task, tell};
 use super::{CHANNEL, REPLY_TTL, REQUEST_TTL, Service, minute};
+use crate::command::list::OnList;
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::{Cx, Effect, Route};
+use crate::effect::{Cx, Effect, Route, ServeTag};
 use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::key::Key;
-use crate::list::OnList;
 use crate::mutant::Mutant;
 use crate::op::Settled;
 use crate::output::{Delivery, Event, Warning};
@@ -29,7 +29,6 @@ use crate::reply::{Entries, ErrorClass, ErrorReply, Reply};
 use crate::script::Script;
 use crate::session::{Contact, Session};
 use crate::time::{Mono, Wall};
-use crate::topic::producer::is_passing;
 
 /// The most requests that are taken at once.
 const MOST: u32 = 256;
@@ -148,9 +147,9 @@ impl Post {
     }
 
     /// No answer will come. How much room that frees.
-    pub(super) fn on_orphan(&mut self, asked: Asked, sent: bool) -> u32 {
+    pub(super) fn on_orphan(&mut self, asked: ServeTag, sent: bool) -> u32 {
         match asked {
-            Asked::Requests => {
+            ServeTag::Requests => {
                 let reserved = self.reserved();
                 self.read = None;
                 if sent {
@@ -159,10 +158,10 @@ impl Post {
                 return reserved;
             }
             // To say it again does no harm: the first answer counts.
-            Asked::Said(number) => self.words.extend(self.said.remove(&number).into_iter().flatten()),
-            Asked::Mended => self.lost = Lost::Perhaps,
+            ServeTag::Said(number) => self.words.extend(self.said.remove(&number).into_iter().flatten()),
+            ServeTag::Mended => self.lost = Lost::Perhaps,
             // Somebody else sees that server, too.
-            Asked::Recovered => {}
+            ServeTag::Recovered => {}
         }
         0
     }
@@ -311,7 +310,7 @@ impl Server {
     fn read(&mut self, at: usize, command: Command, read: Read, cx: &mut Cx<'_>) {
         let Some(post) = self.posts.get_mut(at) else { return };
         post.read = Some(read);
-        let route = Route::Serve(self.id, Asked::Requests);
+        let route = Route::Serve(self.id, ServeTag::Requests);
         cx.effect(Effect::ReaderCommand { sub: self.id, broker: post.broker, command, route });
     }
 
@@ -335,7 +334,7 @@ impl Server {
             let dead = requests.remove(0);
             if let Some(dead) = core::str::from_utf8(&dead).ok().filter(|dead| !dead.is_empty()) {
                 let command = post.recover("dead", dead, Vec::new(), &self.spec.service, cx.now.wall);
-                post.send(command, Route::Serve(self.id, Asked::Recovered), cx);
+                post.send(command, Route::Serve(self.id, ServeTag::Recovered), cx);
             }
         }
         // One that was waited for comes alone, mostly: whether there are more is said when it is answered. Where several lay
@@ -437,7 +436,7 @@ impl Server {
                 let said = core::mem::replace(&mut words, rest);
                 post.commands = post.commands.wrapping_add(1);
                 let command = answer(&post.held, &said, &self.spec.service, cx.now.wall);
-                let (broker, route) = (post.broker, Route::Serve(self.id, Asked::Said(post.commands)));
+                let (broker, route) = (post.broker, Route::Serve(self.id, ServeTag::Said(post.commands)));
                 // What is said before the next read leaves as one write with it.
                 cx.effect(if post.may_read() && self.stop.is_none() {
                     Effect::ReaderCommand { sub: self.id, broker, command, route }
@@ -462,7 +461,7 @@ impl Server {
                 let kept = ours.map(|(_, held)| short(&held.request)).chain(said).collect();
                 let why = if leaves { "left" } else { "lost" };
                 let command = post.recover(why, &post.name, kept, &self.spec.service, cx.now.wall);
-                post.send(command, Route::Serve(self.id, Asked::Mended), cx);
+                post.send(command, Route::Serve(self.id, ServeTag::Mended), cx);
             }
         }
     }
@@ -472,7 +471,7 @@ impl Server {
         let Some(words) = post.said.remove(&number) else { return };
         let result = match reply {
             // It refuses everything for now, and is told again when it does not.
-            Reply::Error(error) if is_passing(error.class()) => return post.words.extend(words),
+            Reply::Error(error) if error.class().is_transient() => return post.words.extend(words),
             Reply::Error(error) => {
                 let (broker, error) = (post.session.endpoint().clone(), error.text().to_string());
                 let what = "answering requests";
@@ -492,7 +491,7 @@ impl Server {
         let Some(post) = self.posts.get_mut(at) else { return };
         post.found = true;
         // It refuses everything for now, and is told again when it does not.
-        if matches!(reply, Reply::Error(error) if is_passing(error.class())) {
+        if matches!(reply, Reply::Error(error) if error.class().is_transient()) {
             (post.lost, post.left) = (Lost::Perhaps, false);
             return;
         }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::post::{Post, What, Word};
 use super::{Serve, envelope};
-use crate::effect::{Client, Cx, Effect, Timer};
+use crate::effect::{Client, Cx, Effect, ServeTag, Timer};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
 use crate::key::Key;
 use crate::op::{Prefetch, Rejected, Settled, Stale, Verdict};
@@ -22,19 +22,6 @@ use crate::reply::Reply;
 use crate::session::Contact;
 use crate::subs::{Agenda, Subs, Window};
 use crate::time::Mono;
-
-/// What a server asked for, so that an answer finds its way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// For requests that lie there, or for the next one.
-    Requests,
-    /// That requests are answered or given back; by the number of the command.
-    Said(u32),
-    /// That what another server held is given back.
-    Recovered,
-    /// That what nobody has in hand is given back.
-    Mended,
-}
 
 /// All services that are served here, and every request in hand.
 #[derive(Debug)]
@@ -285,20 +272,20 @@ impl Servers {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, asked: Asked, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(server) = self.subs.get_mut(sub) else { return };
         let Some(at) = server.posts.iter().position(|post| post.broker == broker) else { return };
         match asked {
-            Asked::Requests => server.on_requests(at, reply, &mut self.hand, cx),
-            Asked::Said(number) => server.on_said(at, number, reply, cx),
-            Asked::Recovered => server.on_recovered(at),
-            Asked::Mended => server.on_mended(at, reply, cx),
+            ServeTag::Requests => server.on_requests(at, reply, &mut self.hand, cx),
+            ServeTag::Said(number) => server.on_said(at, number, reply, cx),
+            ServeTag::Recovered => server.on_recovered(at),
+            ServeTag::Mended => server.on_mended(at, reply, cx),
         }
         self.subs.mark(sub);
     }
 
     /// No answer will come; whether the command had been written.
-    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, asked: Asked, sent: bool) {
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, sent: bool) {
         let Some(server) = self.subs.get_mut(sub) else { return };
         if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
             server.reserved -= post.on_orphan(asked, sent);

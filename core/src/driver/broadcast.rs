@@ -17,11 +17,12 @@ use super::client::{Client, Error};
 use super::message::{Completion, Message as Order};
 use super::topic::Topic;
 use crate::id::BrokerId;
+use crate::name::MessageId;
 use crate::op::{Listen, Stored};
 use crate::output;
 use crate::reply::{StreamId, Writer};
 use crate::sync::Arc;
-use crate::topic::{Message, MessageId, TopicSpec};
+use crate::topic::{Message, TopicSpec};
 
 /// How many messages of a channel each broker keeps, unless the publisher says otherwise.
 pub const KEPT: u32 = 100_000;

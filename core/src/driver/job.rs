@@ -14,12 +14,13 @@ use super::inbox;
 use super::message::{Completion, Mailbox, Message};
 use super::verdict::retry;
 use crate::id::BrokerId;
+use crate::name::MessageId;
 use crate::op::{Settled, Verdict};
 use crate::output::Delivery;
 use crate::reply::StreamId;
 use crate::sync::Arc;
 use crate::topic::lease::Fence;
-use crate::topic::{MessageId, TRACEPARENT, TRACESTATE, Trace};
+use crate::topic::{TRACEPARENT, TRACESTATE, Trace};
 
 /// What all messages of one subscription share.
 pub(super) struct Origin {

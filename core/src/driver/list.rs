@@ -26,10 +26,12 @@ use super::verdict::IntoVerdict;
 use crate::config::Config;
 use crate::key::Key;
 use crate::list::{BadListName, ListSpec, ListSub, PREFIX, Push};
-use crate::op::{Op, Policy, Stored};
+use crate::name::MessageId;
+use crate::op::{Op, Stored};
 use crate::rng::{Purpose, Rng, Seed};
+use crate::send::Policy;
 use crate::sync::{Arc, Mutex};
-use crate::topic::{MessageId, When};
+use crate::topic::When;
 
 /// What all list queues of a client share.
 #[derive(Debug)]

@@ -50,8 +50,8 @@ mod verdict;
 
 pub use admin::{
     Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
-    GroupReport, GroupState, GroupStatus, Grown, Left, LeftKind, Letters, Moment, PartitionReport, Position, Retained,
-    Seen, Sweep, Swept, Tail, TopicOnBroker, TopicReport,
+    GroupReport, GroupState, GroupStatus, Grown, Left, LeftKind, Letters, PartitionReport, Retained, Seen, Sweep,
+    Swept, Tail, TopicOnBroker, TopicReport,
 };
 pub use alarm::{Alarm, Timer};
 pub use broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
@@ -71,6 +71,8 @@ pub use turn::{Driver, Setup};
 #[cfg(feature = "serde")]
 pub use typed::Typed;
 pub use verdict::{IntoVerdict, Reject};
+
+pub use crate::position::{Moment, Position};
 
 /// What applications name, whatever runtime they are on: each runtime hands all of it on.
 pub mod app {

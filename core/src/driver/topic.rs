@@ -8,7 +8,8 @@ use super::client::{Client, Error, stored};
 use super::group::Group;
 use super::inbox::{Receipt, Refused};
 use super::message::{self, Completion};
-use crate::op::{Op, Policy, Retention, Send, Stored};
+use crate::op::{Op, Retention, Send, Stored};
+use crate::send::Policy;
 use crate::sync::Arc;
 use crate::topic::{BadName, Message, TopicSpec};
 

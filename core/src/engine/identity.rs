@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 
 use super::{Engine, Life};
 use crate::config::Endpoint;
-use crate::duplicates::Finding;
+use crate::effect::Finding;
 use crate::id::BrokerId;
 use crate::time::Now;
 

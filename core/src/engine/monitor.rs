@@ -5,17 +5,13 @@ use alloc::string::{String, ToString};
 use core::net::SocketAddr;
 
 use super::Engine;
-use crate::broadcast::Question;
-use crate::call::server::Asked;
 use crate::diagnostic::{Diagnostic, remedy};
-use crate::effect::{Effect, Route};
+use crate::effect::{BroadcastTag, Effect, ListTag, Route, ServeTag, TopicTag};
 use crate::id::{BrokerId, SubId};
-use crate::list::consumer as list;
 use crate::output::Unready;
 use crate::reply::{ErrorClass, Reply};
 use crate::stalls::{Activity, Failure, Step};
 use crate::time::{Mono, Now};
-use crate::topic::consumer::Answer;
 
 impl Engine {
     /// The next diagnostic that has no [`Event`](crate::output::Event), such as a stall or a recovery. Call it after
@@ -144,7 +140,7 @@ impl Engine {
     /// Names the source that a read connection reads. `None` if the connection is closed or not essential.
     fn source(&self, broker: BrokerId, sub: SubId) -> Option<String> {
         let connection = self.links.reader_name(broker, sub)?;
-        Some(match (sub, crate::link::parse_reader_name(connection)) {
+        Some(match (sub, crate::name::parse_reader_name(connection)) {
             // Without keyspace notifications, list consumers poll.
             (SubId::BELLS, _) => return None,
             (SubId::BROADCAST, _) => "broadcasts".into(),
@@ -171,14 +167,14 @@ impl Engine {
 /// The subscription and step of a command that reading depends on.
 fn read_step(route: Route) -> Option<(SubId, Step)> {
     Some(match route {
-        Route::Consumer(sub, Answer::Ensure | Answer::Tail) => (sub, Step::Prepare),
-        Route::Consumer(sub, Answer::Tick) => (sub, Step::Lease),
-        Route::Consumer(sub, Answer::Read | Answer::Watch)
-        | Route::List(sub, list::Answer::Read)
-        | Route::Serve(sub, Asked::Requests) => (sub, Step::Work),
+        Route::Consumer(sub, TopicTag::Ensure | TopicTag::Tail) => (sub, Step::Prepare),
+        Route::Consumer(sub, TopicTag::Tick) => (sub, Step::Lease),
+        Route::Consumer(sub, TopicTag::Read | TopicTag::Watch)
+        | Route::List(sub, ListTag::Read)
+        | Route::Serve(sub, ServeTag::Requests) => (sub, Step::Work),
         Route::Replies => (SubId::CALLER, Step::Work),
-        Route::Broadcast(Question::Begin(_) | Question::Look(_)) => (SubId::BROADCAST, Step::Prepare),
-        Route::Broadcast(Question::Read) => (SubId::BROADCAST, Step::Work),
+        Route::Broadcast(BroadcastTag::Begin(_) | BroadcastTag::Look(_)) => (SubId::BROADCAST, Step::Prepare),
+        Route::Broadcast(BroadcastTag::Read) => (SubId::BROADCAST, Step::Work),
         _ => return None,
     })
 }

@@ -26,11 +26,13 @@ use crate::command::{Arg, Command};
 use crate::config::Config;
 use crate::id::{CallId, ConnId, DeliveryId, ListenerId, OpId};
 use crate::list::{ListSpec, ListSub, PREFIX, Push};
-use crate::op::{Call, Listen, Mode, Op, Order, Outcome, Policy, Retry, Send, Sub, Verdict};
+use crate::name::MessageId;
+use crate::op::{Call, Listen, Mode, Op, Order, Outcome, Retry, Send, Sub, Verdict};
 use crate::output::{Closed, ClosedReason, Delivery, Event, Output};
 use crate::reply::{Reply, StreamId};
 use crate::script::Script;
-use crate::topic::{Message, MessageId, TopicSpec, When};
+use crate::send::Policy;
+use crate::topic::{Message, TopicSpec, When};
 
 /// Of messages of list queues.
 const NO_ENTRY: StreamId = StreamId { ms: 0, seq: 0 };

@@ -276,15 +276,3 @@ pub(super) fn refusal_reason(class: ErrorClass) -> UnreadyReason {
 pub(crate) fn client_name(service: &str, incarnation: u64) -> String {
     alloc::format!("flota.{service}.{incarnation:016x}")
 }
-
-/// The name of a consumer's own connection: who reads what. Topics, groups and consumers have no colon in their names.
-pub(crate) fn reader_name(consumer: &str, topic: &str, group: &str) -> String {
-    alloc::format!("flota.{consumer}:{topic}:{group}")
-}
-
-/// The consumer, topic and group of a connection by its name; none for any other.
-pub(crate) fn parse_reader_name(name: &str) -> Option<(&str, &str, &str)> {
-    let mut parts = name.strip_prefix("flota.")?.split(':');
-    let (consumer, topic, group) = (parts.next()?, parts.next()?, parts.next()?);
-    if parts.next().is_none() { Some((consumer, topic, group)) } else { None }
-}

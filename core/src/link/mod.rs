@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use backoff::Backoff;
-pub(crate) use handshake::{client_name, parse_reader_name, reader_name};
+pub(crate) use handshake::client_name;
 
 use crate::access::Access;
 use crate::command::{By, Command};

@@ -4,10 +4,9 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 
 use super::{Links, stale};
-use crate::broadcast::Question;
 use crate::command::{By, Command, Eval};
 use crate::conn::{Conn, Lane, Matched};
-use crate::effect::{Answered, Cx, Effect, Route};
+use crate::effect::{Answered, BroadcastTag, Cx, Effect, Route};
 use crate::id::{BrokerId, ConnId, SubId};
 use crate::mutant::Mutant;
 use crate::output::UnreadyReason;
@@ -80,7 +79,7 @@ impl Links {
         if let Route::Own(own) = matched.route {
             self.on_own(id, own, &reply, cx);
         } else if let Reply::Error(error) = &reply {
-            if matched.route == Route::Broadcast(Question::Wake) {
+            if matched.route == Route::Broadcast(BroadcastTag::Wake) {
                 self.on_unblocked(id, &reply);
             }
             self.on_refusal(id, error.class(), error.text().to_string(), cx);

@@ -4,11 +4,10 @@
 //! a reply that is on its way.
 
 use super::Links;
-use crate::broadcast::Question;
 use crate::command::Command;
-use crate::effect::{Cx, Own, Route};
+use crate::command::list::OnList;
+use crate::effect::{BroadcastTag, Cx, Own, Route};
 use crate::id::{BrokerId, ConnId, SubId};
-use crate::list::OnList;
 use crate::reply::Reply;
 
 /// The longest `BLOCK` of a read that cannot be woken. Servers round it up to their next tick, usually 100 ms.
@@ -23,7 +22,7 @@ impl Links {
         {
             // The broadcast reader must learn whether its read had begun to block.
             let is_broadcast = sub == SubId::BROADCAST;
-            let route = if is_broadcast { Route::Broadcast(Question::Wake) } else { Route::Own(Own::Unblock) };
+            let route = if is_broadcast { Route::Broadcast(BroadcastTag::Wake) } else { Route::Own(Own::Unblock) };
             self.send(broker, Command::Unblock(client), route, cx);
         }
     }

@@ -13,7 +13,7 @@ use super::bell::Bells;
 use super::lease::{Leases, Names, PROLONG};
 use super::reader::Reader;
 use super::settle::What;
-use crate::effect::{Client, Cx, Effect, Route, Timer};
+use crate::effect::{Client, Cx, Effect, ListTag, Route, Timer};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
 use crate::op::{Prefetch, Rejected, Stale, Verdict};
 use crate::output::Event;
@@ -22,28 +22,6 @@ use crate::rng::{Purpose, Rng, Seed};
 use crate::session::Contact;
 use crate::subs::{Agenda, Subs, Window};
 use crate::time::Mono;
-
-/// What a consumer asked for, so that an answer finds its way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
-    Read,
-    /// Of what became of messages; by the number of the command.
-    Said(u32),
-    /// Of later names for what is in hand; by the number of the command.
-    Prolonged(u32),
-    /// Of moving what is due.
-    Due,
-    /// Whether the server tells which keys expire.
-    Tells,
-    /// Whether it is this subscription's turn to look for what the dead held.
-    Turn,
-    /// Of looking for what others hold.
-    Scan,
-    /// Of putting back what the dead held.
-    Recovered,
-    /// Whether a client of before version 3 was here.
-    Older,
-}
 
 /// All subscriptions to list queues, and every message of theirs in hand.
 #[derive(Debug)]
@@ -297,28 +275,28 @@ impl Lists {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: Answer, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: ListTag, reply: &Reply, cx: &mut Cx<'_>) {
         let Some((consumer, at)) = find(&mut self.subs, sub, broker) else { return };
         let hand = &mut self.hand;
         match answer {
-            Answer::Read => consumer.on_read(at, reply, hand, cx),
-            Answer::Said(number) => consumer.on_said(at, number, reply, cx),
-            Answer::Prolonged(number) => consumer.on_prolonged(at, number, reply, hand, cx),
-            Answer::Due => consumer.on_due(at, reply, cx),
-            Answer::Tells => {
+            ListTag::Read => consumer.on_read(at, reply, hand, cx),
+            ListTag::Said(number) => consumer.on_said(at, number, reply, cx),
+            ListTag::Prolonged(number) => consumer.on_prolonged(at, number, reply, hand, cx),
+            ListTag::Due => consumer.on_due(at, reply, cx),
+            ListTag::Tells => {
                 let has_said = self.bells.on_tells(broker, reply, cx);
                 consumer.readers.get_mut(at as usize).into_iter().for_each(|reader| reader.sweep.has_said = has_said);
             }
-            Answer::Turn => consumer.on_turn(at, reply, cx),
-            Answer::Scan => consumer.on_scanned(at, reply, cx),
-            Answer::Recovered => consumer.on_recovered(at, reply, cx),
-            Answer::Older => consumer.on_older(at, reply, hand, cx),
+            ListTag::Turn => consumer.on_turn(at, reply, cx),
+            ListTag::Scan => consumer.on_scanned(at, reply, cx),
+            ListTag::Recovered => consumer.on_recovered(at, reply, cx),
+            ListTag::Older => consumer.on_older(at, reply, hand, cx),
         }
         self.subs.mark(sub);
     }
 
     /// No answer will come; whether the command had been written.
-    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: Answer, sent: bool, cx: &mut Cx<'_>) {
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: ListTag, sent: bool, cx: &mut Cx<'_>) {
         let Some((consumer, at)) = find(&mut self.subs, sub, broker) else { return };
         consumer.on_orphan(at, answer, sent, cx);
         self.subs.mark(sub);
@@ -459,7 +437,7 @@ impl Consumer {
         self.stop.is_some() && self.held == 0 && self.readers.iter().all(Reader::is_done)
     }
 
-    pub(super) fn command(&self, at: u32, command: crate::command::Command, answer: Answer, cx: &mut Cx<'_>) {
+    pub(super) fn command(&self, at: u32, command: crate::command::Command, answer: ListTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
             cx.effect(Effect::Command { broker, command, route: Route::List(self.id, answer) });
         }

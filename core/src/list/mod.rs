@@ -6,7 +6,6 @@
 //!
 //! | file | idea |
 //! | --- | --- |
-//! | `command` | the commands on lists |
 //! | `lease` | the names under which messages are held |
 //! | `consumer` | subscriptions: the face towards the engine |
 //! | `reader` | one subscription on one broker: asking and handing out |
@@ -17,7 +16,6 @@
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod bell;
-mod command;
 pub(crate) mod consumer;
 mod lease;
 mod reader;
@@ -31,10 +29,11 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-pub use self::command::OnList;
+pub use crate::command::list::OnList;
 use crate::key::Key;
-use crate::op::Policy;
-use crate::topic::{MessageId, When};
+use crate::name::MessageId;
+use crate::send::Policy;
+use crate::topic::When;
 
 /// What the keys of a queue begin with, unless somebody says otherwise: that of the other clients.
 pub const PREFIX: &str = "imq";

@@ -10,13 +10,13 @@ use core::time::Duration;
 
 use smallvec::smallvec;
 
-use super::OnList;
-use super::consumer::{Answer, Consumer, Held, Place, Task};
+use super::consumer::{Consumer, Held, Place, Task};
 use super::lease::Lease;
 use super::settle::{What, Word, tell_of};
 use super::sweep::Sweep;
+use crate::command::list::OnList;
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::{Cx, Effect, Route};
+use crate::effect::{Cx, Effect, ListTag, Route};
 use crate::id::{BrokerId, DeliveryId, Slab};
 use crate::mutant::Mutant;
 use crate::op::Settled;
@@ -190,9 +190,9 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.broker = None;
         reader.session.on_detach(cx.now.mono);
-        let said = reader.said.keys().map(|number| Answer::Said(*number));
-        let prolonging = reader.prolonging.keys().map(|number| Answer::Prolonged(*number));
-        let open: Vec<Answer> = said.chain(prolonging).chain([Answer::Read]).collect();
+        let said = reader.said.keys().map(|number| ListTag::Said(*number));
+        let prolonging = reader.prolonging.keys().map(|number| ListTag::Prolonged(*number));
+        let open: Vec<ListTag> = said.chain(prolonging).chain([ListTag::Read]).collect();
         let at = u32::try_from(at).unwrap_or(u32::MAX);
         open.into_iter().for_each(|answer| self.on_orphan(at, answer, true, cx));
     }
@@ -270,7 +270,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(broker) = reader.broker else { return };
         reader.read = Some(read);
-        let route = Route::List(self.id, Answer::Read);
+        let route = Route::List(self.id, ListTag::Read);
         cx.effect(Effect::ReaderCommand { sub: self.id, broker, command, route });
     }
 
@@ -361,10 +361,10 @@ impl Consumer {
     }
 
     /// No answer will come to something; whether it had been written.
-    pub(super) fn on_orphan(&mut self, at: u32, answer: Answer, sent: bool, cx: &mut Cx<'_>) {
+    pub(super) fn on_orphan(&mut self, at: u32, answer: ListTag, sent: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         match answer {
-            Answer::Read => {
+            ListTag::Read => {
                 let Some(read) = reader.read.take() else { return };
                 self.reserved -= read.reserved;
                 reader.found |= !read.waits;
@@ -373,7 +373,7 @@ impl Consumer {
                 let back = |lease| Word::new(What::Back, Place::There(smallvec![lease]), None);
                 reader.words.extend(taken.map(back));
             }
-            Answer::Said(number) => {
+            ListTag::Said(number) => {
                 for word in reader.said.remove(&number).into_iter().flatten() {
                     // To say it again does no harm where the message lies under its name. One that lay only here may be there
                     // now, and would be there twice.
@@ -384,9 +384,9 @@ impl Consumer {
                     }
                 }
             }
-            Answer::Prolonged(number) => drop(reader.prolonging.remove(&number)),
+            ListTag::Prolonged(number) => drop(reader.prolonging.remove(&number)),
             // They are done again with the next contact.
-            Answer::Due | Answer::Tells | Answer::Turn | Answer::Scan | Answer::Recovered | Answer::Older => {}
+            ListTag::Due | ListTag::Tells | ListTag::Turn | ListTag::Scan | ListTag::Recovered | ListTag::Older => {}
         }
     }
 }

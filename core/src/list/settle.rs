@@ -5,12 +5,12 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::OnList;
-use super::consumer::{Answer, Consumer, Held, Place, Stop};
+use super::consumer::{Consumer, Held, Place, Stop};
 use super::lease::Lease;
 use super::reader::Reader;
+use crate::command::list::OnList;
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::{Cx, Effect, Route};
+use crate::effect::{Cx, Effect, ListTag, Route};
 use crate::id::{DeliveryId, Slab};
 use crate::key::Key;
 use crate::mutant::Mutant;
@@ -18,7 +18,6 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{Reply, View};
 use crate::script::Script;
-use crate::topic::producer::is_passing;
 
 /// Messages that one command is about.
 const EACH: usize = 256;
@@ -171,7 +170,7 @@ impl Consumer {
         reader.commands = reader.commands.wrapping_add(1);
         let number = reader.commands;
         reader.said.insert(number, words);
-        self.command(at, command, Answer::Said(number), cx);
+        self.command(at, command, ListTag::Said(number), cx);
     }
 
     pub(super) fn on_said(&mut self, at: u32, number: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -179,7 +178,7 @@ impl Consumer {
         let Some(words) = reader.said.remove(&number) else { return };
         let result = match reply {
             // It refuses everything for now, and is told again when it does not.
-            Reply::Error(error) if is_passing(error.class()) => return reader.words.extend(words),
+            Reply::Error(error) if error.class().is_transient() => return reader.words.extend(words),
             Reply::Error(error) => {
                 let (broker, error) = (reader.session.endpoint().clone(), error.text().to_string());
                 let what = "saying what became of messages of a list queue";
@@ -259,7 +258,7 @@ impl Consumer {
             reader.commands = reader.commands.wrapping_add(1);
             let number = reader.commands;
             reader.prolonging.insert(number, pairs.iter().map(|(id, _, later)| (*id, *later)).collect());
-            self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Prolonged(number), cx);
+            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Prolonged(number), cx);
         }
     }
 

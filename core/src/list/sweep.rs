@@ -9,10 +9,10 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::bell::SETTING;
-use super::consumer::{Answer, Consumer, Held, Task};
+use super::consumer::{Consumer, Held, Task};
 use super::lease::{APART, held_until};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::Cx;
+use crate::effect::{Cx, ListTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key::Key;
 use crate::mutant::Mutant;
@@ -66,7 +66,7 @@ impl Consumer {
         if self.readers.get(at as usize).is_some_and(|reader| reader.session.is_ready()) {
             let keys = [self.spec.list.delayed(), self.spec.list.queue()].map(Key::clone).into();
             let eval = Eval { script: Script::ListDue, keys, args: alloc::vec![Arg::Int(MOST_DUE)] };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Due, cx);
+            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Due, cx);
         }
     }
 
@@ -106,10 +106,10 @@ impl Consumer {
         reader.sweep.held = false;
         let (apart, asks, is_second) = (reader.sweep.apart, !reader.sweep.has_said, !reader.sweep.before.is_empty());
         if !apart {
-            self.command(at, raw(&["SCRIPT", "EXISTS", OLDER]), Answer::Older, cx);
+            self.command(at, raw(&["SCRIPT", "EXISTS", OLDER]), ListTag::Older, cx);
         }
         if asks {
-            self.command(at, raw(&["CONFIG", "GET", SETTING]), Answer::Tells, cx);
+            self.command(at, raw(&["CONFIG", "GET", SETTING]), ListTag::Tells, cx);
         }
         if is_second {
             return self.scan(at, "0", cx);
@@ -117,7 +117,7 @@ impl Consumer {
         // Every key of the broker is looked at: one consumer of the queue does that for all.
         let (turn, period) =
             (format!("{APART}{}:sweep", self.spec.list.queue().as_str()), TURN.as_millis().to_string());
-        self.command(at, raw(&["SET", &turn, "", "NX", "PX", &period]), Answer::Turn, cx);
+        self.command(at, raw(&["SET", &turn, "", "NX", "PX", &period]), ListTag::Turn, cx);
     }
 
     pub(super) fn on_turn(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -130,7 +130,7 @@ impl Consumer {
 
     fn scan(&self, at: u32, cursor: &str, cx: &mut Cx<'_>) {
         let pattern = format!("*{}:worker:*", self.spec.list.queue().as_str());
-        self.command(at, raw(&["SCAN", cursor, "MATCH", &pattern, "COUNT", "1000"]), Answer::Scan, cx);
+        self.command(at, raw(&["SCAN", cursor, "MATCH", &pattern, "COUNT", "1000"]), ListTag::Scan, cx);
     }
 
     pub(super) fn on_scanned(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -175,7 +175,7 @@ impl Consumer {
         for dead in dead.chunks(256) {
             let keys = core::iter::once(queue.clone()).chain(dead.iter().map(|key| Key::from(key.as_str()))).collect();
             let eval = Eval { script: Script::ListBack, keys, args: Vec::new() };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Recovered, cx);
+            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Recovered, cx);
         }
     }
 

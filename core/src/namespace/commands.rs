@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::{Names, Namespace, raw};
 use crate::command::Command;
+use crate::command::list::OnList;
 use crate::key::{self, Key};
-use crate::list::OnList;
 
 impl Namespace {
     /// Rewrites a command for the server, and returns where its reply will have prefixed names.

@@ -11,9 +11,9 @@ use crate::config::Placement;
 use crate::effect::{Cx, Timer};
 use crate::id::{BrokerId, Table};
 use crate::mutant::Mutant;
+use crate::name::fnv1a;
 use crate::router::Router;
 use crate::timers::TimerSlot;
-use crate::topic::fnv1a;
 
 /// The brokers that keys are spread over.
 #[derive(Debug, Default)]

@@ -72,6 +72,37 @@ impl ErrorReply {
 }
 
 impl ErrorClass {
+    /// Whether the server refused because of its own temporary state, other than full memory. The command had no effect, and
+    /// it may succeed later or on another broker.
+    pub(crate) fn is_transient(self) -> bool {
+        match self {
+            Self::Misconf
+            | Self::NoReplicas
+            | Self::ReadOnly
+            | Self::Loading
+            | Self::Busy
+            | Self::MasterDown
+            | Self::NoAuth => true,
+            Self::Oom
+            | Self::WrongPass
+            | Self::NoPerm
+            | Self::NoScript
+            | Self::NoGroup
+            | Self::WrongType
+            | Self::BusyGroup
+            | Self::Unblocked
+            | Self::ExecAbort
+            | Self::NoProto
+            | Self::UnknownCommand
+            | Self::Other => false,
+        }
+    }
+
+    /// Whether the same command may succeed later on the same server.
+    pub(crate) fn is_transient_or_oom(self) -> bool {
+        self.is_transient() || self == Self::Oom
+    }
+
     /// The class of a refusal, from its text.
     #[must_use]
     pub fn of(text: &str) -> Self {

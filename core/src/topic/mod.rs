@@ -21,19 +21,11 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use self::expires::Expires;
+use self::retention::Retention;
 pub use self::trace::{BadTraceparent, TRACEPARENT, TRACESTATE, Trace};
 use crate::key::{self, Key};
-use crate::op::Retention;
+pub use crate::name::{MessageId, fnv1a, is_name};
 use crate::time::Wall;
-
-/// Whether a topic, group or service name is `[A-Za-z0-9._-]{1,100}`.
-///
-/// No `:`, because key names are joined with it, and no leading `@`, which is reserved for consumers that nobody is.
-#[must_use]
-pub fn is_name(name: &str) -> bool {
-    (1..=100).contains(&name.len())
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
-}
 
 /// A name that is not `[A-Za-z0-9._-]{1,100}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,46 +136,6 @@ impl TopicSpec {
     #[must_use]
     pub fn partitions(&self) -> &[Key] {
         &self.partitions
-    }
-}
-
-/// Identifies a message everywhere, on whichever broker it lies: a UUIDv7, so it holds the time it was made; or a UUIDv5
-/// that stands for a [name of the sender's](Self::of).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MessageId(pub [u8; 16]);
-
-impl MessageId {
-    /// A new id from a wall clock and ten random bytes (RFC 9562 §5.7).
-    #[must_use]
-    pub fn new(wall: Wall, random: [u8; 10]) -> Self {
-        let ms = u64::try_from(wall.0.max(0)).unwrap_or(0);
-        Self(*uuid::Builder::from_unix_timestamp_millis(ms, &random).as_uuid().as_bytes())
-    }
-
-    /// The id that always belongs to this name: a UUIDv5 (RFC 9562 §5.5) in a namespace of Flota's,
-    /// `6b3f1d5e-2a94-4c1f-9d0e-7c5a8e21f0b4`.
-    #[must_use]
-    pub fn of(name: &[u8]) -> Self {
-        const NAMES: uuid::Uuid = uuid::Uuid::from_u128(0x6b3f_1d5e_2a94_4c1f_9d0e_7c5a_8e21_f0b4);
-        Self(*uuid::Uuid::new_v5(&NAMES, name).as_bytes())
-    }
-
-    /// Reads the 36-character form.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        if text.len() == 36 { uuid::Uuid::try_parse(text).ok().map(|id| Self(*id.as_bytes())) } else { None }
-    }
-}
-
-impl fmt::Display for MessageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        uuid::Uuid::from_bytes(self.0).as_hyphenated().fmt(f)
-    }
-}
-
-impl fmt::Debug for MessageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 
@@ -303,14 +255,6 @@ impl<T: Into<Bytes>> From<T> for Message {
     fn from(body: T) -> Self {
         Self::new(body)
     }
-}
-
-/// FNV-1a, 64 bits: which partition a key belongs to, the same in every language.
-#[must_use]
-pub fn fnv1a(bytes: &[u8]) -> u64 {
-    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0000_0100_0000_01b3;
-    bytes.iter().fold(OFFSET, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
 }
 
 #[cfg(test)]

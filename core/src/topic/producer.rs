@@ -28,13 +28,12 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use self::keyed::{Lines, Turn};
-pub(crate) use self::outcome::is_passing;
 use self::reclaim::Reclaim;
 use self::registration::{PARKED, Registration, Standing};
 use super::partitions::Count;
 use super::registry::Registry;
 use super::retention::Ruling;
-use super::{Attributes, Expires, Message, MessageId, TopicSpec, When, expires, fnv1a};
+use super::{Attributes, Expires, Message, TopicSpec, When, expires};
 use crate::command::{Add, Arg, By, Command, Eval, Extra};
 use crate::config::{Endpoint, Limits};
 use crate::effect::{Cx, Effect, Route, Timer};
@@ -42,10 +41,12 @@ use crate::id::{BrokerId, OpId, Slab, Table, TopicId};
 use crate::key::{self, Key};
 use crate::list::ListSpec;
 use crate::mutant::Mutant;
-use crate::op::{Call, NotSent, Op, OpError, Policy, Refused, Reject, Rejected, Send, Stale};
+use crate::name::{MessageId, fnv1a};
+use crate::op::{Call, Op, OpError, Reject, Rejected, Send, Stale};
 use crate::output::Event;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::script::Script;
+use crate::send::{NotSent, Policy, Refused};
 use crate::time::{Mono, Wall};
 use crate::timers::{TimerSlot, Timers};
 

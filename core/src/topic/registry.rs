@@ -77,7 +77,7 @@ impl Registry {
         for (group, entry) in registry.and_then(View::pairs).into_iter().flatten() {
             let (Some(group), Some(entry)) = (group.as_str(), entry.as_str().and_then(Entry::parse)) else { continue };
             // Names that are none cannot have come from here, and would be spread.
-            if super::is_name(group) {
+            if crate::name::is_name(group) {
                 news |= self.put(topic, group, entry);
             }
         }

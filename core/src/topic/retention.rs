@@ -10,10 +10,7 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::command::{Arg, Eval};
-use crate::config::Endpoint;
-use crate::effect::Cx;
 use crate::key::{self, Key};
-use crate::output::{Event, Warning};
 use crate::reply::View;
 use crate::script::Script;
 
@@ -223,17 +220,6 @@ impl<'a> Trimmed<'a> {
         let group = parts.next().and_then(View::as_str).unwrap_or_default();
         ruling.learn(parts.next());
         if what == Some("ok") { Self::Removed { entries, dropped, group } } else { Self::Nothing }
-    }
-
-    /// Counts the removed entries, and warns if a cap removed unhandled ones.
-    pub(crate) fn report(self, topic: &str, broker: &Endpoint, cx: &mut Cx<'_>) {
-        let Self::Removed { entries, dropped, group } = self else { return };
-        cx.stats.trimmed = cx.stats.trimmed.saturating_add(entries);
-        if dropped > 0 {
-            cx.stats.dropped = cx.stats.dropped.saturating_add(dropped);
-            let (topic, broker) = (topic.into(), broker.clone());
-            cx.event(Event::Warning(Warning::Dropped { topic, broker, group: group.into(), count: dropped }.into()));
-        }
     }
 
     /// Whether there may be more to remove.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::topic::MessageId;
+use crate::name::MessageId;
 
 /// Later than every entry.
 const NOW: Clock = Clock { now_ms: 100, ago: Duration::from_millis(50) };

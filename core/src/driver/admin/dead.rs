@@ -13,9 +13,9 @@ use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
+use crate::name::is_name;
 use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
-use crate::topic::is_name;
 
 /// One message that is not delivered any more.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,17 +10,18 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::parse::{self, Group, pairs};
-use super::{Access, Admin, Broker, Moment, PAGE, PartitionReport, Scope, check, words};
+use super::{Access, Admin, Broker, PAGE, PartitionReport, Scope, check, words};
 use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::{Error, InUse};
 use crate::key::{self, Key};
-use crate::link::parse_reader_name;
+use crate::name::{is_name, parse_reader_name};
+use crate::position::Position;
 use crate::reply::{Reply, StreamId};
 use crate::script::Script;
+use crate::topic::BadName;
 use crate::topic::partitions::{Count, registrations};
 use crate::topic::registry::Registry;
-use crate::topic::{BadName, is_name};
 
 /// One group of a topic, over all brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,17 +66,6 @@ pub struct ConsumerStatus {
     pub pending: u64,
     /// How long ago it last took or renewed a message, in milliseconds; none if it never has.
     pub idle_ms: Option<u64>,
-}
-
-/// Where a group goes on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Position {
-    /// With the oldest message still there.
-    Start,
-    /// With messages stored from now on.
-    Now,
-    /// With messages stored then or later. A time that lies ahead is now.
-    At(Moment),
 }
 
 /// What was done to a group on one broker.

@@ -4,24 +4,14 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::dead::{id, partition, text};
 use super::{Access, Admin, Broker, PAGE, Scope, check, parse, words};
 use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
+use crate::position::Moment;
 use crate::reply::{Entries, StreamId};
-use crate::time::Wall;
-
-/// A point in time, by the clock of the broker that is asked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
-    /// So long before the question.
-    Ago(Duration),
-    /// Then.
-    At(Wall),
-}
 
 /// Which dead letters of a topic. As it begins it means every one; each method narrows it, and all of them count together.
 ///

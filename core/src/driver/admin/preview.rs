@@ -6,14 +6,16 @@ use alloc::vec::Vec;
 
 use super::parse::{self, Group};
 use super::scope::refusal;
-use super::{Access, Admin, Broker, PAGE, PAGE_BYTES, Position, check, lua, word, words};
+use super::{Access, Admin, Broker, PAGE, PAGE_BYTES, check, lua, word, words};
 use crate::command::Command;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
+use crate::name::is_name;
 use crate::op::Retention;
+use crate::position::Position;
 use crate::reply::{ErrorClass, Reply, StreamId};
+use crate::topic::BadName;
 use crate::topic::retention::YOUNG_MS;
-use crate::topic::{BadName, is_name};
 
 /// The most entries that one command counts.
 const COUNTED: u64 = 2_000;

@@ -10,9 +10,9 @@ use super::{Access, Admin, Broker, check, parse, words};
 use crate::command::Arg;
 use crate::driver::client::Error;
 use crate::key;
+use crate::name::{MessageId, is_name};
 use crate::reply::{StreamId, View};
 use crate::script::Script;
-use crate::topic::{MessageId, is_name};
 
 /// A group's retries of one partition.
 #[derive(Debug, Default)]

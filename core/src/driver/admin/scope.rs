@@ -16,9 +16,10 @@ use crate::diagnostic::Diagnostic;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::message::Message;
 use crate::id::BrokerId;
-use crate::op::{NotSent, OpError, Reject};
+use crate::op::{OpError, Reject};
 use crate::options::Options;
 use crate::reply::ErrorClass;
+use crate::send::NotSent;
 use crate::sync::Mutex;
 
 /// How long a new client needs to hear every broker, at the default announcement interval of one second.

@@ -12,7 +12,7 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::topic::MessageId;
+use crate::name::MessageId;
 
 /// The most bytes that a compressed message may have when it is opened: a few can stand for very many. As many as a body may
 /// have by default, see `Limits::body_bytes`.

@@ -17,8 +17,9 @@ use crate::driver::client::{Client, Error, Stopped};
 use crate::driver::fake::{Wakes, Wire, World, answer};
 use crate::driver::message::{Completion, Message as Said};
 use crate::engine::Incarnation;
-use crate::op::{OpError, Policy, Send, Settled, Stored, Sub, Verdict};
+use crate::op::{OpError, Send, Settled, Stored, Sub, Verdict};
 use crate::rng::Seed;
+use crate::send::Policy;
 use crate::topic::{Message, TopicSpec};
 
 mod late;

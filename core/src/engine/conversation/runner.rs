@@ -18,11 +18,13 @@ use crate::config::{Config, Credentials, Placement};
 use crate::engine::watched::{START, Watched, Wire};
 use crate::id::{BrokerId, CallId, ConnId, DeliveryId, ListenerId, OpId, SubId};
 use crate::list::{ListSpec, ListSub, PREFIX, Push};
-use crate::op::{Call, Listen, Mode, Op, Order, Policy, Retention, Retry, Send, Start, Sub, Verdict};
+use crate::name::MessageId;
+use crate::op::{Call, Listen, Mode, Op, Order, Retention, Retry, Send, Start, Sub, Verdict};
 use crate::output::{Closed, ClosedReason, Output};
 use crate::script::Script;
+use crate::send::Policy;
 use crate::time::{Mono, Wall};
-use crate::topic::{Message, MessageId, TopicSpec, When};
+use crate::topic::{Message, TopicSpec, When};
 
 /// Says the lines of one conversation to an engine, and writes down what it answers.
 #[derive(Default)]

@@ -5,10 +5,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::command::list::OnList;
 use crate::command::{Arg, Command, Eval, ReadGroup};
 use crate::config::Endpoint;
 use crate::key::Key;
-use crate::list::OnList;
 use crate::reply::{Kind, Reply, ReplyBuilder, StreamId, View};
 use crate::script::Script;
 

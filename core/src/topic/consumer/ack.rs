@@ -5,11 +5,10 @@
 
 use alloc::vec::Vec;
 
+use super::Consumer;
 use super::reader::{Reader, partition_of};
-use super::settle::passes;
-use super::{Answer, Consumer};
 use crate::command::{Ack, Arg, By, Command, Eval};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::id::DeliveryId;
 use crate::key;
 use crate::mutant::Mutant;
@@ -134,7 +133,7 @@ impl Consumer {
             let ack = Ack { key, group: self.spec.group.clone(), ids: settling.ids.clone() };
             reader.acking.push_back(settling);
             cx.stats.acks += 1;
-            self.command(at, Command::Ack(ack), Answer::Ack, cx);
+            self.command(at, Command::Ack(ack), TopicTag::Ack, cx);
         }
     }
 
@@ -160,7 +159,7 @@ impl Consumer {
         cx.stats.acks += 1;
         let batches = u16::try_from(keys.len() - 1).unwrap_or(u16::MAX);
         let eval = Eval { script: Script::Ack, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Acks(batches), cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Acks(batches), cx);
     }
 
     pub(super) fn on_acked(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -203,7 +202,7 @@ impl Consumer {
     fn on_ack_refused(&mut self, at: u32, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(settling) = reader.acking.pop_front() else { return };
-        if passes(error.class()) {
+        if error.class().is_transient_or_oom() {
             return reader.put_back(settling);
         }
         let text = error.text().into();

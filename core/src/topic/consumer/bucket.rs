@@ -19,17 +19,16 @@ use core::time::Duration;
 use super::credit::Watch;
 use super::exclusive::Standing;
 use super::reader::{NOTHING_SEEN, is_retry_stream, partition_of, retry_stream_of};
-use super::settle::passes;
-use super::{Answer, Consumer, Task};
+use super::{Consumer, Task};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
+use crate::name::fnv1a;
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorReply, Reply, View};
 use crate::script::Script;
 use crate::time::Mono;
-use crate::topic::fnv1a;
 use crate::topic::partitions::ENSURE_STREAMS;
 
 /// What is due is moved this much after its due time: the server's clock ticks in milliseconds.
@@ -125,7 +124,7 @@ impl Consumer {
             reader.buckets.asked.push_back(chunk.iter().map(|(_, stream)| *stream).collect());
         }
         for eval in evals {
-            self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Due, cx);
+            self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Due, cx);
         }
     }
 
@@ -284,14 +283,14 @@ impl Consumer {
         let me = Arg::Text(self.name.clone());
         let args = alloc::vec![group, me, partition.into(), token, ENTRIES.into(), BYTES.into()];
         let eval = Eval { script: Script::Move, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Move(stream), cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Move(stream), cx);
     }
 
     /// `{moved, ms to the next or -1, without a body, buckets in which something waits}`
     pub(super) fn on_moved(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
         self.on_move_orphan(at, stream);
         if let Reply::Error(error) = reply {
-            if passes(error.class()) {
+            if error.class().is_transient_or_oom() {
                 self.plan_move(at, stream, cx.now.mono + AGAIN, cx);
             }
             return self.bucket_refused(at, "moving what is due (EVAL)", error, cx);
@@ -326,7 +325,7 @@ impl Consumer {
 
     fn bucket_refused(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !passes(error.class()) && !core::mem::replace(&mut reader.buckets.refused, true) {
+        if !error.class().is_transient_or_oom() && !core::mem::replace(&mut reader.buckets.refused, true) {
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what, error: error.text().into() };
             cx.event(Event::Warning(warning.into()));

@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 
 use super::exclusive::Standing;
 use super::reader::{Reader, partition_of};
-use super::{Answer, Consumer, Held};
+use super::{Consumer, Held};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key;
 use crate::mutant::Mutant;
@@ -161,7 +161,7 @@ impl Consumer {
         let streams: Vec<_> = reader.readable().map(|(key, stream)| (key.clone(), stream)).collect();
         reader.surveys = u32::try_from(streams.len()).unwrap_or(u32::MAX);
         for (key, stream) in streams {
-            self.command(at, Command::Consumers(key, self.spec.group.clone()), Answer::Survey(stream), cx);
+            self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
         }
         self.recount(at, cx);
     }
@@ -174,7 +174,7 @@ impl Consumer {
         }
         let Some(key) = reader.key(stream).cloned() else { return };
         reader.surveys = reader.surveys.saturating_add(1);
-        self.command(at, Command::Consumers(key, self.spec.group.clone()), Answer::Survey(stream), cx);
+        self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
     }
 
     pub(super) fn on_survey(
@@ -290,7 +290,7 @@ impl Consumer {
             FREE.into()
         ];
         let eval = Eval { script: Script::Reap, keys: alloc::vec![key], args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Reap, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Reap, cx);
     }
 
     /// Claims back what is pending under one's own name and in nobody's hand. Whether that was not under way already.
@@ -313,7 +313,7 @@ impl Consumer {
             return;
         }
         // One's own entries wait for a read that is out: what it brings would be claimed, and run twice.
-        let reading = reader.read.is_some_and(|read| read.what == Answer::Read);
+        let reading = reader.read.is_some_and(|read| read.what == TopicTag::Read);
         let own = self.name.clone();
         let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
         let Some(next) = reader.jobs.iter().position(can_go) else { return };
@@ -362,7 +362,7 @@ impl Consumer {
             reader.claiming = Some(job);
         }
         let eval = Eval { script: Script::Claim, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Claim, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Claim, cx);
     }
 
     /// How many suspects a claim may bring: none while one is in hand, or asked of any broker. Its holder may die of each,

@@ -18,10 +18,10 @@
 
 use alloc::vec::Vec;
 
+use super::Consumer;
 use super::reader::{Outstanding, Reader};
-use super::{Answer, Consumer};
 use crate::command::{By, Command, Eval, Read, ReadGroup};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key::Key;
 use crate::mutant::Mutant;
@@ -223,7 +223,7 @@ impl Consumer {
         let keys = reader.readable().map(|(key, _)| key.clone()).collect();
         self.deal_from = at as usize + 1;
         let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { count * own };
-        self.reserve(at, Answer::Read, reserved, blocks);
+        self.reserve(at, TopicTag::Read, reserved, blocks);
         self.read_group(at, keys, count, blocks, cx);
         true
     }
@@ -234,7 +234,7 @@ impl Consumer {
         let Some(reader) = self.readers.get(at as usize).filter(|_| share > 0) else { return false };
         let count = share.min(reader.most).min(reader.room).max(1);
         self.deal_from = at as usize + 1;
-        self.reserve(at, Answer::Read, count, false);
+        self.reserve(at, TopicTag::Read, count, false);
         self.read_group(at, [retries].into(), count, false, cx);
         true
     }
@@ -256,13 +256,13 @@ impl Consumer {
             Watch::Watching(tails) => {
                 let from = keys.into_iter().zip(tails.iter().copied()).collect();
                 let block_ms = reader.block_ms(cx);
-                self.reserve(at, Answer::Watch, 0, true);
-                self.read_command(at, Command::Read(Read { count: 1, block_ms, from }.into()), Answer::Watch, cx);
+                self.reserve(at, TopicTag::Watch, 0, true);
+                self.read_command(at, Command::Read(Read { count: 1, block_ms, from }.into()), TopicTag::Watch, cx);
             }
             Watch::Asking { tails: None, .. } | Watch::Checking(_) => {
                 let eval = Eval { script: Script::Tail, keys, args: Vec::new() };
-                self.reserve(at, Answer::Tail, 0, false);
-                self.read_command(at, Command::Eval(eval.into(), By::Sha1), Answer::Tail, cx);
+                self.reserve(at, TopicTag::Tail, 0, false);
+                self.read_command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Tail, cx);
             }
             Watch::Asking { tails: tails @ Some(_), clean, .. } if *clean >= streams => {
                 let tails = tails.take().unwrap_or_default();
@@ -280,7 +280,7 @@ impl Consumer {
                 *next = if *next + many >= streams { 0 } else { *next + many };
                 self.deal_from = at as usize + 1;
                 let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { u32::from(many) };
-                self.reserve(at, Answer::Read, reserved, false);
+                self.reserve(at, TopicTag::Read, reserved, false);
                 self.read_group(at, asked, 1, false, cx);
             }
             Watch::Asking { .. } => {}
@@ -359,7 +359,7 @@ impl Consumer {
         }
     }
 
-    fn reserve(&mut self, at: u32, what: Answer, reserved: u32, blocks: bool) {
+    fn reserve(&mut self, at: u32, what: TopicTag, reserved: u32, blocks: bool) {
         if let Some(reader) = self.readers.get_mut(at as usize) {
             reader.reads += 1;
             let number = reader.reads;
@@ -376,7 +376,7 @@ impl Consumer {
             block_ms: self.readers.get(at as usize).filter(|_| blocks).map(|reader| reader.block_ms(cx)),
             keys,
         };
-        self.read_command(at, Command::ReadGroup(read.into()), Answer::Read, cx);
+        self.read_command(at, Command::ReadGroup(read.into()), TopicTag::Read, cx);
     }
 }
 

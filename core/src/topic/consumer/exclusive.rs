@@ -20,10 +20,10 @@ use self::catch_up::CatchUp;
 use super::claim::Job;
 use super::credit::{Appetite, Watch};
 use super::reader::{Reader, is_retry_stream, partition_of, retry_stream_of};
-use super::{Answer, Consumer, Held, Task};
+use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command};
 use crate::config::{LEAST_LEASE, LONGEST_LEASE};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::mutant::Mutant;
 use crate::op::{Mode, Order};
@@ -360,7 +360,7 @@ impl Consumer {
             match want {
                 Some(Want::Tick(eval)) => {
                     owned.unanswered += 1;
-                    self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Tick, cx);
+                    self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Tick, cx);
                 }
                 // It has no patience of its own to lose.
                 Some(Want::HangUp) | None => {}
@@ -409,7 +409,7 @@ impl Consumer {
             cx.stats.misshapen += 1;
         }
         if let Reply::Error(error) = reply
-            && !super::settle::passes(error.class())
+            && !error.class().is_transient_or_oom()
             && !core::mem::replace(&mut owned.refused, true)
         {
             let (broker, error) = (reader.session.endpoint().clone(), error.text().into());

@@ -39,7 +39,7 @@ use order::{Line, Lines, Place, Stays};
 use reader::Reader;
 
 use crate::command::Command;
-use crate::effect::{Client, Cx, Effect, Route, Timer};
+use crate::effect::{Client, Cx, Effect, Route, Timer, TopicTag};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
 use crate::mutant::Mutant;
 use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
@@ -53,40 +53,6 @@ use crate::timers::TimerSlot;
 use crate::topic::partitions::Count;
 use crate::topic::registry::Registry;
 use crate::topic::retention::Ruling;
-
-/// What a consumer asked for, so that an answer finds its way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
-    Ensure,
-    Rejoin,
-    /// How many partitions the topic has by now.
-    Meta,
-    Read,
-    Tail,
-    Watch,
-    Ack,
-    /// To so many batches of acknowledgements.
-    Acks(u16),
-    Renew,
-    Survey(u16),
-    Type(u16),
-    Trim(u16),
-    Claim,
-    Retry,
-    Due,
-    Move(u16),
-    Dead,
-    Release,
-    Tick,
-    Note,
-    Reap,
-    Kill,
-    Leave,
-    /// Of putting the data set's name back.
-    Name,
-    /// Of which copies of messages nobody has handled another; by the number of the question.
-    Once(u32),
-}
 
 /// All subscriptions, and every message in hand.
 #[derive(Debug)]
@@ -217,7 +183,7 @@ impl Consumers {
     pub(crate) fn subscribe(&mut self, spec: Sub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Sub>> {
         let why = if spec.topic.keeps().is_some() {
             Some(Reject::GroupOnChannel)
-        } else if !super::is_name(&spec.group) {
+        } else if !crate::name::is_name(&spec.group) {
             Some(Reject::BadGroup)
         } else if spec.order != Order::None && spec.mode != Mode::Partitioned {
             Some(Reject::OrderNeedsPartitions)
@@ -395,43 +361,43 @@ impl Consumers {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: Answer, reply: Reply, cx: &mut Cx<'_>) {
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, reply: Reply, cx: &mut Cx<'_>) {
         let Some(consumer) = self.subs.get_mut(sub) else { return };
-        if let Answer::Once(number) = answer {
+        if let TopicTag::Once(number) = answer {
             consumer.on_once(number, Some(&reply), &mut self.hand, cx);
             return self.mark(sub);
         }
         let Some(at) = consumer.by_broker.get(broker).copied() else { return };
         let hand = &mut self.hand;
         consumer.lapse(at, hand, cx);
-        let is_simple = matches!(answer, Answer::Read | Answer::Ack) && !matches!(reply, Reply::Error(_));
+        let is_simple = matches!(answer, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
         match answer {
-            Answer::Ensure => consumer.on_ensured(at, &reply, cx),
+            TopicTag::Ensure => consumer.on_ensured(at, &reply, cx),
             // The registration behind it makes what it could not.
-            Answer::Rejoin => {}
-            Answer::Meta => consumer.on_meta(at, &reply, cx),
-            Answer::Read => consumer.on_read(at, &reply, hand, cx),
-            Answer::Tail => consumer.on_tail(at, &reply, cx),
-            Answer::Watch => consumer.on_watched(at, &reply, cx),
-            Answer::Ack => consumer.on_acked(at, &reply, cx),
-            Answer::Acks(batches) => consumer.on_acks(at, batches, &reply, cx),
-            Answer::Renew => consumer.on_renewed(at, &reply, cx),
-            Answer::Survey(stream) => consumer.on_survey(at, stream, &reply, hand, cx),
-            Answer::Type(stream) => consumer.on_type(at, stream, &reply, cx),
-            Answer::Trim(stream) => consumer.on_trimmed(at, stream, &reply, cx),
-            Answer::Claim => consumer.on_claimed(at, &reply, hand, cx),
-            Answer::Retry => consumer.on_retried(at, &reply, cx),
-            Answer::Due => consumer.on_due(at, &reply, cx),
-            Answer::Move(stream) => consumer.on_moved(at, stream, &reply, cx),
-            Answer::Dead => consumer.on_dead(at, &reply, cx),
-            Answer::Release => consumer.on_released(at, &reply, cx),
-            Answer::Tick => consumer.on_tick(at, &reply, cx),
-            Answer::Kill => consumer.on_killed(at, matches!(reply, Reply::Int(_)), cx),
-            Answer::Leave => consumer.on_left(at, cx),
-            Answer::Reap | Answer::Name | Answer::Note | Answer::Once(_) => {}
+            TopicTag::Rejoin => {}
+            TopicTag::Meta => consumer.on_meta(at, &reply, cx),
+            TopicTag::Read => consumer.on_read(at, &reply, hand, cx),
+            TopicTag::Tail => consumer.on_tail(at, &reply, cx),
+            TopicTag::Watch => consumer.on_watched(at, &reply, cx),
+            TopicTag::Ack => consumer.on_acked(at, &reply, cx),
+            TopicTag::Acks(batches) => consumer.on_acks(at, batches, &reply, cx),
+            TopicTag::Renew => consumer.on_renewed(at, &reply, cx),
+            TopicTag::Survey(stream) => consumer.on_survey(at, stream, &reply, hand, cx),
+            TopicTag::Type(stream) => consumer.on_type(at, stream, &reply, cx),
+            TopicTag::Trim(stream) => consumer.on_trimmed(at, stream, &reply, cx),
+            TopicTag::Claim => consumer.on_claimed(at, &reply, hand, cx),
+            TopicTag::Retry => consumer.on_retried(at, &reply, cx),
+            TopicTag::Due => consumer.on_due(at, &reply, cx),
+            TopicTag::Move(stream) => consumer.on_moved(at, stream, &reply, cx),
+            TopicTag::Dead => consumer.on_dead(at, &reply, cx),
+            TopicTag::Release => consumer.on_released(at, &reply, cx),
+            TopicTag::Tick => consumer.on_tick(at, &reply, cx),
+            TopicTag::Kill => consumer.on_killed(at, matches!(reply, Reply::Int(_)), cx),
+            TopicTag::Leave => consumer.on_left(at, cx),
+            TopicTag::Reap | TopicTag::Name | TopicTag::Note | TopicTag::Once(_) => {}
         }
         // These say what the server's clock says, which whoever subscribes later has to know, too.
-        if matches!(answer, Answer::Ensure | Answer::Due)
+        if matches!(answer, TopicTag::Ensure | TopicTag::Due)
             && !matches!(reply, Reply::Error(_))
             && let (Some(reader), Some(contact)) = (consumer.reader(broker), self.brokers.get_mut(broker))
         {
@@ -440,9 +406,9 @@ impl Consumers {
         self.mark_one(sub, at, is_simple);
     }
 
-    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: Answer, cx: &mut Cx<'_>) {
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, cx: &mut Cx<'_>) {
         let Some(consumer) = self.subs.get_mut(sub) else { return };
-        if let Answer::Once(number) = answer {
+        if let TopicTag::Once(number) = answer {
             consumer.on_once(number, None, &mut self.hand, cx);
             return self.mark(sub);
         }
@@ -587,14 +553,14 @@ impl Consumer {
     }
 
     /// Sends on the broker's command lane.
-    fn command(&self, at: u32, command: Command, answer: Answer, cx: &mut Cx<'_>) {
+    fn command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
             cx.effect(Effect::Command { broker, command, route: Route::Consumer(self.id, answer) });
         }
     }
 
     /// Sends on this subscription's own connection.
-    fn read_command(&self, at: u32, command: Command, answer: Answer, cx: &mut Cx<'_>) {
+    fn read_command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
             let route = Route::Consumer(self.id, answer);
             cx.effect(Effect::ReaderCommand { sub: self.id, broker, command, route });

@@ -18,20 +18,20 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::reader::partition_of;
-use super::{Answer, Consumer, Held};
+use super::{Consumer, Held};
 use crate::command::{Arg, By, Command, Eval};
 use crate::diagnostic::Diagnostic;
-use crate::effect::{Cx, Effect, Route};
+use crate::effect::{Cx, Effect, Route, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key;
 use crate::mutant::Mutant;
+use crate::name::{MessageId, fnv1a};
 use crate::op::Verdict;
 use crate::output::Delivery;
 use crate::reply::Reply;
 use crate::script::Script;
 use crate::time::Mono;
 use crate::topic::expires::has_expired;
-use crate::topic::{MessageId, fnv1a};
 
 /// Message ids in one script.
 const IDS: usize = 500;
@@ -216,7 +216,7 @@ impl Consumer {
         once.questions = once.questions.wrapping_add(1);
         let number = once.questions;
         once.asked.insert(number, (at, places.to_vec()));
-        let route = Route::Consumer(self.id, Answer::Once(number));
+        let route = Route::Consumer(self.id, TopicTag::Once(number));
         self.say_once(at, self.spec.claim_idle, &copies, route, cx);
     }
 

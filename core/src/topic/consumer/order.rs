@@ -12,16 +12,16 @@ use alloc::vec::Vec;
 
 use super::exclusive::Standing;
 use super::reader::partition_of;
-use super::{Answer, Consumer, Held, Task};
+use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key;
 use crate::mutant::Mutant;
+use crate::name::fnv1a;
 use crate::op::{Order, Retry, Settled, Verdict};
 use crate::output::{Delivery, Event};
 use crate::script::Script;
-use crate::topic::fnv1a;
 
 /// Messages that are handled one after the other, or so many at a time. Two keys of one hash share a line: they wait for
 /// each other, and nothing else comes of it.
@@ -320,6 +320,6 @@ impl Consumer {
         let partition = partition_of(stream).into();
         let args = alloc::vec![group, me, partition, reader.token(stream), entry.into(), count.into()];
         let keys = alloc::vec![key, key::owners(self.spec.topic.name(), &self.spec.group)];
-        self.command(at, Command::Eval(Eval { script: Script::Note, keys, args }.into(), By::Sha1), Answer::Note, cx);
+        self.command(at, Command::Eval(Eval { script: Script::Note, keys, args }.into(), By::Sha1), TopicTag::Note, cx);
     }
 }

@@ -3,13 +3,13 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::Answer;
 use super::ack::{Batch, Settling};
 use super::bucket::Buckets;
 use super::claim::Job;
 use super::credit::{Appetite, Watch};
 use super::exclusive::Owned;
 use super::memory::Memory;
+use crate::effect::TopicTag;
 use crate::id::{BrokerId, DeliveryId};
 use crate::key::{self, Key};
 use crate::reply::StreamId;
@@ -136,7 +136,7 @@ pub(super) enum Stage {
 /// A command on the reader's own connection, and the credit reserved for its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outstanding {
-    pub(super) what: Answer,
+    pub(super) what: TopicTag,
     /// Which read it is, counted from the first.
     pub(super) number: u64,
     pub(super) reserved: u32,

@@ -3,12 +3,12 @@
 use super::credit::{Appetite, Watch};
 use super::reader::{Outstanding, Reader, Stage};
 use super::register::RECHECK;
-use super::{Answer, Consumer, Held, Task};
+use super::{Consumer, Held, Task};
 use crate::command::Command;
-use crate::effect::{Cx, Effect};
+use crate::effect::{Cx, Effect, TopicTag};
 use crate::id::{BrokerId, DeliveryId, Slab};
-use crate::link::reader_name;
 use crate::mutant::Mutant;
+use crate::name::reader_name;
 use crate::reply::{ErrorClass, ErrorReply, Reply};
 use crate::session::{Contact, Identity, StoreMatch};
 use crate::time::Mono;
@@ -133,7 +133,7 @@ impl Consumer {
         // A process that has ended took its connections with it, and the next one gives their numbers to others.
         if let Some(client) = reader.session.take_stale_client() {
             if client.is_of(reader.session.identity().run_id()) {
-                self.command(at, Command::Kill(client.id), Answer::Kill, cx);
+                self.command(at, Command::Kill(client.id), TopicTag::Kill, cx);
             } else {
                 self.on_killed(at, false, cx);
             }
@@ -178,7 +178,7 @@ impl Consumer {
         let Some(read) = self.take_read(at) else { return };
         let forgets = cx.mutant(Mutant::OrphansForgotten) || cx.mutant(Mutant::ReadLossForgotten);
         if let Some(reader) = self.readers.get_mut(at as usize) {
-            if read.what == Answer::Read {
+            if read.what == TopicTag::Read {
                 reader.lost |= !forgets;
                 reader.shrink(read.reserved);
             }
@@ -232,10 +232,10 @@ impl Consumer {
     }
 
     /// A command of this reader has no answer.
-    pub(super) fn on_orphan(&mut self, at: u32, answer: Answer, cx: &mut Cx<'_>) {
+    pub(super) fn on_orphan(&mut self, at: u32, answer: TopicTag, cx: &mut Cx<'_>) {
         match answer {
-            Answer::Read | Answer::Tail | Answer::Watch => self.lose_read(at, cx),
-            Answer::Ensure => {
+            TopicTag::Read | TopicTag::Tail | TopicTag::Watch => self.lose_read(at, cx),
+            TopicTag::Ensure => {
                 if let Some(reader) = self.readers.get_mut(at as usize)
                     && reader.stage == Stage::ExpectEnsure
                 {
@@ -243,34 +243,39 @@ impl Consumer {
                     reader.ensuring = 0;
                 }
             }
-            Answer::Ack => self.on_ack_orphan(at, 1, cx),
-            Answer::Acks(batches) => self.on_ack_orphan(at, batches, cx),
-            Answer::Claim => self.on_claim_orphan(at, cx.now.mono),
-            Answer::Survey(_) => {
+            TopicTag::Ack => self.on_ack_orphan(at, 1, cx),
+            TopicTag::Acks(batches) => self.on_ack_orphan(at, batches, cx),
+            TopicTag::Claim => self.on_claim_orphan(at, cx.now.mono),
+            TopicTag::Survey(_) => {
                 if let Some(reader) = self.readers.get_mut(at as usize) {
                     reader.surveys = reader.surveys.saturating_sub(1);
                 }
             }
-            Answer::Retry => self.on_retry_orphan(at, cx),
-            Answer::Due => self.on_due_orphan(at),
-            Answer::Tick => self.on_tick_orphan(at, cx.now.mono),
-            Answer::Move(stream) => self.on_move_orphan(at, stream),
-            Answer::Dead => self.on_dead_orphan(at),
-            Answer::Release => self.on_release_orphan(at),
-            Answer::Renew => {
+            TopicTag::Retry => self.on_retry_orphan(at, cx),
+            TopicTag::Due => self.on_due_orphan(at),
+            TopicTag::Tick => self.on_tick_orphan(at, cx.now.mono),
+            TopicTag::Move(stream) => self.on_move_orphan(at, stream),
+            TopicTag::Dead => self.on_dead_orphan(at),
+            TopicTag::Release => self.on_release_orphan(at),
+            TopicTag::Renew => {
                 if let Some(reader) = self.readers.get_mut(at as usize) {
                     reader.renewing.pop_front();
                 }
             }
-            Answer::Leave => self.on_left(at, cx),
-            Answer::Trim(_) => self.on_trim_orphan(at),
-            Answer::Type(_) => {
+            TopicTag::Leave => self.on_left(at, cx),
+            TopicTag::Trim(_) => self.on_trim_orphan(at),
+            TopicTag::Type(_) => {
                 if let Some(reader) = self.readers.get_mut(at as usize) {
                     reader.checking = 0;
                 }
             }
-            Answer::Kill => self.on_killed(at, false, cx),
-            Answer::Reap | Answer::Rejoin | Answer::Name | Answer::Note | Answer::Once(_) | Answer::Meta => {}
+            TopicTag::Kill => self.on_killed(at, false, cx),
+            TopicTag::Reap
+            | TopicTag::Rejoin
+            | TopicTag::Name
+            | TopicTag::Note
+            | TopicTag::Once(_)
+            | TopicTag::Meta => {}
         }
     }
 

@@ -6,9 +6,9 @@ use core::time::Duration;
 
 use super::credit::{Appetite, Watch};
 use super::reader::{NOTHING_SEEN, Stage, is_retry_stream};
-use super::{Answer, Consumer, Held, Task};
+use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
@@ -56,7 +56,7 @@ impl Consumer {
         args.extend(self.registry.args(topic.name(), Some((&group, &start))));
         for (names, args) in registrations(topic.name(), &keys, &args) {
             let eval = Eval { script: Script::Ensure, keys: names, args };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Ensure, cx);
+            self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Ensure, cx);
         }
     }
 
@@ -117,7 +117,7 @@ impl Consumer {
             return;
         }
         reader.counted = cx.now.mono;
-        self.command(at, Count::query(self.spec.topic.name()), Answer::Meta, cx);
+        self.command(at, Count::query(self.spec.topic.name()), TopicTag::Meta, cx);
     }
 
     pub(super) fn on_meta(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -165,7 +165,7 @@ impl Consumer {
         reader.checking = named.len();
         for (key, stream) in named {
             let words = ["TYPE", key.as_str()].map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
-            self.command(at, Command::Raw(words.into()), Answer::Type(stream), cx);
+            self.command(at, Command::Raw(words.into()), TopicTag::Type(stream), cx);
         }
     }
 
@@ -220,7 +220,7 @@ impl Consumer {
         };
         let words = ["SET", key::STORE, reader.session.identity().store_id(), "NX"]
             .map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
-        self.command(at, Command::Raw(words.into()), Answer::Name, cx);
+        self.command(at, Command::Raw(words.into()), TopicTag::Name, cx);
     }
 
     /// Registers. Where a stream is still the one that was read and its group is gone, the group goes on where it was; a
@@ -240,7 +240,7 @@ impl Consumer {
             let group = Arg::Text(self.spec.group.clone());
             let args = alloc::vec![group, (*seen).into(), unsettled.unwrap_or(*seen).into()];
             let eval = Eval { script: Script::Rejoin, keys: alloc::vec![key.clone()], args };
-            self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Rejoin, cx);
+            self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Rejoin, cx);
         }
         self.ensure(at, cx);
     }

@@ -9,9 +9,9 @@ use core::time::Duration;
 
 use super::memory::Memory;
 use super::reader::{is_retry_stream, partition_of};
-use super::{Answer, Consumer, Held, Place, Task};
+use super::{Consumer, Held, Place, Task};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::Cx;
+use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::key;
 use crate::mutant::Mutant;
@@ -354,7 +354,7 @@ impl Consumer {
             args.push(0u32.into());
         }
         let eval = Eval { script: Script::Retry, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Retry, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Retry, cx);
     }
 
     /// Of each entry when it is due, `gone` or `lost`; `{oom}`
@@ -362,7 +362,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let sent = core::mem::take(&mut reader.retrying);
         reader.overdrawn = is_oom(reply);
-        if reader.overdrawn || matches!(reply, Reply::Error(error) if passes(error.class())) {
+        if reader.overdrawn || matches!(reply, Reply::Error(error) if error.class().is_transient_or_oom()) {
             // Never acknowledged before the copy exists: it stays pending, and is tried again.
             reader.retry_again(sent);
             reader.retry_memory = Memory::Full;
@@ -458,14 +458,14 @@ impl Consumer {
             args.push(0u32.into());
         }
         let eval = Eval { script: Script::Dead, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Dead, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Dead, cx);
     }
 
     pub(super) fn on_dead(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let sent = core::mem::take(&mut reader.dying);
         if let Reply::Error(error) = reply
-            && !passes(error.class())
+            && !error.class().is_transient_or_oom()
         {
             let warning = Warning::Refused {
                 broker: reader.session.endpoint().clone(),
@@ -549,7 +549,7 @@ impl Consumer {
         reader.releases.sent = Some((stream, entries));
         let keys = alloc::vec![source, key::owners(topic.name(), &self.spec.group)];
         let eval = Eval { script: Script::Release, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Release, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Release, cx);
     }
 
     pub(super) fn on_released(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -557,7 +557,7 @@ impl Consumer {
         let Some((stream, entries)) = reader.releases.sent.take() else { return };
         reader.stir();
         match reply {
-            Reply::Error(error) if passes(error.class()) => {
+            Reply::Error(error) if error.class().is_transient_or_oom() => {
                 entries.into_iter().for_each(|(id, started)| reader.releases.push(stream, id, started));
             }
             other => {
@@ -620,7 +620,7 @@ impl Consumer {
         let mut args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
         args.extend(ids.iter().map(|id| Arg::Id(*id)));
         let eval = Eval { script: Script::Renew, keys: alloc::vec![key], args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Renew, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Renew, cx);
     }
 
     pub(super) fn on_renewed(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -655,19 +655,4 @@ fn take_of<T>(from: &mut Vec<T>, size: impl Fn(&T) -> Option<u32>) -> Vec<T> {
 /// Nothing was done, for lack of memory.
 fn is_oom(reply: &Reply) -> bool {
     reply.view().items().and_then(|mut items| items.next()).and_then(|one| one.as_str()) == Some("oom")
-}
-
-/// A refusal for the server's own state: the same command may succeed later, unchanged.
-pub(super) fn passes(class: ErrorClass) -> bool {
-    matches!(
-        class,
-        ErrorClass::Loading
-            | ErrorClass::Busy
-            | ErrorClass::MasterDown
-            | ErrorClass::Misconf
-            | ErrorClass::NoReplicas
-            | ErrorClass::ReadOnly
-            | ErrorClass::Oom
-            | ErrorClass::NoAuth
-    )
 }

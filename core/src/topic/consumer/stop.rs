@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::reader::NOTHING_SEEN;
-use super::{Answer, Consumer, Consumers, Held};
+use super::{Consumer, Consumers, Held};
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::{Cx, Effect};
+use crate::effect::{Cx, Effect, TopicTag};
 use crate::id::{DeliveryId, Slab, SubId};
 use crate::op::Stale;
 use crate::output::Event;
@@ -155,7 +155,7 @@ impl Consumer {
         let keys = known.map(|((key, _), _)| key.clone()).collect();
         let args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
         let eval = Eval { script: Script::Leave, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Leave, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Leave, cx);
     }
 
     pub(super) fn on_left(&mut self, at: u32, _: &mut Cx<'_>) {

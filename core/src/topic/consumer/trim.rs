@@ -11,14 +11,15 @@ use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use super::reader::{Reader, is_retry_stream};
-use super::{Answer, Consumer, Task};
+use super::{Consumer, Task};
 use crate::command::{By, Command};
-use crate::effect::{Cx, Effect, Route};
+use crate::effect::{Cx, Effect, Route, TopicTag};
 use crate::mutant::Mutant;
+use crate::name::fnv1a;
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
+use crate::session::report_trim;
 use crate::time::Mono;
-use crate::topic::fnv1a;
 use crate::topic::retention::{Ruling, Trimmed, YOUNG_MS};
 
 /// Between an acknowledgement and the trim it brings about, on average.
@@ -125,7 +126,7 @@ impl Consumer {
         } else {
             ruling.trim_partition(self.spec.topic.name(), source, YOUNG_MS)
         };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), Answer::Trim(stream), cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Trim(stream), cx);
     }
 
     /// What is known of the topic's retention, unless a fault is planted.
@@ -156,7 +157,7 @@ impl Consumer {
         let mut own = Ruling::default();
         let trimmed = Trimmed::read(reply.view(), if is_retry_stream(stream) { &mut own } else { &mut self.retention });
         if let Some(reader) = self.readers.get(at as usize) {
-            trimmed.report(self.spec.topic.name(), reader.session.endpoint(), cx);
+            report_trim(trimmed, self.spec.topic.name(), reader.session.endpoint(), cx);
         }
         match trimmed {
             Trimmed::Removed { .. } if trimmed.is_unfinished() => self.trim_stream(at, stream, cx),

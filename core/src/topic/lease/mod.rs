@@ -217,7 +217,7 @@ impl Lease {
         Self {
             keys,
             // Exact in a sorted set, whose scores are doubles.
-            place: mix(super::fnv1a(names.as_bytes())) >> 12,
+            place: mix(crate::name::fnv1a(names.as_bytes())) >> 12,
             contact: None,
             mode: Mode::Join,
             holdings: Holdings::default(),

@@ -8,11 +8,12 @@ use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect};
 use crate::id::{BrokerId, OpId};
 use crate::mutant::Mutant;
-use crate::op::{NotSent, OpError, Outcome, Policy, Refused, Stored};
+use crate::name::MessageId;
+use crate::op::{OpError, Outcome, Stored};
 use crate::output::Event;
 use crate::reply::{ErrorClass, ErrorReply, Reply, StreamId};
+use crate::send::{NotSent, Policy, Refused};
 use crate::time::Wall;
-use crate::topic::MessageId;
 
 impl Producer {
     /// The answer to a send or a call. Whether a message was stored.
@@ -93,7 +94,7 @@ impl Producer {
         if class == ErrorClass::Oom {
             cx.effect(Effect::Memory(broker, true));
         }
-        if class == ErrorClass::Oom || is_passing(class) {
+        if class == ErrorClass::Oom || class.is_transient() {
             sending.refused = Some(refused);
             self.again(op, cx);
         } else {
@@ -181,31 +182,6 @@ impl Producer {
             }
         }
         cx.event(Event::Done { op, result });
-    }
-}
-
-/// Refused for the server's own state: it was not stored, and another broker may take it.
-pub(crate) fn is_passing(class: ErrorClass) -> bool {
-    match class {
-        ErrorClass::Misconf
-        | ErrorClass::NoReplicas
-        | ErrorClass::ReadOnly
-        | ErrorClass::Loading
-        | ErrorClass::Busy
-        | ErrorClass::MasterDown
-        | ErrorClass::NoAuth => true,
-        ErrorClass::Oom
-        | ErrorClass::WrongPass
-        | ErrorClass::NoPerm
-        | ErrorClass::NoScript
-        | ErrorClass::NoGroup
-        | ErrorClass::WrongType
-        | ErrorClass::BusyGroup
-        | ErrorClass::Unblocked
-        | ErrorClass::ExecAbort
-        | ErrorClass::NoProto
-        | ErrorClass::UnknownCommand
-        | ErrorClass::Other => false,
     }
 }
 

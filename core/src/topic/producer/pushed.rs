@@ -5,10 +5,11 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::{Due, Producer, Sending, To, Turn};
+use crate::command::list::OnList;
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::Cx;
 use crate::id::OpId;
-use crate::list::{ListSpec, OnList, Push};
+use crate::list::{ListSpec, Push};
 use crate::mutant::Mutant;
 use crate::op::{Op, Rejected};
 use crate::script::Script;

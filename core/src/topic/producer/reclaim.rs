@@ -16,6 +16,7 @@ use crate::effect::{Cx, Effect, Route};
 use crate::id::BrokerId;
 use crate::key::{self, Key};
 use crate::reply::{Reply, View};
+use crate::session::report_trim;
 use crate::time::Mono;
 use crate::topic::retention::{Ruling, Trimmed};
 
@@ -59,7 +60,7 @@ impl Producer {
         if let Some(stream) = pass.streams.pop() {
             let trimmed = Trimmed::read(reply.view(), &mut Ruling::default());
             let topic = key::parse_partition(stream.as_str()).map_or("", |(topic, _)| topic);
-            trimmed.report(topic, &contact.at, cx);
+            report_trim(trimmed, topic, &contact.at, cx);
             if trimmed.is_unfinished() {
                 pass.streams.push(stream);
             }

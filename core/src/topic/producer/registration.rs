@@ -8,10 +8,9 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Contact, Producer, Reclaim, Topic, is_passing};
+use super::{Contact, Producer, Reclaim, Topic};
 use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
-use crate::draining;
 use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, OpId, TopicId};
 use crate::key;
@@ -132,7 +131,7 @@ impl Producer {
         cx: &mut Cx<'_>,
     ) -> bool {
         if let Reply::Error(error) = reply
-            && is_passing(error.class())
+            && error.class().is_transient()
         {
             self.on_unregistered(id, broker, cx);
             return false;
@@ -248,7 +247,7 @@ impl Producer {
         let standing = registered.standing;
         let Some(topic) = self.topics.get(id).filter(|topic| topic.spec.keeps().is_none()) else {
             // A channel, or the list queues: there is nothing to register.
-            cx.effect(Effect::Command { broker, command: draining::ask(), route: Route::Register(id) });
+            cx.effect(Effect::Command { broker, command: Command::is_draining(), route: Route::Register(id) });
             return standing;
         };
         let name = topic.spec.name();

@@ -85,9 +85,10 @@ mod tests {
     use crate::config::{Config, Limits};
     use crate::effect::Cx;
     use crate::id::{BrokerId, Id};
-    use crate::op::{Policy, Send};
+    use crate::op::Send;
     use crate::reply::Reply;
     use crate::rng::Seed;
+    use crate::send::Policy;
     use crate::stats::Stats;
     use crate::time::Now;
     use crate::timers::Timers;

@@ -9,6 +9,7 @@ use crate::command::{By, Command};
 use crate::effect::{Cx, Effect, Route};
 use crate::id::{BrokerId, TopicId};
 use crate::reply::Reply;
+use crate::session::report_trim;
 use crate::topic::retention::{Trimmed, YOUNG_MS};
 
 /// So many messages to one partition, and it is trimmed.
@@ -57,7 +58,7 @@ impl Producer {
         let Some(at) = self.at(broker) else { return };
         let Some(topic) = self.topics.get_mut(id) else { return };
         let trimmed = Trimmed::read(reply.view(), &mut topic.retention);
-        trimmed.report(topic.spec.name(), &at, cx);
+        report_trim(trimmed, topic.spec.name(), &at, cx);
         if trimmed.is_unfinished() {
             self.trim(id, broker, partition, cx);
         }

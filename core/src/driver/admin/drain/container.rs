@@ -10,9 +10,9 @@ use crate::command::Arg;
 use crate::driver::admin::{PAGE, PAGE_BYTES, SCRIPT_VALUES, lua, on, parse, word};
 use crate::driver::client::Error;
 use crate::key::{Bucket, Key};
+use crate::name::fnv1a;
 use crate::reply::{Entries, Reply, StreamId, View};
 use crate::script::Script;
-use crate::topic::fnv1a;
 
 /// The consumer name under which a backlog is taken. Other consumers claim its entries if the drain dies.
 pub(super) const MOVER: &str = "@drain";

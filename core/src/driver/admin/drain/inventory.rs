@@ -10,9 +10,8 @@ use crate::driver::admin::namespaces::Namespaces;
 use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
-use crate::link::parse_reader_name;
+use crate::name::{is_name, parse_reader_name};
 use crate::reply::{Reply, View};
-use crate::topic::is_name;
 use crate::topic::retention::Ruling;
 
 /// The contents of a draining broker.

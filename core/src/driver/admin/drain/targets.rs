@@ -12,9 +12,9 @@ use crate::command::Command;
 use crate::config::{Endpoint, Placement};
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
 use crate::driver::client::Error;
+use crate::name::fnv1a;
 use crate::placement::weigh;
 use crate::reply::{ErrorClass, Reply};
-use crate::topic::fnv1a;
 
 /// The choices that a drain has made so far. Targets are identified by their seeds, which survive a change of address.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::command::ArgSink;
+use super::ArgSink;
 use crate::key::Key;
 
 /// A command on lists.

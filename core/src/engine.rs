@@ -31,22 +31,28 @@ pub use audit::Footprint;
 
 use crate::access::AccessTable;
 use crate::announce::Guid;
-use crate::announcer::Announcer;
-use crate::broadcast::Broadcasts;
-use crate::call::caller::Caller;
-use crate::call::server::Servers;
 use crate::call::{Ask, Serve};
 use crate::config::{self, Config, ConfigError, Endpoint};
-use crate::departure::Departures;
 use crate::diagnostic;
-use crate::draining::Draining;
-use crate::duplicates::Duplicates;
 use crate::effect::{Effect, Route, Timer};
-use crate::fleet::Fleet;
 use crate::id::{BrokerId, CallId, ConnId, DeliveryId, ListenerId, OpId, SubId};
-use crate::link::{Links, client_name};
 use crate::list::ListSub;
-use crate::list::consumer::Lists;
+use crate::machine::announcer::Announcer;
+use crate::machine::broadcast::Broadcasts;
+use crate::machine::call::caller::Caller;
+use crate::machine::call::server::Servers;
+use crate::machine::consumer::Consumers;
+use crate::machine::departure::Departures;
+use crate::machine::draining::Draining;
+use crate::machine::duplicates::Duplicates;
+use crate::machine::fleet::Fleet;
+#[cfg(feature = "std")]
+pub(crate) use crate::machine::link::DialStage;
+use crate::machine::link::{Links, client_name};
+use crate::machine::list::consumer::Lists;
+use crate::machine::placement::Placement;
+use crate::machine::producer::Producer;
+use crate::machine::stalls::Stalls;
 use crate::mutant::Mutant;
 use crate::namespace::Namespace;
 use crate::op::{Listen, Op, Reject, Rejected, Stale, Sub, Verdict};
@@ -54,15 +60,11 @@ use crate::options::Options;
 #[cfg(doc)]
 use crate::output::Event;
 use crate::output::{Closed, Output, Unready, WaitReason};
-use crate::placement::Placement;
 use crate::reply::Reply;
 use crate::rng::Seed;
-use crate::stalls::Stalls;
 use crate::stats::Stats;
 use crate::time::{Mono, Now};
 use crate::timers::{TimerSlot, Timers};
-use crate::topic::consumer::Consumers;
-use crate::topic::producer::Producer;
 
 /// One process start: part of connection and consumer names, so that no two lives are ever taken for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

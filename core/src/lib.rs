@@ -100,31 +100,24 @@ extern crate std;
 
 mod access;
 pub mod announce;
-mod announcer;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
-mod broadcast;
 pub mod call;
 pub mod command;
 pub mod config;
-mod conn;
-mod departure;
 pub mod diagnostic;
-mod draining;
 #[cfg(feature = "std")]
 pub mod driver;
-mod duplicates;
 mod effect;
 pub mod engine;
-mod fleet;
 #[cfg(all(any(test, fuzzing), feature = "lists", not(loom)))]
 #[doc(hidden)]
 pub mod fuzz;
 pub mod id;
 mod json;
 pub mod key;
-mod link;
 pub mod list;
+mod machine;
 #[doc(hidden)]
 pub mod mutant;
 mod name;
@@ -134,7 +127,6 @@ pub mod options;
 pub mod output;
 #[cfg(feature = "std")]
 pub mod parse;
-mod placement;
 #[cfg(feature = "std")]
 mod position;
 mod redact;
@@ -144,9 +136,7 @@ pub mod router;
 pub mod script;
 mod send;
 mod session;
-mod stalls;
 pub mod stats;
-mod subs;
 #[cfg(feature = "std")]
 mod sync;
 pub mod time;

@@ -73,3 +73,8 @@ pub(crate) fn parse_reader_name(name: &str) -> Option<(&str, &str, &str)> {
     let (consumer, topic, group) = (parts.next()?, parts.next()?, parts.next()?);
     if parts.next().is_none() { Some((consumer, topic, group)) } else { None }
 }
+
+/// The rendezvous hash weight of a key on a broker, from the hashes of the store id and of the key. The highest weight wins.
+pub(crate) fn weigh(seed: u64, key: u64) -> u64 {
+    fnv1a(&(seed ^ key.rotate_left(32)).to_le_bytes())
+}

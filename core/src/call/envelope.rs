@@ -63,7 +63,7 @@ impl Envelope {
 }
 
 /// Writes a request.
-pub(super) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Content) -> Bytes {
+pub(crate) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Content) -> Bytes {
     let mut writer = Writer::new(date, content.body.len());
     writer.text("content_type", content.content_type.as_deref());
     writer.text("reply_to", Some(reply_to));
@@ -74,7 +74,7 @@ pub(super) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Co
 
 /// Writes a reply: the answer, or why there is none. Its body is empty then, so that who does not know the field `error`
 /// does not take it for an answer.
-pub(super) fn reply(
+pub(crate) fn reply(
     date: Wall,
     server: &str,
     think_time: Duration,
@@ -124,12 +124,12 @@ impl Writer {
 }
 
 /// The name that a call has in its envelope.
-pub(super) fn id_text(index: u32, generation: u32) -> String {
+pub(crate) fn id_text(index: u32, generation: u32) -> String {
     format!("{index}.{generation}")
 }
 
 /// Index and generation out of such a name.
-pub(super) fn parse_id(text: &str) -> Option<(u32, u32)> {
+pub(crate) fn parse_id(text: &str) -> Option<(u32, u32)> {
     let (index, generation) = text.split_once('.')?;
     Some((index.parse().ok()?, generation.parse().ok()?))
 }

@@ -3,22 +3,8 @@
 //! A request lies in a list of its service and minute, in one broker; servers wait on every broker. The answer goes back
 //! through the broker that the request came from, into a list that the caller named. All of it goes away by itself: each
 //! list is made with a time to live. Other systems speak the same, see `docs/wire.md`.
-//!
-//! | file | idea |
-//! | --- | --- |
-//! | `envelope` | requests and replies as JSON |
-//! | `caller` | calls, from accepted to answered |
-//! | `desk` | where answers from one broker are waited for |
-//! | `server` | services that this process serves: the face towards the engine |
-//! | `post` | one of them on one broker: taking requests and answering them |
 
-#[cfg(any(test, feature = "mutants"))]
-mod audit;
-pub(crate) mod caller;
-mod desk;
 pub(crate) mod envelope;
-mod post;
-pub(crate) mod server;
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -34,11 +20,11 @@ use crate::send::{NotSent, Refused};
 use crate::time::Wall;
 
 /// How long a request is kept for its servers, and what they hold of it.
-const REQUEST_TTL: Duration = Duration::from_secs(90);
+pub(crate) const REQUEST_TTL: Duration = Duration::from_secs(90);
 /// How long a reply is kept for its caller.
-const REPLY_TTL: Duration = Duration::from_secs(30);
+pub(crate) const REPLY_TTL: Duration = Duration::from_secs(30);
 /// The lists of callers begin like that. A request names its own: nothing else is written to.
-const CHANNEL: &str = "chan:";
+pub(crate) const CHANNEL: &str = "chan:";
 
 /// A service as callers and servers name it: made once, shared by everything about it.
 #[derive(Debug, PartialEq, Eq)]
@@ -67,23 +53,23 @@ impl Service {
     }
 
     /// Its requests of one minute, counted from 1970.
-    fn requests(&self, minute: i64) -> Key {
+    pub(crate) fn requests(&self, minute: i64) -> Key {
         format!("req:{}:{minute}", self.name).into()
     }
 
     /// What one of its servers has in hand.
-    fn held(&self, holder: &str) -> Key {
+    pub(crate) fn held(&self, holder: &str) -> Key {
         format!("req:{}:hold:{holder}", self.name).into()
     }
 
     /// Its servers, by when each counts as dead.
-    fn holders(&self) -> Key {
+    pub(crate) fn holders(&self) -> Key {
         format!("req:{}:holders", self.name).into()
     }
 }
 
 /// The minute that a time lies in.
-fn minute(at: Wall) -> i64 {
+pub(crate) fn minute(at: Wall) -> i64 {
     at.0.div_euclid(60_000)
 }
 

@@ -8,7 +8,7 @@ use super::lane::{Dialled, Lane, Next};
 use super::net::Net;
 use super::ready::ReadySet;
 use crate::command::Command;
-use crate::conn::DialStage;
+use crate::engine::DialStage;
 use crate::engine::Engine;
 use crate::id::{ConnId, Id};
 use crate::mutant::Mutant;

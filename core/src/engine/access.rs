@@ -28,7 +28,7 @@ impl Engine {
 
     /// Reports how far a dial has come. The stage decides the dial's deadline and the text of its timeout.
     #[cfg(feature = "std")]
-    pub(crate) fn handle_dial_stage(&mut self, now: Now, conn: crate::id::ConnId, stage: crate::conn::DialStage) {
+    pub(crate) fn handle_dial_stage(&mut self, now: Now, conn: crate::id::ConnId, stage: super::DialStage) {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
             links.on_dial_stage(conn, stage, &mut cx);

@@ -1,21 +1,21 @@
 //! Lending: a machine gets everything it may touch, and no other machine.
 
 use super::Engine;
-use crate::announcer::Announcer;
-use crate::broadcast::Broadcasts;
-use crate::call::caller::Caller;
-use crate::call::server::Servers;
-use crate::departure::Departures;
-use crate::draining::Draining;
-use crate::duplicates::Duplicates;
 use crate::effect::Cx;
-use crate::fleet::Fleet;
-use crate::link::Links;
-use crate::list::consumer::Lists;
-use crate::placement::Placement;
-use crate::stalls::Stalls;
-use crate::topic::consumer::Consumers;
-use crate::topic::producer::Producer;
+use crate::machine::announcer::Announcer;
+use crate::machine::broadcast::Broadcasts;
+use crate::machine::call::caller::Caller;
+use crate::machine::call::server::Servers;
+use crate::machine::consumer::Consumers;
+use crate::machine::departure::Departures;
+use crate::machine::draining::Draining;
+use crate::machine::duplicates::Duplicates;
+use crate::machine::fleet::Fleet;
+use crate::machine::link::Links;
+use crate::machine::list::consumer::Lists;
+use crate::machine::placement::Placement;
+use crate::machine::producer::Producer;
+use crate::machine::stalls::Stalls;
 
 /// Everything that a machine may touch besides itself.
 macro_rules! cx {

@@ -8,9 +8,9 @@ use super::Engine;
 use crate::diagnostic::{Diagnostic, remedy};
 use crate::effect::{BroadcastTag, Effect, ListTag, Route, ServeTag, TopicTag};
 use crate::id::{BrokerId, SubId};
+use crate::machine::stalls::{Activity, Failure, Step};
 use crate::output::Unready;
 use crate::reply::{ErrorClass, Reply};
-use crate::stalls::{Activity, Failure, Step};
 use crate::time::{Mono, Now};
 
 impl Engine {

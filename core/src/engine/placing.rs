@@ -2,9 +2,9 @@
 
 use super::Engine;
 use crate::effect::Route;
+use crate::machine::placement::News;
 use crate::mutant::Mutant;
 use crate::output::{Event, KeysMoved, Output, Warning};
-use crate::placement::News;
 
 impl Engine {
     /// Finds brokers for what waits for one.

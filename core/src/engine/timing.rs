@@ -1,9 +1,9 @@
 //! Routing of timers.
 
 use super::Engine;
-use crate::departure::Look;
 use crate::effect::Timer;
 use crate::id::BrokerId;
+use crate::machine::departure::Look;
 
 impl Engine {
     /// Gives a timer that is due to the machine that armed it.

@@ -1,26 +1,7 @@
-//! List queues, as services with `@imqueue/core` speak them: names, what is pushed, and the machine that consumes.
+//! List queues, compatible with `@imqueue/core`: names, keys and operations.
 //!
-//! A message lies in one list of one broker; whoever takes it has it. To lose none with its consumer, a message in hand
-//! lies in a list of its own meanwhile, whose name says until when it is to be left alone: see `lease`. Both sides put
-//! messages into a JSON envelope, which is nothing to the engine: for it a message is bytes.
-//!
-//! | file | idea |
-//! | --- | --- |
-//! | `lease` | the names under which messages are held |
-//! | `consumer` | subscriptions: the face towards the engine |
-//! | `reader` | one subscription on one broker: asking and handing out |
-//! | `settle` | what became of messages in hand, until the broker has heard it |
-//! | `sweep` | what dead consumers held, and what waits for its time |
-//! | `bell` | being told that something is due |
-
-#[cfg(any(test, feature = "mutants"))]
-mod audit;
-mod bell;
-pub(crate) mod consumer;
-mod lease;
-mod reader;
-mod settle;
-mod sweep;
+//! A message is stored in one list on one broker and is delivered to one consumer. Both Flota and `@imqueue/core` wrap it in a
+//! JSON envelope. The engine treats the envelope as opaque bytes.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -37,6 +18,10 @@ use crate::topic::When;
 
 /// What the keys of a queue begin with, unless somebody says otherwise: that of the other clients.
 pub const PREFIX: &str = "imq";
+
+/// The prefix of keys that Flota keeps out of sight of other clients. `@imqueue/core` before version 3 requeues the
+/// in-flight messages whose deadline has not passed, and leaves the expired ones.
+pub(crate) const APART: &str = "streaming:mq:list:";
 
 /// A list queue as an application names it: made once, shared by every operation on it.
 #[derive(Clone, Debug)]
@@ -94,7 +79,7 @@ impl ListSpec {
 
     /// Messages that nobody is to handle any more. No other client knows it, so it lies apart from its keys.
     pub(crate) fn rejected(&self) -> Key {
-        format!("{}{}:rejected", lease::APART, self.queue.as_str()).into()
+        format!("{}{}:rejected", APART, self.queue.as_str()).into()
     }
 
     /// Its expiry tells other clients that a message is due: they take the name apart.
@@ -103,7 +88,7 @@ impl ListSpec {
     }
 
     /// Whether a key is one of those: of this queue, whoever has put it there.
-    fn is_bell(&self, key: &str) -> bool {
+    pub(crate) fn is_bell(&self, key: &str) -> bool {
         let id = key.strip_prefix(self.queue.as_str()).and_then(|rest| rest.strip_prefix(':')?.strip_suffix(":ttl"));
         id.is_some_and(|id| !id.contains(':'))
     }
@@ -124,7 +109,7 @@ pub(crate) enum Holds {
 /// The queue of those with that prefix that a list belongs to, and what it holds of it; none for any other key.
 #[cfg(any(feature = "std", test))]
 pub(crate) fn parse_list<'a>(key: &'a str, prefix: &str) -> Option<(&'a str, Holds)> {
-    let apart = key.strip_prefix(lease::APART);
+    let apart = key.strip_prefix(APART);
     let name = apart.unwrap_or(key).strip_prefix(prefix)?.strip_prefix(':')?;
     if let Some((name, _)) = name.split_once(":worker:") {
         Some((name, Holds::InHand))
@@ -209,7 +194,7 @@ impl ListSub {
     }
 
     /// The name of its connections. Clients that tidy up delete queues that no connection is named after.
-    fn connection(&self) -> Arc<str> {
+    pub(crate) fn connection(&self) -> Arc<str> {
         format!("{}:reader:{}", self.list.queue.as_str(), self.owner).into()
     }
 }

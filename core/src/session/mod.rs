@@ -1,11 +1,19 @@
-//! Per-broker state shared by topics, lists, calls and broadcast.
+//! Per-broker and per-subscription state shared by topics, lists, calls and broadcast.
 
+mod agenda;
 mod identity;
 mod probe;
+mod running;
 mod state;
+mod subscriptions;
 mod trim;
+mod window;
 
+pub(crate) use agenda::Agenda;
 pub(crate) use identity::{Identity, StoreMatch};
 pub(crate) use probe::Probe;
+pub(crate) use running::Running;
 pub(crate) use state::{Contact, Session};
+pub(crate) use subscriptions::Subs;
 pub(crate) use trim::report_trim;
+pub(crate) use window::Window;

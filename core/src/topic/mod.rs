@@ -1,12 +1,10 @@
-//! Work queues on streams: names, messages, and the machines that send and consume them.
+//! Work queues on streams: topics, messages and their stored formats.
 
-pub(crate) mod consumer;
 pub(crate) mod expires;
 // Not part of what this crate promises: public for the simulator, which tests the machine by itself.
 #[doc(hidden)]
 pub mod lease;
 pub(crate) mod partitions;
-pub(crate) mod producer;
 pub(crate) mod registry;
 pub(crate) mod retention;
 mod trace;

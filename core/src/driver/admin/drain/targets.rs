@@ -13,7 +13,7 @@ use crate::config::{Endpoint, Placement};
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
 use crate::driver::client::Error;
 use crate::name::fnv1a;
-use crate::placement::weigh;
+use crate::name::weigh;
 use crate::reply::{ErrorClass, Reply};
 
 /// The choices that a drain has made so far. Targets are identified by their seeds, which survive a change of address.

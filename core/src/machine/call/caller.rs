@@ -1,0 +1,483 @@
+//! Calls of this process, from accepted to answered, over brokers that come and go.
+//!
+//! A call waits for a broker that can take it, lies there, and is answered through the same broker. What certainly was not
+//! stored looks for another one; what may have been is never repeated.
+
+#![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::format;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::desk::{Desk, Placed};
+use crate::call::envelope::{self, Envelope};
+use crate::call::{Answer, Ask, CHANNEL, CallError, Content, Failed, REQUEST_TTL, minute};
+use crate::command::{Arg, By, Command, Eval};
+use crate::config::Endpoint;
+use crate::effect::{Cx, Effect, Route, Timer};
+use crate::id::{BrokerId, CallId, Id, Slab, SubId, Table};
+use crate::key::Key;
+use crate::mutant::Mutant;
+use crate::op::{Reject, Rejected};
+use crate::output::{Event, Warning};
+use crate::reply::{ErrorClass, ErrorReply, Reply};
+use crate::rng::{Purpose, Rng, Seed};
+use crate::script::Script;
+use crate::send::{NotSent, Refused};
+use crate::time::Mono;
+use crate::timers::{TimerSlot, Timers};
+
+/// After a refusal, before answers are waited for again.
+const REST: Duration = Duration::from_secs(1);
+/// Time for the first read connection to a broker to open before calls prefer other brokers.
+const CONNECT: Duration = Duration::from_millis(500);
+/// Calls that have ended and may still stand in line, besides as many as there are.
+const TIDY: usize = 64;
+
+/// Accepted calls.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    calls: Slab<CallId, Call>,
+    /// Those that look for a broker, and some that have ended meanwhile.
+    waiting: VecDeque<CallId>,
+    /// The bodies of all calls.
+    bytes: u64,
+    deadlines: BTreeSet<(Mono, CallId)>,
+    timer: TimerSlot,
+    desks: Table<BrokerId, Desk>,
+    /// Desks with requests that leave together.
+    placed: Vec<BrokerId>,
+    /// What was sent and has no answer yet, by the number of the command.
+    asked: BTreeMap<u32, Vec<CallId>>,
+    commands: u32,
+    /// Desks that may have something to wait for, and whether answers lie there already.
+    dirty: Vec<(BrokerId, bool)>,
+    /// Makes the names of lists, which nobody can guess.
+    names: Rng,
+    connection: Arc<str>,
+    stopping: bool,
+}
+
+#[derive(Debug)]
+struct Call {
+    ask: Ask,
+    deadline: Mono,
+    /// The broker that has it.
+    broker: Option<BrokerId>,
+    channel: Option<Key>,
+    /// What the last broker said that refused it for reasons of its own.
+    refused: Option<Box<Refused>>,
+}
+
+impl Caller {
+    /// `client_name` is that of the process's other connections.
+    pub(crate) fn new(seed: Seed, client_name: &str, timers: &mut Timers<Timer>) -> Self {
+        Self {
+            calls: Slab::new(),
+            waiting: VecDeque::new(),
+            bytes: 0,
+            deadlines: BTreeSet::new(),
+            timer: timers.register(Timer::Calls),
+            desks: Table::default(),
+            placed: Vec::new(),
+            asked: BTreeMap::new(),
+            commands: 0,
+            dirty: Vec::new(),
+            names: Rng::new(seed, Purpose::Channels),
+            connection: format!("{client_name}:calls").into(),
+            stopping: false,
+        }
+    }
+
+    pub(crate) fn submit(&mut self, ask: Ask, cx: &mut Cx<'_>) -> Result<CallId, Rejected<Ask>> {
+        let (limits, bytes) = (&cx.config.limits, ask.content.body.len() as u64);
+        let is_full = self.calls.len() >= limits.backlog_ops as usize
+            || (self.bytes + bytes > limits.backlog_bytes && !self.calls.is_empty());
+        let why = if self.stopping {
+            Some(Reject::Stopping)
+        } else if bytes > u64::from(limits.body_bytes) {
+            Some(Reject::BodyTooLarge(limits.body_bytes))
+        } else if is_full {
+            Some(Reject::BacklogFull)
+        } else {
+            None
+        };
+        if let Some(why) = why {
+            return Err(Rejected { why, given: ask });
+        }
+        let deadline = cx.now.mono + ask.timeout;
+        let id = self.calls.insert(Call { ask, deadline, broker: None, channel: None, refused: None });
+        self.bytes += bytes;
+        self.deadlines.insert((deadline, id));
+        cx.timers.arm_no_later(self.timer, deadline);
+        // Those that have ended behind one that waits for long are swept out now and then.
+        if self.waiting.len() > 2 * self.calls.len() + TIDY {
+            self.waiting.retain(|id| self.calls.get(*id).is_some_and(|call| call.broker.is_none()));
+        }
+        self.waiting.push_back(id);
+        cx.stats.calls += 1;
+        Ok(id)
+    }
+
+    /// Whether a call looks for a broker.
+    pub(crate) fn has_waiting(&mut self) -> bool {
+        while let Some(id) = self.waiting.front() {
+            if self.calls.get(*id).is_some_and(|call| call.broker.is_none()) {
+                return true;
+            }
+            self.waiting.pop_front();
+        }
+        false
+    }
+
+    /// Whether answers cannot be read from a broker, so that a call placed there would probably time out.
+    pub(crate) fn is_unreadable(&self, broker: BrokerId, now: Mono) -> bool {
+        self.desks.get(broker).is_some_and(|desk| desk.rests_until.is_some() || (!desk.lane && desk.connect_by <= now))
+    }
+
+    /// Gives the first call that waits to a broker. Its request leaves with others, when [`send`](Self::send) says so.
+    pub(crate) fn place(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        let Some(id) = self.waiting.pop_front() else { return };
+        let (Some(call), Some(desk)) = (self.calls.get_mut(id), self.desks.get_mut(broker)) else { return };
+        if !core::mem::replace(&mut desk.opened, true) {
+            desk.connect_by = cx.now.mono + CONNECT;
+            cx.effect(Effect::OpenReader { sub: SubId::CALLER, broker, name: self.connection.clone() });
+        }
+        let name = envelope::id_text(id.index(), id.generation());
+        let request = |reply_to: &Key| {
+            let id = if call.ask.own_channel { None } else { Some(&*name) };
+            envelope::request(cx.now.wall, reply_to.as_str(), id, &call.ask.content)
+        };
+        let request = if call.ask.own_channel {
+            let channel = channel(&mut self.names);
+            desk.add_channel(channel.clone(), id);
+            let request = request(&channel);
+            call.channel = Some(channel);
+            request
+        } else {
+            request(&desk.inbox)
+        };
+        call.broker = Some(broker);
+        desk.calls += 1;
+        if desk.placed.is_empty() {
+            self.placed.push(broker);
+        }
+        let list = call.ask.service.requests(minute(cx.now.wall));
+        desk.placed.push(Placed { call: id, list, request });
+        if desk.has_enough() {
+            self.send_from(broker, cx);
+        }
+    }
+
+    /// Sends the requests that were placed: those for one service as one command.
+    pub(crate) fn send(&mut self, cx: &mut Cx<'_>) {
+        while let Some(broker) = self.placed.pop() {
+            self.send_from(broker, cx);
+        }
+    }
+
+    fn send_from(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        let Some(desk) = self.desks.get_mut(broker) else { return };
+        let mut placed = core::mem::take(&mut desk.placed);
+        // Where nothing else is under way, the requests and the wait for their answers leave as one write.
+        let goes_ahead = desk.calls as usize == placed.len() && desk.is_free();
+        while let Some(list) = placed.first().map(|first| first.list.clone()) {
+            let (these, others) = placed.into_iter().partition(|placed| placed.list == list);
+            placed = others;
+            self.commands = self.commands.wrapping_add(1);
+            self.asked.insert(self.commands, these.iter().map(|placed: &Placed| placed.call).collect());
+            let (command, route) = (put(list, these, REQUEST_TTL), Route::Ask(self.commands));
+            cx.effect(if goes_ahead {
+                Effect::ReaderCommand { sub: SubId::CALLER, broker, command, route }
+            } else {
+                Effect::Command { broker, command, route }
+            });
+        }
+        self.dirty.push((broker, false));
+    }
+
+    /// What a broker said to requests.
+    pub(crate) fn on_stored(&mut self, command: u32, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
+        let asked = self.asked.remove(&command);
+        if let Reply::Error(error) = reply {
+            asked.into_iter().flatten().for_each(|id| self.on_refused(id, broker, error, cx));
+        }
+    }
+
+    fn on_refused(&mut self, id: CallId, broker: BrokerId, error: &ErrorReply, cx: &mut Cx<'_>) {
+        let Some(call) = self.calls.get_mut(id).filter(|call| call.broker == Some(broker)) else { return };
+        let class = error.class();
+        let at = self.desks.get(broker).map(|desk| desk.at.clone());
+        let refused = at.map(|broker| Box::new(Refused { broker, error: ErrorReply::clone(error) }));
+        if class == ErrorClass::Oom {
+            cx.effect(Effect::Memory(broker, true));
+        }
+        if class == ErrorClass::Oom || class.is_transient() {
+            call.refused = refused;
+            self.place_again(id);
+        } else if let Some(refused) = refused {
+            self.finish(id, Err(CallError::Refused(refused)), cx);
+        }
+    }
+
+    /// A broker will not say whether it has these requests.
+    pub(crate) fn on_orphan(&mut self, command: u32, broker: BrokerId, sent: bool, cx: &mut Cx<'_>) {
+        for id in self.asked.remove(&command).into_iter().flatten() {
+            if self.calls.get(id).is_none_or(|call| call.broker != Some(broker)) {
+                continue;
+            }
+            if sent {
+                self.doubt(id, cx);
+            } else {
+                self.place_again(id);
+            }
+        }
+    }
+
+    /// Answers, or that there are none.
+    pub(crate) fn on_replies(&mut self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(desk) = self.desks.get_mut(broker) else { return };
+        let took = desk.end_read();
+        let items = || reply.view().items().into_iter().flatten();
+        let (mut found, mut longest) = (false, 0);
+        if let Reply::Error(error) = reply
+            && error.class() != ErrorClass::Unblocked
+        {
+            // It would say so again at once, for as long as there are calls.
+            let until = cx.now.mono + REST;
+            desk.rests_until = Some(until);
+            cx.timers.arm_no_later(self.timer, until);
+            let (broker, error) = (desk.at.clone(), error.text().into());
+            let what = "waiting for answers";
+            return cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
+        }
+        // Who waits is told the list first.
+        let channel = if took { None } else { items().next().and_then(|list| desk.caller_at(list.as_bytes()?)) };
+        for bytes in items().skip(usize::from(!took)).filter_map(|item| item.as_bytes()) {
+            (found, longest) = (true, longest.max(bytes.len()));
+            self.on_reply(channel, broker, bytes, cx);
+        }
+        if let Some(desk) = self.desks.get_mut(broker).filter(|_| found) {
+            desk.note_longest(longest);
+        }
+        self.dirty.push((broker, found));
+    }
+
+    fn on_reply(&mut self, channel: Option<CallId>, broker: BrokerId, bytes: &[u8], cx: &mut Cx<'_>) {
+        let reply = Envelope::open(bytes);
+        let id = || reply.as_ref()?.id.as_deref();
+        let named = || envelope::parse_id(id()?).map(|(index, generation)| Id::from_parts(index, generation));
+        let named = if cx.mutant(Mutant::AnswerToAnyCall) { self.calls.keys().next() } else { named() };
+        let call = channel.or(named).filter(|id| self.calls.get(*id).is_some_and(|call| call.broker == Some(broker)));
+        let Some(call) = call else {
+            // Its caller has given up.
+            cx.stats.late_answers += 1;
+            return;
+        };
+        let Some(reply) = reply else {
+            // Nothing else will come into its list.
+            let at = self.desks.get(broker).map(|desk| desk.at.clone());
+            return at.into_iter().for_each(|at| self.finish(call, Err(CallError::Unreadable(at)), cx));
+        };
+        let server = reply.server_id.unwrap_or_default();
+        let result = match reply.error {
+            Some(error) => Err(CallError::Failed(Failed { server, error }.into())),
+            None => {
+                let content = Content { body: reply.body.unwrap_or_default(), content_type: reply.content_type };
+                let think_time = reply.think_time.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
+                Ok(Answer { content, server, think_time })
+            }
+        };
+        self.finish(call, result, cx);
+    }
+
+    /// No answer will come to a read. The connection says by itself if it is lost.
+    pub(crate) fn on_unread(&mut self, broker: BrokerId) {
+        if let Some(desk) = self.desks.get_mut(broker) {
+            desk.lose_read();
+            self.dirty.push((broker, false));
+        }
+    }
+
+    // ---- what brokers do ----
+
+    pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, at: Endpoint) {
+        match self.desks.get_mut(broker) {
+            Some(desk) => desk.at = at,
+            None => drop(self.desks.insert(broker, Desk::new(at, channel(&mut self.names)))),
+        }
+    }
+
+    pub(crate) fn on_reader_ready(&mut self, broker: BrokerId) {
+        if let Some(desk) = self.desks.get_mut(broker) {
+            desk.lane = true;
+            self.dirty.push((broker, false));
+        }
+    }
+
+    /// The connection where answers were waited for is gone, and may have taken some with it; and may take more, if its
+    /// server does not know yet. So the next answers go to another inbox.
+    pub(crate) fn on_reader_lost(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        if let Some(desk) = self.desks.get_mut(broker) {
+            desk.lane = false;
+            desk.connect_by = cx.now.mono;
+            desk.inbox = channel(&mut self.names);
+            self.on_broker_unready(broker, cx);
+        }
+    }
+
+    /// Whoever waits for an answer from there learns it at once.
+    pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        if self.desks.get(broker).is_none_or(|desk| desk.calls == 0) {
+            return;
+        }
+        let there = |(id, call): (CallId, &Call)| (call.broker == Some(broker)).then_some(id);
+        let there: Vec<CallId> = self.calls.iter().filter_map(there).collect();
+        there.into_iter().for_each(|id| self.doubt(id, cx));
+    }
+
+    pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        self.on_broker_unready(broker, cx);
+        self.desks.remove(broker);
+    }
+
+    /// Whether nothing is awaited from a broker.
+    pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
+        self.desks.get(broker).is_none_or(|desk| desk.calls == 0)
+    }
+
+    // ---- time ----
+
+    pub(crate) fn on_timer(&mut self, cx: &mut Cx<'_>) {
+        for (broker, desk) in self.desks.iter_mut() {
+            match desk.rests_until {
+                Some(until) if until <= cx.now.mono => {
+                    desk.rests_until = None;
+                    self.dirty.push((broker, false));
+                }
+                Some(until) => {
+                    cx.timers.arm_no_later(self.timer, until);
+                }
+                None => {}
+            }
+        }
+        while let Some((at, id)) = self.deadlines.first().copied() {
+            if at > cx.now.mono {
+                cx.timers.arm_no_later(self.timer, at);
+                return;
+            }
+            // Whatever becomes of the call: this comes to an end.
+            self.deadlines.pop_first();
+            let Some(call) = self.calls.get_mut(id) else { continue };
+            let error = match (call.broker, call.refused.take()) {
+                (Some(broker), _) => self.desks.get(broker).map(|desk| CallError::Timeout(desk.at.clone())),
+                (None, refused) => refused.map(CallError::Refused),
+            };
+            self.finish(id, Err(error.unwrap_or(CallError::NotSent(NotSent::NoBroker))), cx);
+        }
+    }
+
+    // ---- once per burst ----
+
+    pub(crate) fn has_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    /// Waits for answers where there are calls.
+    pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
+        while let Some((broker, more)) = self.dirty.pop() {
+            if let Some(desk) = self.desks.get_mut(broker) {
+                desk.listen(broker, more, cx);
+            }
+        }
+    }
+
+    // ---- the end ----
+
+    /// No new calls; those that wait for a broker are given up, the others may be answered yet.
+    pub(crate) fn stop(&mut self, cx: &mut Cx<'_>) {
+        self.stopping = true;
+        while self.has_waiting() {
+            if let Some(id) = self.waiting.pop_front() {
+                self.finish(id, Err(CallError::NotSent(NotSent::Stopping)), cx);
+            }
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    /// The grace is over: everything still open resolves now.
+    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
+        let open: Vec<CallId> = self.calls.keys().collect();
+        open.into_iter().for_each(|id| self.doubt(id, cx));
+    }
+
+    // ---- inside ----
+
+    fn place_again(&mut self, id: CallId) {
+        self.take_from_desk(id);
+        self.waiting.push_front(id);
+    }
+
+    /// It may have been handled, unless nobody has it.
+    fn doubt(&mut self, id: CallId, cx: &mut Cx<'_>) {
+        let broker = self.calls.get(id).and_then(|call| call.broker);
+        let at = broker.and_then(|broker| self.desks.get(broker)).map(|desk| desk.at.clone());
+        let error = at.map_or(CallError::NotSent(NotSent::Stopping), CallError::Ambiguous);
+        self.finish(id, Err(error), cx);
+    }
+
+    fn finish(&mut self, id: CallId, result: Result<Answer, CallError>, cx: &mut Cx<'_>) {
+        self.take_from_desk(id);
+        let Some(call) = self.calls.remove(id) else { return };
+        self.bytes -= call.ask.content.body.len() as u64;
+        self.deadlines.remove(&(call.deadline, id));
+        cx.stats.calls_ended += 1;
+        cx.event(Event::Answered { call: id, result });
+    }
+
+    /// Its broker has nothing to do with it any more.
+    fn take_from_desk(&mut self, id: CallId) {
+        let Some(call) = self.calls.get_mut(id) else { return };
+        let (broker, channel) = (call.broker.take(), call.channel.take());
+        if let Some(desk) = broker.and_then(|broker| self.desks.get_mut(broker)) {
+            desk.calls -= 1;
+            channel.iter().for_each(|channel| desk.remove_channel(channel));
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn desks(&self) -> impl Iterator<Item = (BrokerId, &Desk)> {
+        self.desks.iter()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn calls_at(&self, broker: BrokerId) -> usize {
+        self.calls.iter().filter(|(_, call)| call.broker == Some(broker)).count()
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(crate) fn owns_timer(&self, slot: TimerSlot) -> bool {
+        self.timer == slot
+    }
+}
+
+/// The name of a list that nobody has used.
+fn channel(names: &mut Rng) -> Key {
+    let mut random = [0; 16];
+    names.fill(&mut random);
+    format!("{CHANNEL}{}", uuid::Builder::from_random_bytes(random).as_uuid().hyphenated()).into()
+}
+
+/// Puts requests into a list that goes away by itself.
+fn put(list: Key, requests: Vec<Placed>, ttl: Duration) -> Command {
+    let ttl = Arg::Int(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
+    let args = requests.into_iter().map(|placed| Arg::Bytes(placed.request)).chain([ttl]).collect();
+    let eval = Eval { script: Script::CallAsk, keys: alloc::vec![list], args };
+    Command::Eval(eval.into(), By::Sha1)
+}

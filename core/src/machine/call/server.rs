@@ -1,0 +1,455 @@
+//! Serving: each service that this process serves takes requests from every broker, has a bounded number of them in hand, and
+//! answers them.
+
+#![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::post::{Post, What, Word};
+use crate::call::{Serve, envelope};
+use crate::effect::{Client, Cx, Effect, ServeTag, Timer};
+use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
+use crate::key::Key;
+use crate::op::{Prefetch, Rejected, Settled, Stale, Verdict};
+use crate::output::{Event, Warning};
+use crate::reply::Reply;
+use crate::session::{Agenda, Contact, Subs, Window};
+use crate::time::Mono;
+
+/// All services that are served here, and every request in hand.
+#[derive(Debug)]
+pub(crate) struct Servers {
+    subs: Subs<Server>,
+    hand: Slab<DeliveryId, Held>,
+    /// Brokers in contact, for services that come later.
+    brokers: Table<BrokerId, Contact>,
+    /// What this process calls itself.
+    me: Arc<str>,
+    /// How many names were given to what is held.
+    holders: u64,
+}
+
+/// One service.
+#[derive(Debug)]
+pub(super) struct Server {
+    pub(super) id: SubId,
+    pub(super) spec: Serve,
+    pub(super) posts: Vec<Post>,
+    /// Requests in the application's hands.
+    pub(super) held: u32,
+    /// … and their bytes.
+    pub(super) held_bytes: usize,
+    /// Requests that were asked for.
+    pub(super) reserved: u32,
+    pub(super) window: Option<Window>,
+    /// Where dealing starts next time, so that scarce room goes round.
+    pub(super) deal_from: usize,
+    pub(super) agenda: Agenda<Task>,
+    pub(super) stop: Option<Stop>,
+    /// Since when it may complain again of requests that cannot be answered.
+    complained: Option<Mono>,
+}
+
+/// What a service does at a time of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Task {
+    /// That broker is looked at again: it was refused there, or there was no room.
+    Look(BrokerId),
+    /// The stop is enforced.
+    Stop,
+}
+
+/// How far a stop has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// Running handlers have their grace.
+    Draining,
+    /// The grace is over: everything was given back, and the brokers are being told.
+    Closing,
+}
+
+/// A request in the application's hands.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) sub: SubId,
+    pub(super) broker: BrokerId,
+    /// As it came: by this its broker knows it.
+    pub(super) request: Bytes,
+    pub(super) reply_to: Key,
+    /// The caller's name for its call.
+    pub(super) id: Option<String>,
+    pub(super) since: Mono,
+    /// A handler has begun with it.
+    started: bool,
+}
+
+/// After the grace, how long the last words may take.
+const LAST_WORDS: Duration = Duration::from_secs(2);
+/// Between two complaints of one service.
+const COMPLAINTS: Duration = Duration::from_secs(10);
+
+impl Servers {
+    /// The part of the ids of subscriptions and deliveries that are of services.
+    const PART: u8 = 2;
+
+    /// `me` is what answers name as their server.
+    pub(crate) fn new(me: Arc<str>) -> Self {
+        Self { subs: Subs::part(Self::PART), hand: Slab::part(Self::PART), brokers: Table::default(), me, holders: 0 }
+    }
+
+    pub(crate) fn subscribe(&mut self, spec: Serve, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Serve>> {
+        if let Some(why) = self.subs.refuse(spec.in_flight, &cx.config.limits) {
+            return Err(Rejected { why, given: spec });
+        }
+        let id = self.subs.insert_with(|id| Server::new(id, spec, cx));
+        let known: Vec<(BrokerId, Contact)> = self.brokers.iter().map(|(id, of)| (id, of.clone())).collect();
+        known.iter().for_each(|(broker, contact)| self.contact(id, *broker, contact, cx));
+        self.subs.mark(id);
+        Ok(id)
+    }
+
+    /// Ends a service. Handlers that run have the grace; then their requests are given back.
+    pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
+        let server = self.subs.get_mut(sub).ok_or(Stale)?;
+        if server.stop.is_none() {
+            server.stop = Some(Stop::Draining);
+            server.agenda.plan(cx.now.mono + grace, Task::Stop, cx);
+            for post in server.posts.iter().filter(|post| post.is_reading()) {
+                cx.effect(Effect::Unblock { sub, broker: post.broker });
+            }
+        }
+        self.subs.mark(sub);
+        Ok(())
+    }
+
+    /// Whether it is a subscription of this machine.
+    pub(crate) fn has(&self, sub: SubId) -> bool {
+        self.subs.contains(sub)
+    }
+
+    /// Whether it is a delivery of this machine, and in hand.
+    pub(crate) fn holds(&self, delivery: DeliveryId) -> bool {
+        self.hand.contains(delivery)
+    }
+
+    /// A handler has started: its time runs.
+    pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
+        let held = self.hand.get_mut(delivery).ok_or(Stale)?;
+        let server = self.subs.get_mut(held.sub).ok_or(Stale)?;
+        if !core::mem::replace(&mut held.started, true) {
+            let until = cx.now.mono + server.spec.handler_timeout;
+            server.agenda.start(until, delivery, server.held, |delivery| self.hand.contains(delivery), cx);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn settle(
+        &mut self,
+        id: DeliveryId,
+        verdict: &Verdict,
+        tell: bool,
+        cx: &mut Cx<'_>,
+    ) -> Result<(), Stale> {
+        let held = self.hand.remove(id).ok_or(Stale)?;
+        let sub = held.sub;
+        let server = self.subs.get_mut(sub).ok_or(Stale)?;
+        let empty = "".into();
+        let most = cx.config.limits.body_bytes;
+        let too_large = match verdict {
+            // No broker would take it, however often it is told.
+            Verdict::Answer(content) if content.body.len() > most as usize => {
+                Some(format!("the answer is larger than {most} bytes (limits.body_bytes of who serves)"))
+            }
+            _ => None,
+        };
+        let result = match verdict {
+            Verdict::Answer(content) => Some(too_large.as_deref().map_or(Ok(content), Err)),
+            Verdict::Done => Some(Ok(&empty)),
+            Verdict::Retry { reason, .. } | Verdict::Reject { reason } => Some(Err(&**reason)),
+            Verdict::Release { .. } => None,
+        };
+        let what = result.map_or(What::Back, |result| {
+            let took = cx.now.mono.since(held.since);
+            let reply = envelope::reply(cx.now.wall, &self.me, took, held.id.as_deref(), result);
+            What::Answer(held.reply_to.clone(), reply)
+        });
+        server.let_go(held, what, tell.then_some(id), cx);
+        self.subs.mark(sub);
+        Ok(())
+    }
+
+    pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
+        let server = self.subs.mark(sub).ok_or(Stale)?;
+        Window::configure(&mut server.window, prefetch, server.held, now);
+        Ok(())
+    }
+
+    /// The subscription and the broker of an unsettled delivery.
+    #[cfg(feature = "std")]
+    pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
+        let held = self.hand.get(delivery)?;
+        Some((held.sub, Some(held.broker)))
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn in_flight(&self) -> usize {
+        self.hand.len()
+    }
+
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.subs.unconfirmed()
+    }
+
+    // ---- what brokers do ----
+
+    pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
+        for sub in self.subs.ids() {
+            self.contact(sub, broker, &contact, cx);
+            self.subs.mark(sub);
+        }
+        self.brokers.insert(broker, contact);
+    }
+
+    /// A service can take requests there (again).
+    fn contact(&mut self, sub: SubId, broker: BrokerId, contact: &Contact, cx: &mut Cx<'_>) {
+        let Some(server) = self.subs.get_mut(sub) else { return };
+        if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
+            return post.on_ready(contact);
+        }
+        self.holders += 1;
+        let name: Arc<str> = format!("{}.{}", self.me, self.holders).into();
+        cx.effect(Effect::OpenReader {
+            sub,
+            broker,
+            name: format!("flota.{name}:{}", server.spec.service.name()).into(),
+        });
+        server.posts.push(Post::new(broker, contact, &name, &server.spec.service));
+    }
+
+    pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
+        self.brokers.remove(broker);
+        self.posts_of(broker).for_each(|post| post.session.on_unready(now));
+        self.subs.mark_all();
+    }
+
+    /// What is in hand of it may be handled to the end; there is nobody to answer.
+    pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        self.brokers.remove(broker);
+        for (_, server) in self.subs.iter_mut() {
+            if let Some(at) = server.posts.iter().position(|post| post.broker == broker) {
+                let post = server.posts.remove(at);
+                server.reserved -= post.reserved();
+                post.stop_telling(cx);
+            }
+        }
+        self.subs.mark_all();
+    }
+
+    /// Whether no service knows of anything left on a broker.
+    pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
+        let mut posts = self.subs.iter().flat_map(|(_, server)| &server.posts).filter(|post| post.broker == broker);
+        posts.all(Post::is_drained) && self.hand.iter().all(|(_, held)| held.broker != broker)
+    }
+
+    pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
+        if let Some(post) = self.post(sub, broker) {
+            post.session.on_read_ready();
+            self.subs.mark(sub);
+        }
+    }
+
+    pub(crate) fn on_reader_lost(&mut self, sub: SubId, broker: BrokerId, client: Option<Client>) {
+        if let Some(post) = self.post(sub, broker) {
+            post.session.on_read_lost(client);
+            self.subs.mark(sub);
+        }
+    }
+
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(server) = self.subs.get_mut(sub) else { return };
+        let Some(at) = server.posts.iter().position(|post| post.broker == broker) else { return };
+        match asked {
+            ServeTag::Requests => server.on_requests(at, reply, &mut self.hand, cx),
+            ServeTag::Said(number) => server.on_said(at, number, reply, cx),
+            ServeTag::Recovered => server.on_recovered(at),
+            ServeTag::Mended => server.on_mended(at, reply, cx),
+        }
+        self.subs.mark(sub);
+    }
+
+    /// No answer will come; whether the command had been written.
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, sent: bool) {
+        let Some(server) = self.subs.get_mut(sub) else { return };
+        if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
+            server.reserved -= post.on_orphan(asked, sent);
+        }
+        self.subs.mark(sub);
+    }
+
+    pub(crate) fn on_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        let Some(server) = self.subs.get_mut(sub) else { return };
+        while let Some(delivery) = server.agenda.next_overdue(cx.now.mono, |of| self.hand.contains(of)) {
+            cx.event(Event::Overdue { sub, delivery });
+        }
+        while let Some(task) = server.agenda.next_due(cx.now.mono) {
+            match task {
+                Task::Look(broker) => {
+                    server.posts.iter_mut().filter(|post| post.broker == broker).for_each(|post| post.resting = false);
+                }
+                Task::Stop if server.stop == Some(Stop::Draining) => {
+                    server.stop = Some(Stop::Closing);
+                    server.agenda.plan(cx.now.mono + LAST_WORDS, Task::Stop, cx);
+                    server.give_back(&mut self.hand, cx);
+                }
+                // What was not said by now stays unsaid: other servers find what is held.
+                Task::Stop => return self.remove(sub, cx),
+            }
+        }
+        server.agenda.arm(cx);
+        self.subs.mark(sub);
+    }
+
+    // ---- once per burst ----
+
+    pub(crate) fn has_dirty(&self) -> bool {
+        self.subs.has_marked()
+    }
+
+    /// Answers requests, and asks for more.
+    pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
+        while let Some(sub) = self.subs.next_marked() {
+            let Some(server) = self.subs.get_mut(sub) else { continue };
+            server.speak(&self.hand, cx);
+            server.window.iter_mut().for_each(|window| window.update(cx.now.mono));
+            server.ask(cx);
+            if server.has_stopped() {
+                self.remove(sub, cx);
+            }
+        }
+    }
+
+    // ---- the end ----
+
+    /// Ends them all; no new ones.
+    pub(crate) fn stop(&mut self, grace: Duration, cx: &mut Cx<'_>) {
+        for sub in self.subs.close() {
+            // It exists: it was just listed.
+            let _ = self.unsubscribe(sub, grace, cx);
+        }
+    }
+
+    /// The time for last words is over, everywhere.
+    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
+        self.subs.ids().into_iter().for_each(|sub| self.remove(sub, cx));
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.subs.is_empty()
+    }
+
+    fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        let Some(server) = self.subs.remove(sub) else { return };
+        let left: Vec<DeliveryId> = self.hand.iter().filter(|(_, held)| held.sub == sub).map(|(id, _)| id).collect();
+        left.into_iter().for_each(|delivery| drop(self.hand.remove(delivery)));
+        cx.timers.remove(server.agenda.timer());
+        for post in server.posts {
+            self.subs.note_unconfirmed(post.unconfirmed(), server.spec.service.name(), post.session.endpoint(), cx);
+            cx.effect(Effect::CloseReader { sub, broker: post.broker });
+            post.stop_telling(cx);
+        }
+        cx.event(Event::Unsubscribed { sub });
+    }
+
+    // ---- inside ----
+
+    fn post(&mut self, sub: SubId, broker: BrokerId) -> Option<&mut Post> {
+        self.subs.get_mut(sub)?.posts.iter_mut().find(|post| post.broker == broker)
+    }
+
+    fn posts_of(&mut self, broker: BrokerId) -> impl Iterator<Item = &mut Post> {
+        self.subs.iter_mut().flat_map(|(_, server)| &mut server.posts).filter(move |post| post.broker == broker)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn parts(&self) -> (&Subs<Server>, &Slab<DeliveryId, Held>) {
+        (&self.subs, &self.hand)
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn brokers(&self) -> impl Iterator<Item = BrokerId> + '_ {
+        self.brokers.iter().map(|(broker, _)| broker)
+    }
+}
+
+impl Server {
+    fn new(id: SubId, spec: Serve, cx: &mut Cx<'_>) -> Self {
+        Self {
+            id,
+            spec,
+            posts: Vec::new(),
+            held: 0,
+            held_bytes: 0,
+            reserved: 0,
+            window: None,
+            deal_from: 0,
+            agenda: Agenda::new(cx.timers.register(Timer::Serve(id))),
+            stop: None,
+            complained: None,
+        }
+    }
+
+    /// The application has let go of a request.
+    fn let_go(&mut self, held: Held, what: What, told: Option<DeliveryId>, cx: &mut Cx<'_>) {
+        self.held -= 1;
+        self.held_bytes -= held.request.len();
+        if let Some(window) = &mut self.window {
+            window.on_settled(held.request.len() as u64, cx.now.mono);
+        }
+        *(if what == What::Back { &mut cx.stats.released } else { &mut cx.stats.answered }) += 1;
+        match self.posts.iter_mut().find(|post| post.broker == held.broker) {
+            Some(post) => post.words.push(Word { what, request: held.request, told }),
+            None => tell(told, Settled::Lost("its broker is gone".into()), cx),
+        }
+    }
+
+    /// The grace is over: what is in hand is given back.
+    fn give_back(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+        let ours: Vec<DeliveryId> = hand.iter().filter(|(_, held)| held.sub == self.id).map(|(id, _)| id).collect();
+        for held in ours.into_iter().filter_map(|id| hand.remove(id)) {
+            self.let_go(held, What::Back, None, cx);
+        }
+    }
+
+    /// Whether it has ended, and every broker that can be reached has heard it.
+    fn has_stopped(&self) -> bool {
+        self.stop.is_some() && self.held == 0 && self.posts.iter().all(Post::has_left)
+    }
+
+    /// Says what is wrong with the requests of others, now and then.
+    pub(super) fn complain(&mut self, what: String, cx: &mut Cx<'_>) {
+        if self.complained.is_none_or(|at| cx.now.mono.since(at) >= COMPLAINTS) {
+            self.complained = Some(cx.now.mono);
+            let service = self.spec.service.name().into();
+            cx.event(Event::Warning(Warning::Request { service, what }.into()));
+        }
+    }
+}
+
+impl Held {
+    pub(super) fn new(sub: SubId, broker: BrokerId, request: Bytes, to: (Key, Option<String>), since: Mono) -> Self {
+        Self { sub, broker, request, reply_to: to.0, id: to.1, since, started: false }
+    }
+}
+
+/// Tells whoever wants to know what came of a verdict.
+pub(super) fn tell(delivery: Option<DeliveryId>, result: Settled, cx: &mut Cx<'_>) {
+    if let Some(delivery) = delivery {
+        cx.event(Event::Settled { delivery, result });
+    }
+}

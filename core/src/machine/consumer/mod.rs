@@ -1,0 +1,568 @@
+//! Consuming: one subscription reads every broker's streams, holds at most its credit, and settles what it held.
+//!
+//! This file is the face towards the engine. The parts:
+//! [`reader`] is one subscription's work on one broker, from registration to reading; [`credit`] deals the free credit
+//! to readers; [`exclusive`] is what leases of partitions mean for that; [`order`] hands messages out one after the
+//! other; [`ack`] and [`settle`] carry verdicts to brokers, and [`memory`] says what
+//! happens where that is full; [`bucket`] moves what waited for its time; [`claim`] takes
+//! over what others left pending; [`trim`] removes what all have done with; [`heed`] does what an operator says of
+//! the group; [`stop`] ends a subscription without leaving anything behind.
+
+#![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
+
+mod ack;
+#[cfg(any(test, feature = "mutants"))]
+mod audit;
+mod bucket;
+mod claim;
+mod credit;
+mod deliver;
+mod exclusive;
+mod heed;
+mod memory;
+mod once;
+mod order;
+mod prefetch;
+mod reader;
+mod reading;
+mod register;
+mod settle;
+mod stop;
+mod trim;
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use order::{Line, Lines, Place, Stays};
+use reader::Reader;
+
+use crate::command::Command;
+use crate::effect::{Client, Cx, Effect, Route, Timer, TopicTag};
+use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
+use crate::mutant::Mutant;
+use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
+use crate::output::Event;
+use crate::reply::{Reply, StreamId};
+use crate::rng::{Purpose, Rng, Seed};
+use crate::session::{Contact, Running, Subs, Window};
+use crate::time::Mono;
+use crate::timers::TimerSlot;
+use crate::topic::partitions::Count;
+use crate::topic::registry::Registry;
+use crate::topic::retention::Ruling;
+
+/// All subscriptions, and every message in hand.
+#[derive(Debug)]
+pub(crate) struct Consumers {
+    subs: Subs<Consumer>,
+    hand: Slab<DeliveryId, Held>,
+    /// Brokers in contact, for subscriptions that come later.
+    brokers: Table<BrokerId, Contact>,
+    jitter: Rng,
+    /// `service.incarnation`: the part of a consumer's name that no other process has.
+    name: Arc<str>,
+    subscriptions: u64,
+}
+
+/// One subscription.
+#[derive(Debug)]
+struct Consumer {
+    id: SubId,
+    spec: Sub,
+    registry: Registry,
+    /// What is known of the topic's number of partitions.
+    count: Count,
+    /// What is known of what is kept of its messages.
+    retention: Ruling,
+    /// When it was made: where a group that starts now starts.
+    since: Mono,
+    /// Its name in the group: never reused, never shared.
+    name: Arc<str>,
+    readers: Vec<Reader>,
+    by_broker: Table<BrokerId, u32>,
+    /// Entries in the application's hands.
+    held: u32,
+    /// Entries that reads and claims under way may bring.
+    reserved: u32,
+    window: Option<Window>,
+    /// Entries of another consumer are being claimed, which suspends prefetch.
+    taking_over: bool,
+    /// Entries in hand that have been delivered twice before without being settled.
+    suspects: u32,
+    news: credit::News,
+    /// Where dealing starts next time, so that scarce credit goes round.
+    deal_from: usize,
+    lines: Lines,
+    running: Running,
+    agenda: BTreeSet<(Mono, Task)>,
+    stop: Option<stop::Stop>,
+    /// The group is paused: nothing is read or claimed.
+    paused: bool,
+    timers: Timers,
+    /// What is known of messages with several copies, if that is asked for.
+    once: Option<once::Once>,
+}
+
+#[derive(Debug)]
+struct Timers {
+    renew: TimerSlot,
+    claim: TimerSlot,
+    handler: TimerSlot,
+    agenda: TimerSlot,
+    stop: TimerSlot,
+}
+
+/// What a subscription does at a time of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    /// The leases there want something.
+    Lease(u32),
+    /// A retry that blocks is handed out again.
+    Repeat(DeliveryId),
+    /// Something is due in the bucket of this stream.
+    Move(u32, u16),
+    /// What is due in any bucket is asked for.
+    Due(u32),
+    /// Retries that were refused are tried again.
+    Again(u32),
+    /// A reader tries again after a refusal.
+    Resume(u32),
+    /// Dead letters that were refused are tried again.
+    Bury(u32),
+    /// A lost reader connection may have taken entries until now.
+    Recover(u32),
+    /// Keys of another type are looked at again.
+    Recheck(u32),
+    /// What is done with is removed.
+    Trim(u32),
+}
+
+/// A message in the application's hands.
+#[derive(Debug)]
+struct Held {
+    sub: SubId,
+    reader: u32,
+    stream: u16,
+    entry: StreamId,
+    /// Of the entry.
+    deliveries: u32,
+    /// Of the message, to this group: those of earlier entries included.
+    attempt: u32,
+    /// What a copy of it takes.
+    bytes: u32,
+    suspect: bool,
+    started: bool,
+    /// Its partition is somebody else's by now.
+    fenced: bool,
+    /// What waits for it, and it for others.
+    line: Option<Line>,
+    place: Place,
+}
+
+/// What an application may ask for at the shortest: a period of nothing would never let an input end.
+const LEAST_PERIOD: Duration = Duration::from_millis(10);
+
+impl Consumers {
+    /// The part of the ids of subscriptions and deliveries that are of topics.
+    const PART: u8 = 0;
+
+    pub(crate) fn new(seed: Seed, name: Arc<str>) -> Self {
+        Self {
+            subs: Subs::part(Self::PART),
+            hand: Slab::part(Self::PART),
+            brokers: Table::default(),
+            jitter: Rng::new(seed, Purpose::Jitter),
+            name,
+            subscriptions: 0,
+        }
+    }
+
+    pub(crate) fn subscribe(&mut self, spec: Sub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Sub>> {
+        let why = if spec.topic.keeps().is_some() {
+            Some(Reject::GroupOnChannel)
+        } else if !crate::name::is_name(&spec.group) {
+            Some(Reject::BadGroup)
+        } else if spec.order != Order::None && spec.mode != Mode::Partitioned {
+            Some(Reject::OrderNeedsPartitions)
+        } else {
+            self.subs.refuse(spec.in_flight, &cx.config.limits)
+        };
+        if let Some(why) = why {
+            return Err(Rejected { why, given: spec });
+        }
+        let claim_idle = spec.claim_idle.max(LEAST_PERIOD);
+        let claim_period = spec.claim_period.max(LEAST_PERIOD);
+        // Without any, what was lost on its way here would be a dead letter that nobody has seen.
+        let max_deliveries = spec.max_deliveries.max(1);
+        let spec = Sub { claim_idle, claim_period, max_deliveries, ..spec };
+        let spec = if cx.mutant(Mutant::GroupPerProcess) {
+            Sub { group: alloc::format!("{}.{}", spec.group, self.name).into(), ..spec }
+        } else {
+            spec
+        };
+        self.subscriptions += 1;
+        let name = alloc::format!("{}.{}", self.name, self.subscriptions).into();
+        let id = self.subs.insert_with(|id| Consumer::new(id, spec, name, cx));
+        let known: Vec<(BrokerId, Contact)> = self.brokers.iter().map(|(id, contact)| (id, contact.clone())).collect();
+        let Some(consumer) = self.subs.get_mut(id) else { return Ok(id) };
+        for (broker, contact) in known {
+            consumer.on_broker_ready(broker, &contact, &self.hand, cx);
+        }
+        let (renew, claim) = (consumer.spec.claim_idle / 3, consumer.spec.claim_period);
+        cx.timers.arm(consumer.timers.renew, cx.now.mono + renew);
+        let claim = self.jittered(claim);
+        if let Some(consumer) = self.subs.get(id) {
+            cx.timers.arm(consumer.timers.claim, cx.now.mono + claim);
+        }
+        Ok(id)
+    }
+
+    /// A handler has started: its time runs.
+    pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
+        let held = self.hand.get_mut(delivery).ok_or(Stale)?;
+        let consumer = self.subs.get_mut(held.sub).ok_or(Stale)?;
+        if !core::mem::replace(&mut held.started, true) {
+            let until = cx.now.mono + consumer.spec.handler_timeout;
+            if consumer.running.next().is_none() {
+                cx.timers.arm(consumer.timers.handler, until);
+            }
+            consumer.running.start(until, delivery, consumer.held, |delivery| self.hand.contains(delivery));
+        }
+        Ok(())
+    }
+
+    /// Whatever is in hand has reached a handler, as far as anybody knows.
+    pub(crate) fn all_started(&mut self, sub: SubId) {
+        for (_, held) in self.hand.iter_mut().filter(|(_, held)| held.sub == sub && held.place == Place::Out) {
+            held.started = true;
+        }
+    }
+
+    pub(crate) fn settle(
+        &mut self,
+        id: DeliveryId,
+        verdict: Verdict,
+        tell: bool,
+        cx: &mut Cx<'_>,
+    ) -> Result<(), Stale> {
+        let (sub, reader) = self.hand.get(id).map(|held| (held.sub, held.reader)).ok_or(Stale)?;
+        let consumer = self.subs.get_mut(sub).ok_or(Stale)?;
+        consumer.lapse(reader, &mut self.hand, cx);
+        let held = self.hand.remove(id).ok_or(Stale)?;
+        let line = held.line;
+        let verdict = match verdict {
+            Verdict::Retry { reason, after: None } => {
+                let most = u64::try_from(consumer.retry_delay(held.attempt).as_millis()).unwrap_or(u64::MAX);
+                // What failed together must not come again together.
+                let after = Duration::from_millis(self.jitter.between(most - most / 2, most));
+                Verdict::Retry { reason, after: Some(after) }
+            }
+            verdict => verdict,
+        };
+        let is_simple = matches!(verdict, Verdict::Done) && !held.suspect;
+        let stays = consumer.stays(id, &held, &verdict, cx);
+        if stays == Stays::Here {
+            consumer.rest_in_place(id, held, &verdict, tell, &mut self.hand, cx);
+        } else {
+            let verdict = if stays == Stays::No { verdict } else { Verdict::Release { started: true } };
+            consumer.note_verdict(id, &verdict);
+            consumer.settle(id, &held, verdict, tell, cx);
+            consumer.next_in_line(line, &mut self.hand, cx);
+        }
+        self.mark_one(sub, reader, is_simple);
+        Ok(())
+    }
+
+    /// The subscription and the broker of an unsettled delivery.
+    #[cfg(feature = "std")]
+    pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
+        let held = self.hand.get(delivery)?;
+        Some((held.sub, self.subs.get(held.sub)?.readers.get(held.reader as usize)?.broker))
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn in_flight(&self) -> usize {
+        self.hand.len()
+    }
+
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.subs.unconfirmed()
+    }
+
+    // ---- what brokers do ----
+
+    pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
+        for (_, consumer) in self.subs.iter_mut() {
+            consumer.on_broker_ready(broker, &contact, &self.hand, cx);
+        }
+        self.brokers.insert(broker, contact);
+        self.mark_all();
+    }
+
+    pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
+        self.brokers.remove(broker);
+        for (_, consumer) in self.subs.iter_mut() {
+            if let Some(reader) = consumer.reader_mut(broker) {
+                reader.on_broker_unready(now);
+            }
+        }
+        self.mark_all();
+    }
+
+    /// A broker has left the fleet, or is back.
+    pub(crate) fn set_departed(&mut self, broker: BrokerId, departed: bool) {
+        if let Some(contact) = self.brokers.get_mut(broker) {
+            contact.set_departed(departed);
+        }
+        for (_, consumer) in self.subs.iter_mut() {
+            if let Some(reader) = consumer.reader_mut(broker) {
+                reader.session.set_departed(departed);
+            }
+        }
+        self.mark_all();
+    }
+
+    /// Another live server has this broker's store id: its readers no longer follow the id to other brokers.
+    pub(crate) fn mark_cloned(&mut self, broker: BrokerId) {
+        self.brokers.get_mut(broker).into_iter().for_each(Contact::mark_cloned);
+        let readers = self.subs.iter_mut().filter_map(|(_, consumer)| consumer.reader_mut(broker));
+        readers.for_each(|reader| reader.session.mark_cloned());
+        self.mark_all();
+    }
+
+    pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        self.brokers.remove(broker);
+        for (_, consumer) in self.subs.iter_mut() {
+            consumer.detach(broker, cx);
+        }
+        self.mark_all();
+    }
+
+    /// Whether no subscription knows of anything left on a broker: the last read found nothing, nothing is in hand, no
+    /// retry is to come.
+    pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
+        self.subs.iter().all(|(_, consumer)| consumer.is_drained(broker))
+    }
+
+    pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
+        if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.reader_mut(broker)) {
+            reader.session.on_read_ready();
+            self.mark(sub);
+        }
+    }
+
+    pub(crate) fn on_reader_lost(&mut self, sub: SubId, broker: BrokerId, client: Option<Client>) {
+        if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.reader_mut(broker)) {
+            reader.session.on_read_lost(client);
+            self.mark(sub);
+        }
+    }
+
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, reply: Reply, cx: &mut Cx<'_>) {
+        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        if let TopicTag::Once(number) = answer {
+            consumer.on_once(number, Some(&reply), &mut self.hand, cx);
+            return self.mark(sub);
+        }
+        let Some(at) = consumer.by_broker.get(broker).copied() else { return };
+        let hand = &mut self.hand;
+        consumer.lapse(at, hand, cx);
+        let is_simple = matches!(answer, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
+        match answer {
+            TopicTag::Ensure => consumer.on_ensured(at, &reply, cx),
+            // The registration behind it makes what it could not.
+            TopicTag::Rejoin => {}
+            TopicTag::Meta => consumer.on_meta(at, &reply, cx),
+            TopicTag::Read => consumer.on_read(at, &reply, hand, cx),
+            TopicTag::Tail => consumer.on_tail(at, &reply, cx),
+            TopicTag::Watch => consumer.on_watched(at, &reply, cx),
+            TopicTag::Ack => consumer.on_acked(at, &reply, cx),
+            TopicTag::Acks(batches) => consumer.on_acks(at, batches, &reply, cx),
+            TopicTag::Renew => consumer.on_renewed(at, &reply, cx),
+            TopicTag::Survey(stream) => consumer.on_survey(at, stream, &reply, hand, cx),
+            TopicTag::Type(stream) => consumer.on_type(at, stream, &reply, cx),
+            TopicTag::Trim(stream) => consumer.on_trimmed(at, stream, &reply, cx),
+            TopicTag::Claim => consumer.on_claimed(at, &reply, hand, cx),
+            TopicTag::Retry => consumer.on_retried(at, &reply, cx),
+            TopicTag::Due => consumer.on_due(at, &reply, cx),
+            TopicTag::Move(stream) => consumer.on_moved(at, stream, &reply, cx),
+            TopicTag::Dead => consumer.on_dead(at, &reply, cx),
+            TopicTag::Release => consumer.on_released(at, &reply, cx),
+            TopicTag::Tick => consumer.on_tick(at, &reply, cx),
+            TopicTag::Kill => consumer.on_killed(at, matches!(reply, Reply::Int(_)), cx),
+            TopicTag::Leave => consumer.on_left(at, cx),
+            TopicTag::Reap | TopicTag::Name | TopicTag::Note | TopicTag::Once(_) => {}
+        }
+        // These say what the server's clock says, which whoever subscribes later has to know, too.
+        if matches!(answer, TopicTag::Ensure | TopicTag::Due)
+            && !matches!(reply, Reply::Error(_))
+            && let (Some(reader), Some(contact)) = (consumer.reader(broker), self.brokers.get_mut(broker))
+        {
+            contact.sync_clock(&reader.session);
+        }
+        self.mark_one(sub, at, is_simple);
+    }
+
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, cx: &mut Cx<'_>) {
+        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        if let TopicTag::Once(number) = answer {
+            consumer.on_once(number, None, &mut self.hand, cx);
+            return self.mark(sub);
+        }
+        let Some(at) = consumer.by_broker.get(broker).copied() else { return };
+        consumer.on_orphan(at, answer, cx);
+        self.mark(sub);
+    }
+
+    // ---- timers ----
+
+    pub(crate) fn on_renew_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        consumer.renew(&self.hand, cx);
+        consumer.renew_claims();
+        let period =
+            if cx.mutant(Mutant::RenewSpins) { Duration::from_millis(1) } else { consumer.spec.claim_idle / 3 };
+        cx.timers.arm(consumer.timers.renew, cx.now.mono + period);
+    }
+
+    pub(crate) fn on_claim_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        consumer.survey(cx);
+        let (slot, period) = (consumer.timers.claim, consumer.spec.claim_period);
+        let next = self.jittered(period);
+        cx.timers.arm(slot, cx.now.mono + next);
+        self.mark(sub);
+    }
+
+    pub(crate) fn on_handler_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        while let Some(delivery) = consumer.running.next_overdue(cx.now.mono, |of| self.hand.contains(of)) {
+            cx.event(Event::Overdue { sub, delivery });
+        }
+        if let Some(until) = consumer.running.next() {
+            cx.timers.arm(consumer.timers.handler, until);
+        }
+    }
+
+    pub(crate) fn on_agenda_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
+        if let Some(consumer) = self.subs.get_mut(sub) {
+            consumer.on_agenda(&mut self.hand, cx);
+            self.mark(sub);
+        }
+    }
+
+    /// Decides acknowledgements, claims and reads, once per burst.
+    pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
+        while let Some(sub) = self.subs.next_marked() {
+            if let Some(consumer) = self.subs.get_mut(sub) {
+                if consumer.news.all {
+                    consumer.unite(&mut self.hand, cx.now.mono);
+                }
+                consumer.drive_leases(&mut self.hand, cx);
+                consumer.flush_once(&mut self.hand, cx);
+                consumer.flush(&self.hand, cx);
+            }
+        }
+    }
+
+    pub(crate) fn has_dirty(&self) -> bool {
+        self.subs.has_marked()
+    }
+
+    // ---- inside ----
+
+    /// Something has happened to a subscription, which may concern any of its readers.
+    fn mark(&mut self, sub: SubId) {
+        self.mark_one(sub, 0, false);
+    }
+
+    /// The same, and if it is `simple`, it concerns this reader alone: so most of what happens costs the same however many
+    /// brokers there are.
+    fn mark_one(&mut self, sub: SubId, at: u32, simple: bool) {
+        match self.subs.mark(sub) {
+            Some(consumer) if simple => consumer.note(at),
+            Some(consumer) => consumer.news.all = true,
+            None => {}
+        }
+    }
+
+    fn mark_all(&mut self) {
+        self.subs.iter_mut().for_each(|(_, consumer)| consumer.news.all = true);
+        self.subs.mark_all();
+    }
+
+    /// A period ± 20 %, so that consumers started together do not ask together.
+    fn jittered(&mut self, period: Duration) -> Duration {
+        let us = u64::try_from(period.as_micros()).unwrap_or(u64::MAX);
+        Duration::from_micros(self.jitter.between(us - us / 5, us.saturating_add(us / 5)))
+    }
+}
+
+impl Consumer {
+    fn new(id: SubId, spec: Sub, name: Arc<str>, cx: &mut Cx<'_>) -> Self {
+        let timers = Timers {
+            renew: cx.timers.register(Timer::Renew(id)),
+            claim: cx.timers.register(Timer::Claim(id)),
+            handler: cx.timers.register(Timer::Handler(id)),
+            agenda: cx.timers.register(Timer::Agenda(id)),
+            stop: cx.timers.register(Timer::Stop(id)),
+        };
+        let once = spec.dedupe.map(|_| once::Once::default());
+        Self {
+            id,
+            registry: Registry::default(),
+            count: spec.topic.stated().map(Count::stated).unwrap_or_default(),
+            retention: Ruling::stated(spec.topic.retention()),
+            spec,
+            since: cx.now.mono,
+            name,
+            readers: Vec::new(),
+            by_broker: Table::default(),
+            held: 0,
+            reserved: 0,
+            window: None,
+            taking_over: false,
+            suspects: 0,
+            news: credit::News::default(),
+            deal_from: 0,
+            lines: Lines::default(),
+            running: Running::default(),
+            agenda: BTreeSet::new(),
+            stop: None,
+            paused: false,
+            timers,
+            once,
+        }
+    }
+
+    fn reader(&self, broker: BrokerId) -> Option<&Reader> {
+        self.readers.get(*self.by_broker.get(broker)? as usize)
+    }
+
+    fn reader_mut(&mut self, broker: BrokerId) -> Option<&mut Reader> {
+        self.readers.get_mut(*self.by_broker.get(broker)? as usize)
+    }
+
+    fn is_drained(&self, broker: BrokerId) -> bool {
+        let Some(at) = self.by_broker.get(broker).copied() else { return true };
+        // A paused group does not see what comes.
+        self.readers.get(at as usize).is_none_or(|reader| reader.is_drained() && !self.paused)
+    }
+
+    /// Sends on the broker's command lane.
+    fn command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
+        if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
+            cx.effect(Effect::Command { broker, command, route: Route::Consumer(self.id, answer) });
+        }
+    }
+
+    /// Sends on this subscription's own connection.
+    fn read_command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
+        if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
+            let route = Route::Consumer(self.id, answer);
+            cx.effect(Effect::ReaderCommand { sub: self.id, broker, command, route });
+        }
+    }
+}

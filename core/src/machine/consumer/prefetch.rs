@@ -1,0 +1,55 @@
+//! Applies the [prefetch window](crate::session::Window) to a topic's reads and claims.
+
+use super::{Consumer, Consumers};
+use crate::id::SubId;
+use crate::op::{Prefetch, Stale};
+use crate::session::Window;
+use crate::time::Mono;
+
+impl Consumers {
+    pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
+        let consumer = self.subs.mark(sub).ok_or(Stale)?;
+        Window::configure(&mut consumer.window, prefetch, consumer.held, now);
+        Ok(())
+    }
+}
+
+impl Consumer {
+    /// Begins a flush.
+    pub(super) fn update_window(&mut self, now: Mono) {
+        if let Some(window) = &mut self.window {
+            window.update(now);
+            self.taking_over = self.taking_over && self.readers.iter().any(|reader| reader.claiming.is_some());
+        }
+    }
+
+    /// Credit that is neither in use nor reserved.
+    pub(super) fn free(&self) -> u32 {
+        let limit = self.window.as_ref().map_or(u32::MAX, |window| self.limit(window));
+        limit.min(self.spec.in_flight).saturating_sub(self.held.saturating_add(self.reserved))
+    }
+
+    /// The credit to divide among the brokers.
+    pub(super) fn credit(&self) -> u32 {
+        self.window.as_ref().map_or(u32::MAX, Window::expected_limit).min(self.spec.in_flight)
+    }
+
+    /// Whether there is too little credit for a blocking read on every stream.
+    pub(super) fn is_scarce(&self) -> bool {
+        self.credit() < self.news.streams
+    }
+
+    fn limit(&self, window: &Window) -> u32 {
+        let blocked = self.lines.blocked();
+        // A claim counts as a delivery. An entry that then waited for a handler would be charged with the next crash.
+        if let Some(limit) = window.limit_without_prefetch(blocked).filter(|_| self.taking_over) {
+            return limit;
+        }
+        let limit = window.limit(blocked);
+        if self.held >= limit || self.is_scarce() {
+            return limit;
+        }
+        // A read reserves credit for empty streams too, which must not keep a handler idle.
+        limit.saturating_add(self.news.streams.saturating_sub(1))
+    }
+}

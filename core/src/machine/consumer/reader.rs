@@ -1,0 +1,356 @@
+//! One subscription's work on one broker: its own connection, reading, recovery, and what is in flight there.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::ack::{Batch, Settling};
+use super::bucket::Buckets;
+use super::claim::Job;
+use super::credit::{Appetite, Watch};
+use super::exclusive::Owned;
+use super::memory::Memory;
+use crate::effect::TopicTag;
+use crate::id::{BrokerId, DeliveryId};
+use crate::key::{self, Key};
+use crate::reply::StreamId;
+use crate::session::{Contact, Session};
+use crate::time::Mono;
+
+pub(super) const NOTHING_SEEN: StreamId = StreamId { ms: 0, seq: 0 };
+
+/// Of which partition a stream is.
+pub(super) fn partition_of(stream: u16) -> u32 {
+    u32::from(stream / 2)
+}
+
+/// Whether a stream is the group's retry stream of its partition.
+pub(super) fn is_retry_stream(stream: u16) -> bool {
+    stream % 2 == 1
+}
+
+/// The number of a partition's retry stream; none for what is no partition.
+pub(super) fn retry_stream_of(partition: u32) -> Option<u16> {
+    u16::try_from(partition.checked_mul(2)?.checked_add(1)?).ok()
+}
+
+/// One subscription on one broker, or rather on one data set: it outlives the connection, and the broker's address.
+#[derive(Debug)]
+pub(super) struct Reader {
+    /// Absent while no member has this data set.
+    pub(super) broker: Option<BrokerId>,
+    pub(super) session: Session,
+    /// Partitions are exclusive.
+    pub(super) exclusive: bool,
+    /// Its leases there; none as long as another reader of the same data has them.
+    pub(super) owned: Option<Owned>,
+    pub(super) stage: Stage,
+    /// Registrations under way, and whether another is needed after them.
+    pub(super) ensuring: u32,
+    pub(super) again: bool,
+    pub(super) checking: usize,
+    /// Keys were asked for their types, and nothing has been registered since.
+    pub(super) typed: bool,
+    /// When it was last asked for the number of partitions.
+    pub(super) counted: Mono,
+    /// The streams, by their numbers: each partition's, and after it the group's retry stream of that partition.
+    pub(super) keys: Vec<Key>,
+    /// The highest entry seen of each stream.
+    pub(super) seen: Vec<StreamId>,
+    pub(super) read: Option<Outstanding>,
+    /// How many reads there have been.
+    pub(super) reads: u64,
+    pub(super) appetite: Appetite,
+    pub(super) watch: Watch,
+    /// A reply was lost: entries may be pending under this consumer's name that nobody holds. Nothing new is read until
+    /// they have been claimed back.
+    pub(super) lost: bool,
+    /// More of that came while they were being claimed back, maybe behind what had been gone through.
+    pub(super) lost_again: bool,
+    /// The most entries of one read or claim. A reply that never arrived lowers it: it may have been too large.
+    pub(super) most: u32,
+    /// Streams of another type: left out until they are looked at again.
+    pub(super) bad: Vec<bool>,
+    /// Retry streams that are not known to exist: a read that named one would fail as a whole.
+    pub(super) absent: Vec<bool>,
+    pub(super) buckets: Buckets,
+    /// Pending entries of each stream that the last survey could not explain, and how many had been delivered by then.
+    pub(super) unexplained: Vec<(u64, u64)>,
+    pub(super) delivered: u64,
+    /// What the last survey found pending with other consumers, by stream.
+    pub(super) elsewhere: Vec<u64>,
+    /// Suspects may have been left pending under this consumer's name because there was no room for one.
+    pub(super) suspects_left: bool,
+    /// … or under other names.
+    pub(super) suspects_waiting: bool,
+    /// A claim that might bring a suspect has no answer: one may be pending under this consumer's name. Until when that
+    /// keeps others from being asked for.
+    pub(super) suspect_lost: Option<Mono>,
+    pub(super) held: u32,
+    /// Verdicts that came too late, for whoever waits to be told.
+    pub(super) fenced: Vec<DeliveryId>,
+    pub(super) acks: Batch,
+    pub(super) told: Vec<(u16, StreamId, DeliveryId)>,
+    pub(super) acking: VecDeque<Settling>,
+    pub(super) retries: Vec<super::settle::Again>,
+    pub(super) retrying: Vec<super::settle::Again>,
+    pub(super) retry_memory: Memory,
+    /// The last batch of retries exceeded the broker's overdraft.
+    pub(super) overdrawn: bool,
+    pub(super) deaths: Vec<super::settle::Death>,
+    pub(super) dying: Vec<super::settle::Death>,
+    pub(super) death_memory: Memory,
+    /// How much may be asked for, as far as what could not be put away leaves room.
+    pub(super) room: u32,
+    pub(super) releases: super::settle::Releases,
+    pub(super) jobs: VecDeque<Job>,
+    pub(super) claiming: Option<Job>,
+    pub(super) renewing: VecDeque<u16>,
+    pub(super) surveys: u32,
+    /// Entries done with since the last trim, whether one is planned, and how many are under way.
+    pub(super) done: u64,
+    pub(super) trim_planned: bool,
+    pub(super) trimming: u32,
+    pub(super) trims: super::trim::Trims,
+    /// A refusal was told once.
+    pub(super) trim_refused: bool,
+    pub(super) left: bool,
+    pub(super) leaving: bool,
+    /// It stands in the list of those that something has happened to.
+    pub(super) noted: bool,
+}
+
+/// How far a reader has come; named for what it waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The broker is away, or the registration must be sent.
+    New,
+    ExpectEnsure,
+    /// A key has another type: each is asked for its own.
+    ExpectTypes,
+    /// Registered; reads as soon as its connection is up and nothing lost is left to recover.
+    Live,
+    /// Refused something; tries again later.
+    Resting,
+}
+
+/// A command on the reader's own connection, and the credit reserved for its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Outstanding {
+    pub(super) what: TopicTag,
+    /// Which read it is, counted from the first.
+    pub(super) number: u64,
+    pub(super) reserved: u32,
+    pub(super) blocks: bool,
+    /// It was told to end.
+    pub(super) woken: bool,
+}
+
+impl Reader {
+    pub(super) fn new(contact: &Contact, exclusive: bool) -> Self {
+        Self {
+            broker: None,
+            session: Session::new(contact),
+            exclusive,
+            owned: None,
+            stage: Stage::New,
+            ensuring: 0,
+            again: false,
+            checking: 0,
+            typed: false,
+            counted: Mono(0),
+            keys: Vec::new(),
+            seen: Vec::new(),
+            read: None,
+            reads: 0,
+            appetite: Appetite::Hungry,
+            watch: Watch::default(),
+            lost: false,
+            lost_again: false,
+            most: super::credit::MOST,
+            bad: Vec::new(),
+            absent: Vec::new(),
+            buckets: Buckets::default(),
+            unexplained: Vec::new(),
+            delivered: 0,
+            elsewhere: Vec::new(),
+            suspects_left: false,
+            suspects_waiting: false,
+            suspect_lost: None,
+            held: 0,
+            fenced: Vec::new(),
+            acks: Batch::default(),
+            told: Vec::new(),
+            acking: VecDeque::new(),
+            retries: Vec::new(),
+            retrying: Vec::new(),
+            retry_memory: Memory::Enough,
+            overdrawn: false,
+            deaths: Vec::new(),
+            dying: Vec::new(),
+            death_memory: Memory::Enough,
+            room: u32::MAX,
+            releases: super::settle::Releases::default(),
+            jobs: VecDeque::new(),
+            claiming: None,
+            renewing: VecDeque::new(),
+            surveys: 0,
+            done: 0,
+            trim_planned: false,
+            trimming: 0,
+            trims: super::trim::Trims::default(),
+            trim_refused: false,
+            left: false,
+            leaving: false,
+            noted: false,
+        }
+    }
+
+    pub(super) fn on_broker_unready(&mut self, now: Mono) {
+        self.session.on_unready(now);
+        self.stage = Stage::New;
+        self.jobs.clear();
+        self.part(now);
+    }
+
+    pub(super) fn detach(&mut self, now: Mono) {
+        self.on_broker_unready(now);
+        self.forget_ticks();
+        self.broker = None;
+        self.session.on_detach(now);
+        self.ensuring = 0;
+        self.checking = 0;
+        self.trimming = 0;
+        self.surveys = 0;
+        self.renewing.clear();
+        self.buckets.forget_asked();
+    }
+
+    /// Whether nothing is known to be left there, as of the last contact.
+    pub(super) fn is_drained(&self) -> bool {
+        // What refuses to be read holds nobody up.
+        let nothing_found = self.appetite == Appetite::Idle
+            || self.watch.found_nothing()
+            || self.stage == Stage::Resting
+            || self.owns_nothing();
+        let nothing_claimed = self.jobs.is_empty() && self.claiming.is_none();
+        let nothing_elsewhere = self.elsewhere.iter().all(|pending| *pending == 0);
+        let nothing_waits = self.buckets.are_empty();
+        self.held == 0 && self.is_settled() && nothing_claimed && nothing_elsewhere && nothing_found && nothing_waits
+    }
+
+    /// The streams that there are, with their numbers.
+    pub(super) fn existing(&self) -> impl Iterator<Item = (&Key, u16)> {
+        let left_out = self.bad.iter().zip(&self.absent);
+        let streams = self.keys.iter().zip(0u16..).zip(left_out);
+        streams.filter(|(_, (bad, absent))| !**bad && !**absent).map(|(stream, _)| stream)
+    }
+
+    /// Those of them that this consumer reads.
+    pub(super) fn readable(&self) -> impl Iterator<Item = (&Key, u16)> {
+        self.existing().filter(|(_, stream)| self.may_read(*stream))
+    }
+
+    /// Whether it is known that there is such a stream.
+    pub(super) fn is_there(&self, stream: u16) -> bool {
+        let at = stream as usize;
+        self.bad.get(at) == Some(&false) && self.absent.get(at) == Some(&false)
+    }
+
+    /// Whether no read is out that was sent when there had been so many.
+    pub(super) fn has_read_past(&self, reads: u64) -> bool {
+        self.read.is_none_or(|read| read.number > reads)
+    }
+
+    /// How many partitions are known.
+    pub(super) fn partitions(&self) -> usize {
+        self.keys.len() / 2
+    }
+
+    /// Whether its data set cannot be reached: gone, or known under another name now.
+    pub(super) fn is_detached(&self) -> bool {
+        self.broker.is_none()
+    }
+
+    /// Whether another is a reader of the same data set: a broker has come back at another address, and nobody has noticed
+    /// yet that it is gone from the first.
+    pub(super) fn shares_data(&self, other: &Self) -> bool {
+        self.session.identity().shares_store(other.session.identity())
+    }
+
+    /// Whether its data set is no longer where it was, as far as can be told.
+    pub(super) fn has_moved(&self, now: Mono) -> bool {
+        self.is_detached() || self.session.has_moved(now)
+    }
+
+    /// Whether nothing refers to it any more.
+    pub(super) fn is_vacant(&self) -> bool {
+        self.broker.is_none() && self.held == 0 && self.is_settled()
+    }
+
+    /// A reply that never came may have been too large to come.
+    pub(super) fn shrink(&mut self, asked: u32) {
+        // This many of the largest bodies still fit into a reply.
+        const FIT: u32 = 16;
+        self.most = (asked / 4).max(FIT).min(self.most);
+    }
+
+    /// Whether every verdict has reached the broker.
+    pub(super) fn is_settled(&self) -> bool {
+        self.acks.is_empty()
+            && self.told.is_empty()
+            && self.acking.is_empty()
+            && self.retries.is_empty()
+            && self.retrying.is_empty()
+            && self.deaths.is_empty()
+            && self.dying.is_empty()
+            && self.releases.is_empty()
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.session.is_ready() && self.stage == Stage::Live
+    }
+
+    /// Which of the streams each of a batch's streams is. Replies keep the order of the request, so the search goes on
+    /// from the last one found.
+    pub(super) fn streams_of(&self, batch: &crate::reply::Entries) -> Vec<Option<u16>> {
+        let count = self.keys.len();
+        let mut next = 0;
+        let mut find = |name: &[u8]| {
+            let is_it = |at: &usize| self.keys.get(*at).is_some_and(|key| key.as_str().as_bytes() == name);
+            let found = (0..count).map(|n| (next + n) % count).find(is_it)?;
+            next = found + 1;
+            u16::try_from(found).ok()
+        };
+        (0..batch.streams()).map(|stream| find(batch.stream_key(stream))).collect()
+    }
+
+    pub(super) fn note_seen(&mut self, stream: u16, entry: StreamId) {
+        if let Some(seen) = self.seen.get_mut(stream as usize) {
+            *seen = entry.max(*seen);
+        }
+    }
+
+    pub(super) fn key(&self, stream: u16) -> Option<&Key> {
+        self.keys.get(stream as usize)
+    }
+
+    /// Makes room for this many partitions. Whether that was news.
+    pub(super) fn grow(&mut self, topic: &str, group: &str, partitions: usize) -> bool {
+        let want = partitions.min(crate::topic::MAX_PARTITIONS as usize);
+        let news = want > self.partitions();
+        for i in self.partitions()..want {
+            let i = u32::try_from(i).unwrap_or(0);
+            self.keys.push(key::partition(topic, i));
+            self.keys.push(key::retry_stream(topic, i, group));
+            self.absent.extend([false, true]);
+        }
+        self.seen.resize(self.keys.len(), NOTHING_SEEN);
+        self.acks.resize(self.keys.len());
+        self.releases.resize(self.keys.len());
+        self.bad.resize(self.keys.len(), false);
+        self.elsewhere.resize(self.keys.len(), 0);
+        self.unexplained.resize(self.keys.len(), (0, 0));
+        self.buckets.resize(self.keys.len());
+        news
+    }
+}

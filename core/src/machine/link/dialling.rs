@@ -1,0 +1,66 @@
+//! What the driver reports about dials and credentials, and the explanations of handshakes that fail early.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::Links;
+use super::conn::{Conn, DialStage, Phase};
+use crate::effect::Cx;
+use crate::id::{BrokerId, ConnId};
+use crate::output::{Closed, ClosedReason};
+
+impl Links {
+    #[cfg(feature = "std")]
+    pub(crate) fn on_dial_stage(&mut self, id: ConnId, stage: DialStage, cx: &mut Cx<'_>) {
+        if let Some(conn) = self.conns.get_mut(id).filter(|conn| conn.phase == Phase::ExpectConnect) {
+            conn.set_stage(stage, cx.now.mono);
+            cx.timers.arm(conn.timer, conn.deadline(&cx.config.timing));
+        }
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn take_auth_failure(&mut self) -> bool {
+        core::mem::take(&mut self.auth_failed)
+    }
+
+    /// Dials every connection that is waiting out its backoff.
+    pub(crate) fn on_new_credentials(&mut self, cx: &mut Cx<'_>) {
+        self.credentials_changed = Some(cx.now.mono);
+        for broker in self.links.iter().map(|(broker, _)| broker).collect::<Vec<_>>() {
+            self.redial(broker, cx);
+        }
+    }
+
+    /// Whether the connection may have logged in with credentials that were replaced since.
+    pub(super) fn has_old_credentials(&self, id: ConnId) -> bool {
+        self.conns.get(id).is_some_and(|conn| Some(conn.dialled()) <= self.credentials_changed)
+    }
+
+    /// The database that the broker's connections use.
+    pub(crate) fn database(&self, broker: BrokerId) -> u32 {
+        self.links.get(broker).map_or(0, |link| link.access.database())
+    }
+}
+
+/// Why a dial has timed out.
+pub(super) fn timeout_detail(stage: DialStage) -> &'static str {
+    match stage {
+        DialStage::Resolving => "the host name was not resolved within the deadline; check the DNS servers",
+        DialStage::Connecting => "no connection within the deadline",
+        // A plaintext server waits for the end of what it takes for an inline command.
+        DialStage::Tls => {
+            "connected, but the TLS handshake got no reply; if this port is plaintext, use the TLS port or turn TLS off"
+        }
+    }
+}
+
+/// Why a connection has closed. A TLS port resets a plaintext client without an explanation, so this adds one.
+pub(super) fn closed_detail(conn: &Conn, why: &Closed) -> String {
+    let is_abrupt = matches!(why.reason, ClosedReason::Eof | ClosedReason::Io | ClosedReason::Protocol);
+    if is_abrupt && conn.phase == Phase::ExpectHello && conn.stage() != DialStage::Tls {
+        format!("{}; if this port requires TLS, use a rediss:// URL or turn TLS on (--tls)", why.detail)
+    } else {
+        why.detail.clone()
+    }
+}

@@ -1,0 +1,278 @@
+//! The handshake: from the first byte on a connection to "this can be used".
+//!
+//! `HELLO 3 [AUTH …] SETNAME …` first, in one round trip; where the server does not know it, `AUTH` and
+//! `CLIENT SETNAME` and RESP2. `SELECT` follows if the broker has a database number.
+//! Then, in one more round trip, everything worth knowing: who it is, which data it has,
+//! whether it takes writes. `PING` comes last, because `HELLO` succeeds while a server is still loading.
+
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+
+use super::conn::{Lane, Phase, objection, read_info, unsupported_mode};
+use super::{Links, State};
+use crate::command::Command;
+use crate::config::Credentials;
+use crate::effect::{Cx, Effect, Own, Route};
+use crate::id::ConnId;
+use crate::output::UnreadyReason;
+use crate::reply::{ErrorClass, Reply, View};
+
+impl Links {
+    /// An answer to a command that the connection sent for itself.
+    pub(super) fn on_own(&mut self, id: ConnId, own: Own, reply: &Reply, cx: &mut Cx<'_>) {
+        match own {
+            Own::Hello => self.on_hello(id, reply, cx),
+            Own::Auth => {
+                if let Reply::Error(error) = reply {
+                    self.fail(id, refusal_reason(error.class()), without_arguments(error.text()), cx);
+                }
+            }
+            // A server that refuses a name still serves.
+            Own::SetName => self.select_database(id, cx),
+            Own::Select => self.on_selected(id, reply, cx),
+            Own::ClientId => self.on_client_id(id, reply, cx),
+            Own::Unblock => {
+                self.on_unblocked(id, reply);
+                if let Reply::Error(error) = reply {
+                    self.on_refusal(id, error.class(), error.text().to_string(), cx);
+                }
+            }
+            Own::Info => {
+                self.on_info(id, reply, cx);
+                self.on_reader_facts(id, cx);
+            }
+            // Where `INFO` is forbidden, this is the only sign of a replica.
+            Own::NameStore => {
+                if let (Some(conn), Reply::Error(error)) = (self.conns.get_mut(id), reply) {
+                    conn.facts.get_or_insert_default().replica |= error.class() == ErrorClass::ReadOnly;
+                }
+            }
+            Own::ProbeWritten => self.on_probe_written(id, reply, cx),
+            Own::ReaderStore => self.on_reader_store(id, reply, cx),
+            Own::Verify(reader) => self.on_verified(reader, reply, cx),
+            Own::Poll => self.on_poll(id, reply, cx),
+            Own::Store => {
+                if let (Some(conn), Some(store)) = (self.conns.get_mut(id), reply.view().as_str()) {
+                    conn.facts.get_or_insert_default().store = store.into();
+                }
+            }
+            Own::Time => self.on_time(id, reply, cx),
+            Own::Ping => self.on_pong(id, reply, cx),
+            Own::Identity => self.on_identity(id, reply, cx),
+        }
+    }
+
+    fn on_hello(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Reply::Error(error) = reply else {
+            // Checked here because the next round trip writes the store id.
+            if let Some(detail) = reply.view().value_of(b"mode").and_then(View::as_str).and_then(unsupported_mode) {
+                return self.fail(id, UnreadyReason::NotRedis, detail, cx);
+            }
+            self.conns.get_mut(id).into_iter().for_each(|conn| conn.pushes = true);
+            return self.select_database(id, cx);
+        };
+        match error.class() {
+            ErrorClass::UnknownCommand | ErrorClass::NoProto => {
+                if let Some(credentials) = self.credentials(id, cx) {
+                    self.emit(id, Command::Auth(credentials), Route::Own(Own::Auth), cx);
+                }
+                let name = self.name_of(id);
+                self.emit(id, Command::SetName(name), Route::Own(Own::SetName), cx);
+            }
+            class => self.fail(id, refusal_reason(class), without_arguments(error.text()), cx),
+        }
+    }
+
+    pub(super) fn credentials(&self, id: ConnId, cx: &Cx<'_>) -> Option<Arc<Credentials>> {
+        self.links.get(self.conns.get(id)?.broker)?.access.credentials(cx.config.credentials.as_ref())
+    }
+
+    /// `SELECT` has a round trip of its own: if it failed, pipelined commands would write to database 0.
+    fn select_database(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id) else { return };
+        conn.enter(Phase::ExpectFacts, cx.now.mono);
+        let broker = conn.broker;
+        match self.database(broker) {
+            0 => self.ask_facts(id, cx),
+            database => {
+                let select = Command::Raw(["SELECT".into(), database.to_string().into()].into());
+                self.emit(id, select, Route::Own(Own::Select), cx);
+            }
+        }
+    }
+
+    fn on_selected(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Reply::Error(error) = reply else { return self.ask_facts(id, cx) };
+        let database = self.conns.get(id).map_or(0, |conn| self.database(conn.broker));
+        let detail = alloc::format!("cannot select database {database}: {error}");
+        self.fail(id, refusal_reason(error.class()), &detail, cx);
+    }
+
+    /// The last round trip. A read connection needs only its client id and the run id.
+    fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        let Some(lane) = self.conns.get(id).map(|conn| conn.lane) else { return };
+        self.emit(id, Command::ClientId, Route::Own(Own::ClientId), cx);
+        self.emit(id, Command::Info, Route::Own(Own::Info), cx);
+        if lane == Lane::Command {
+            let name_store = self.name_store();
+            self.emit(id, name_store, Route::Own(Own::NameStore), cx);
+            self.emit(id, Command::ReadStore, Route::Own(Own::Store), cx);
+            self.emit(id, Command::Time, Route::Own(Own::Time), cx);
+            self.emit(id, Command::Ping, Route::Own(Own::Ping), cx);
+        }
+    }
+
+    fn on_client_id(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id) else { return };
+        conn.client = reply.view().as_int();
+        // Without a client id, blocked reads cannot be woken and end at their timeout.
+        if let (Lane::Reader(_), Reply::Error(error)) = (conn.lane, reply)
+            && !is_unavailable(error.class())
+        {
+            self.fail(id, refusal_reason(error.class()), error.text(), cx);
+        }
+    }
+
+    fn on_info(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        match reply {
+            Reply::Error(error) => match error.class() {
+                // Without INFO no restart is ever noticed by it; everything else works.
+                class if is_unavailable(class) => {}
+                class => self.fail(id, refusal_reason(class), error.text(), cx),
+            },
+            other => {
+                if let (Some(conn), Some(info)) = (self.conns.get_mut(id), other.view().as_str()) {
+                    read_info(info, conn.facts.get_or_insert_default());
+                }
+            }
+        }
+    }
+
+    fn on_time(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id) else { return };
+        let mut parts = reply.view().items().into_iter().flatten().filter_map(|part| part.as_int());
+        if let (Some(seconds), Some(micros)) = (parts.next(), parts.next()) {
+            let server_ms = seconds.saturating_mul(1_000).saturating_add(micros / 1_000);
+            let local_ms = i64::try_from(cx.now.mono.0 / 1_000).unwrap_or(i64::MAX);
+            let facts = conn.facts.get_or_insert_default();
+            facts.clock_offset_ms = server_ms.saturating_sub(local_ms);
+            facts.started_ms = server_ms.saturating_sub(facts.uptime_s.saturating_mul(1_000));
+        }
+    }
+
+    /// The last answer of the handshake, a sign of life, or the end of a refusal.
+    fn on_pong(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id) else { return };
+        conn.rest();
+        let (broker, phase) = (conn.broker, conn.phase);
+        let refused = if let Reply::Error(error) = reply { Some(error) } else { None };
+        match (phase, refused) {
+            (Phase::Ready, None) => self.end_refusal(broker, cx),
+            (Phase::Ready, Some(error)) => self.on_refusal(id, error.class(), error.text().to_string(), cx),
+            (_, Some(error)) => self.fail(id, refusal_reason(error.class()), error.text(), cx),
+            (_, None) => self.finish(id, cx),
+        }
+    }
+
+    /// Whether a server that refused everything takes writes again. Full memory is not its state but the next send's.
+    fn on_poll(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(broker) = self.conns.get(id).map(|conn| conn.broker) else { return };
+        match reply {
+            Reply::Error(error) if !matches!(error.class(), ErrorClass::Oom | ErrorClass::NoPerm) => {
+                self.on_refusal(id, error.class(), error.text().to_string(), cx);
+            }
+            _ => self.end_refusal(broker, cx),
+        }
+    }
+
+    /// Everything is known: usable, or not and why.
+    fn finish(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id) else { return };
+        let facts = conn.facts.take().map(|facts| *facts).unwrap_or_default();
+        if let Some(why) = objection(&facts) {
+            return self.fail(id, why.reason, &why.detail, cx);
+        }
+        conn.enter(Phase::Ready, cx.now.mono);
+        cx.timers.arm(conn.timer, conn.deadline(&cx.config.timing));
+        let broker = conn.broker;
+        let Some(link) = self.links.get_mut(broker) else { return };
+        if link.facts.run_id != facts.run_id || facts.run_id.is_empty() {
+            link.loaded = 0;
+        }
+        link.facts = facts;
+        link.state = State::Ready;
+        link.allows_unblock = None;
+        link.backoff.on_ready(cx.now.mono);
+        cx.timers.disarm(link.timer);
+        self.start_keepalive(id, broker, cx);
+        self.close_stale_readers(broker, cx);
+        cx.effect(Effect::Ready(broker));
+        self.resume_readers(broker, cx);
+        self.warn_risky(broker, cx);
+    }
+
+    fn end_refusal(&mut self, broker: crate::id::BrokerId, cx: &mut Cx<'_>) {
+        let Some(link) = self.links.get_mut(broker) else { return };
+        if link.state == State::Refusing {
+            link.state = State::Ready;
+            link.wait(None, cx);
+            cx.effect(Effect::Ready(broker));
+        }
+    }
+
+    fn on_identity(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(broker) = self.conns.get(id).map(|conn| conn.broker) else { return };
+        let Some(link) = self.links.get(broker) else { return };
+        if let Reply::Error(error) = reply {
+            // It will never say. But it has answered, on the connection that it has had all the time.
+            if is_unavailable(error.class()) {
+                self.identity_answer(broker, true, cx);
+            }
+            // No answer to the question: a script may be running. The deadline decides.
+            return;
+        }
+        let mut facts = super::conn::Facts::default();
+        if let Some(info) = reply.view().as_str() {
+            read_info(info, &mut facts);
+        }
+        let same = facts.run_id == link.facts.run_id;
+        self.identity_answer(broker, same, cx);
+    }
+}
+
+/// A server that does not know a command quotes its arguments, which may include the password.
+fn without_arguments(error: &str) -> &str {
+    error.split_once(", with args beginning with").map_or(error, |(start, _)| start)
+}
+
+/// Whether the operator has forbidden, renamed or removed the command.
+pub(super) fn is_unavailable(class: ErrorClass) -> bool {
+    matches!(class, ErrorClass::NoPerm | ErrorClass::UnknownCommand)
+}
+
+/// What an error in the handshake says about the server.
+pub(super) fn refusal_reason(class: ErrorClass) -> UnreadyReason {
+    match class {
+        ErrorClass::NoAuth | ErrorClass::WrongPass | ErrorClass::NoPerm => UnreadyReason::Auth,
+        ErrorClass::Loading => UnreadyReason::Loading,
+        ErrorClass::ReadOnly => UnreadyReason::Replica,
+        ErrorClass::Misconf | ErrorClass::NoReplicas | ErrorClass::Busy | ErrorClass::MasterDown => {
+            UnreadyReason::Refusing
+        }
+        ErrorClass::Oom
+        | ErrorClass::NoScript
+        | ErrorClass::NoGroup
+        | ErrorClass::WrongType
+        | ErrorClass::BusyGroup
+        | ErrorClass::Unblocked
+        | ErrorClass::ExecAbort
+        | ErrorClass::NoProto
+        | ErrorClass::UnknownCommand
+        | ErrorClass::Other => UnreadyReason::NotRedis,
+    }
+}
+
+/// The name of this process's connections: who it is, for `CLIENT LIST`.
+pub(crate) fn client_name(service: &str, incarnation: u64) -> String {
+    alloc::format!("flota.{service}.{incarnation:016x}")
+}

@@ -1,0 +1,137 @@
+//! How connections end, from either side, and what follows: orphans, a backoff, the next dial.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::backoff::Backoff;
+use super::conn::{Lane, Phase};
+use super::{Links, POLL, State};
+use crate::effect::{Client, Cx, Effect, Route};
+use crate::id::{BrokerId, ConnId};
+use crate::mutant::Mutant;
+use crate::output::{Output, Unready, UnreadyReason};
+use crate::reply::ErrorClass;
+
+impl Links {
+    /// An error that says something about the server rather than about the command.
+    pub(super) fn on_refusal(&mut self, id: ConnId, class: ErrorClass, text: String, cx: &mut Cx<'_>) {
+        match class {
+            ErrorClass::ReadOnly => self.fail(id, UnreadyReason::Replica, &text, cx),
+            ErrorClass::NoAuth | ErrorClass::WrongPass => self.fail(id, UnreadyReason::Auth, &text, cx),
+            ErrorClass::Loading => self.refuse(id, UnreadyReason::Loading, text, cx),
+            ErrorClass::Misconf | ErrorClass::NoReplicas | ErrorClass::Busy | ErrorClass::MasterDown => {
+                self.refuse(id, UnreadyReason::Refusing, text, cx);
+            }
+            ErrorClass::Oom
+            | ErrorClass::NoPerm
+            | ErrorClass::NoScript
+            | ErrorClass::NoGroup
+            | ErrorClass::WrongType
+            | ErrorClass::BusyGroup
+            | ErrorClass::Unblocked
+            | ErrorClass::ExecAbort
+            | ErrorClass::NoProto
+            | ErrorClass::UnknownCommand
+            | ErrorClass::Other => {}
+        }
+    }
+
+    /// Keeps the connection of a server that refuses everything, and asks now and then.
+    pub(super) fn refuse(&mut self, id: ConnId, reason: UnreadyReason, detail: String, cx: &mut Cx<'_>) {
+        let Some(broker) = self.conns.get(id).map(|conn| conn.broker) else { return };
+        let Some(link) = self.links.get_mut(broker) else { return };
+        if link.state == State::Ready {
+            link.state = State::Refusing;
+            link.wait(Some(cx.now.mono + POLL), cx);
+            cx.effect(Effect::Unready(broker, Unready { reason, detail }));
+        }
+    }
+
+    /// Ends a connection from this side.
+    pub(super) fn fail(&mut self, id: ConnId, reason: UnreadyReason, detail: &str, cx: &mut Cx<'_>) {
+        cx.out.push_back(Output::Hangup(id));
+        self.lose(id, Unready { reason, detail: detail.to_string() }, cx);
+    }
+
+    /// A connection is gone: its unanswered commands are orphans, and the next dial is scheduled.
+    pub(super) fn lose(&mut self, id: ConnId, why: Unready, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        let timed_out = self.conns.get(id).filter(|_| why.reason == UnreadyReason::Timeout);
+        let since = timed_out.map_or(now, |conn| conn.silent_since().min(now));
+        let has_new_password = why.reason == UnreadyReason::Auth && self.has_old_credentials(id);
+        let Some((broker, lane, client, phase)) = self.bury(id, cx) else { return };
+        self.auth_failed |= why.reason == UnreadyReason::Auth;
+        let sub = if let Lane::Reader(sub) = lane { Some(sub) } else { None };
+        cx.effect(Effect::ConnectionFailed { broker, sub, why: why.clone().into(), since });
+        let Some(link) = self.links.get_mut(broker) else { return };
+        link.keepalive.on_failure();
+        let most = if cx.mutant(Mutant::BackoffSkipped) { Duration::from_millis(1) } else { Duration::MAX };
+        let most = if has_new_password { cx.config.timing.backoff_base } else { most };
+        match lane {
+            Lane::Command => {
+                let at = now + link.backoff.after_loss(why.reason, now, &cx.config.timing, &mut self.rng).min(most);
+                link.command = None;
+                link.state = State::Down;
+                link.asked = None;
+                link.full = false;
+                cx.timers.arm(link.timer, at);
+                cx.effect(Effect::Unready(broker, why));
+            }
+            Lane::Reader(sub) => {
+                let Some(reader) = link.readers.iter_mut().find(|reader| reader.sub == sub) else { return };
+                let at = now + reader.backoff.after_loss(why.reason, now, &cx.config.timing, &mut self.rng).min(most);
+                reader.conn = None;
+                reader.ready = false;
+                if !cx.mutant(Mutant::ReaderNotRedialled) {
+                    cx.timers.arm(reader.timer, at);
+                }
+                if phase == Phase::Ready {
+                    cx.effect(Effect::ReaderLost { sub, broker, client });
+                }
+            }
+        }
+    }
+
+    /// Removes a connection and orphans what it owed.
+    pub(super) fn bury(&mut self, id: ConnId, cx: &mut Cx<'_>) -> Option<(BrokerId, Lane, Option<Client>, Phase)> {
+        let mut conn = self.conns.remove(id)?;
+        cx.stats.closes += 1;
+        if !cx.mutant(Mutant::ConnTimerLeaked) {
+            cx.timers.remove(conn.timer);
+        }
+        let broker = conn.broker;
+        for (route, sent) in conn.drain() {
+            let sent = sent && !cx.mutant(Mutant::OrphansUnsent);
+            if !matches!(route, Route::Own(_) | Route::Discard) {
+                cx.effects.push_back(Effect::Orphan { broker, route, sent });
+            }
+        }
+        // A connection without a client id belongs to no known process, so it is waited out instead of killed.
+        let client = Some(match conn.client {
+            Some(id) => Client { run: (*conn.run).into(), id },
+            None => Client { run: "".into(), id: 0 },
+        });
+        Some((broker, conn.lane, client, conn.phase))
+    }
+
+    pub(super) fn hang_up_all(&mut self, broker: BrokerId, why: &Unready, cx: &mut Cx<'_>) {
+        let Some(link) = self.links.get(broker) else { return };
+        let all: Vec<ConnId> = link.command.into_iter().chain(link.readers.iter().filter_map(|r| r.conn)).collect();
+        for id in all {
+            cx.out.push_back(Output::Hangup(id));
+            self.lose(id, why.clone(), cx);
+        }
+    }
+
+    /// Closes everything to a broker and dials it at once: another process is expected there.
+    pub(crate) fn restart(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        let why =
+            Unready { reason: UnreadyReason::Closed, detail: "another server process is expected there".to_string() };
+        self.hang_up_all(broker, &why, cx);
+        let Some(link) = self.links.get_mut(broker) else { return };
+        link.backoff = Backoff::default();
+        cx.timers.disarm(link.timer);
+        self.dial(broker, Lane::Command, cx);
+    }
+}

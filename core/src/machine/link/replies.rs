@@ -1,0 +1,108 @@
+//! Matches each reply with its command and passes it to the command's owner.
+
+use alloc::string::ToString;
+use alloc::sync::Arc;
+
+use super::conn::{Conn, Lane, Matched};
+use super::{Links, stale};
+use crate::command::{By, Command, Eval};
+use crate::effect::{Answered, BroadcastTag, Cx, Effect, Route};
+use crate::id::{BrokerId, ConnId, SubId};
+use crate::mutant::Mutant;
+use crate::output::UnreadyReason;
+use crate::reply::{ErrorClass, Reply};
+
+impl Links {
+    /// Returns the reply with its route, unless the connection consumes or discards it.
+    pub(crate) fn on_reply(&mut self, id: ConnId, mut reply: Reply, cx: &mut Cx<'_>) -> Option<Answered> {
+        let Some(conn) = self.conns.get_mut(id) else {
+            stale(cx);
+            return None;
+        };
+        if reply.is_push() {
+            cx.stats.pushes += 1;
+            if conn.lane == Lane::Reader(SubId::BELLS) {
+                if let Some(namespace) = &self.namespace {
+                    reply = namespace.own_notification(&reply)?;
+                }
+                cx.effect(Effect::Pushed { broker: conn.broker, what: reply });
+            }
+            return None;
+        }
+        let broker = conn.broker;
+        let keeps = matches!(reply, Reply::Error(_)) && cx.mutant(Mutant::ErrorKeepsSlot);
+        let matched = if keeps { conn.peek(&reply, cx.now.mono) } else { conn.pop(&reply, cx.now.mono) };
+        match matched {
+            Some(matched) if matched.fits => {
+                cx.stats.replies += 1;
+                if let (Some(names), Some(namespace)) = (matched.names, &self.namespace) {
+                    namespace.remove_prefix(names, &mut reply);
+                }
+                self.dispatch(id, broker, matched, reply, cx)
+            }
+            Some(matched) => {
+                cx.stats.misshapen += 1;
+                cx.effect(Effect::Orphan { broker, route: matched.route, sent: true });
+                self.fail(id, UnreadyReason::NotRedis, "an answer of another shape than its command can have", cx);
+                None
+            }
+            None => {
+                cx.stats.misshapen += 1;
+                self.fail(id, UnreadyReason::NotRedis, "an answer that nothing had asked for", cx);
+                None
+            }
+        }
+    }
+
+    fn dispatch(
+        &mut self,
+        id: ConnId,
+        broker: BrokerId,
+        matched: Matched,
+        reply: Reply,
+        cx: &mut Cx<'_>,
+    ) -> Option<Answered> {
+        if let Some((eval, by)) = matched.script
+            && self.note_script(id, broker, &eval, by, &reply)
+        {
+            cx.stats.noscript += 1;
+            let command = Command::Eval(eval, By::Text);
+            // Behind a read it would wait until that ends.
+            let has_read = |conn: &Conn| conn.lane != Lane::Command && conn.unanswered() > 0;
+            if self.conns.get(id).is_some_and(has_read) {
+                self.send(broker, command, matched.route, cx);
+            } else {
+                self.emit(id, command, matched.route, cx);
+            }
+            return None;
+        }
+        if let Route::Own(own) = matched.route {
+            self.on_own(id, own, &reply, cx);
+        } else if let Reply::Error(error) = &reply {
+            if matched.route == Route::Broadcast(BroadcastTag::Wake) {
+                self.on_unblocked(id, &reply);
+            }
+            self.on_refusal(id, error.class(), error.text().to_string(), cx);
+        }
+        self.note_room(broker, cx);
+        let is_somebodys = !matches!(matched.route, Route::Own(_) | Route::Discard);
+        is_somebodys.then_some(Answered { broker, route: matched.route, reply })
+    }
+
+    /// Remembers what the server has loaded. Whether the script must be sent again as text.
+    fn note_script(&mut self, _: ConnId, broker: BrokerId, eval: &Arc<Eval>, by: By, reply: &Reply) -> bool {
+        let Some(link) = self.links.get_mut(broker) else { return false };
+        match reply {
+            Reply::Error(error) if error.class() == ErrorClass::NoScript => {
+                // One flush forgets them all.
+                link.loaded = 0;
+                by == By::Sha1
+            }
+            Reply::Error(_) => false,
+            _ => {
+                link.loaded |= eval.script.bit();
+                false
+            }
+        }
+    }
+}

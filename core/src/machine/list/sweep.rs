@@ -1,0 +1,210 @@
+//! What nobody else takes care of: messages that the dead held, and those that wait for their time.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::bell::SETTING;
+use super::consumer::{Consumer, Held, Task};
+use super::lease::held_until;
+use crate::command::{Arg, By, Command, Eval};
+use crate::effect::{Cx, ListTag};
+use crate::id::{DeliveryId, Slab};
+use crate::key::Key;
+use crate::list::APART;
+use crate::mutant::Mutant;
+use crate::output::{Event, Warning};
+use crate::reply::{Reply, View};
+use crate::script::Script;
+
+/// How often it is looked for messages whose holders are dead.
+const PERIOD: Duration = Duration::from_secs(10);
+/// So long nobody else does, which is over when it is time again.
+const TURN: Duration = Duration::from_millis(9_500);
+/// So long after a first look a holder's time must still be over: clients before version 3 name the time when they begin to
+/// wait, and hold a message that comes later for a moment.
+const SECOND_LOOK: Duration = Duration::from_secs(1);
+/// The longest that a message is late which others have put aside.
+const TICK: Duration = Duration::from_secs(1);
+/// Messages that are moved at a time.
+const MOST_DUE: i64 = 100;
+
+/// A script that only clients before version 3 have.
+const OLDER: &str = "acb82237509e8a5d49986f3b6847c38a83bd2be9";
+
+/// What is known of a broker besides the queue itself.
+#[derive(Debug, Default)]
+pub(super) struct Sweep {
+    /// Messages are held apart from the other clients' keys: there are some that would take them away.
+    pub(super) apart: bool,
+    /// The server tells which keys expire, or refuses to say whether it does: there is nothing more to ask.
+    pub(super) has_said: bool,
+    /// It has told that something is due.
+    pub(super) is_due: bool,
+    /// Held by others when it was last looked.
+    held: bool,
+    /// Waiting for their time when it was last asked.
+    waiting: bool,
+    /// Held for too long when it was last looked, and as far as it was looked this time.
+    before: BTreeSet<String>,
+    now: BTreeSet<String>,
+}
+
+impl Sweep {
+    /// Whether there are messages besides those in the queue.
+    pub(super) fn knows_of_some(&self) -> bool {
+        self.held || self.waiting
+    }
+}
+
+impl Consumer {
+    /// Moves what is due to the queue.
+    pub(super) fn move_due(&mut self, at: u32, cx: &mut Cx<'_>) {
+        if self.readers.get(at as usize).is_some_and(|reader| reader.session.is_ready()) {
+            let keys = [self.spec.list.delayed(), self.spec.list.queue()].map(Key::clone).into();
+            let eval = Eval { script: Script::ListDue, keys, args: alloc::vec![Arg::Int(MOST_DUE)] };
+            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Due, cx);
+        }
+    }
+
+    /// … where that was told.
+    pub(super) fn move_told(&mut self, cx: &mut Cx<'_>) {
+        for at in 0..u32::try_from(self.readers.len()).unwrap_or(u32::MAX) {
+            let reader = self.readers.get_mut(at as usize);
+            if reader.is_some_and(|reader| core::mem::take(&mut reader.sweep.is_due)) {
+                self.move_due(at, cx);
+            }
+        }
+    }
+
+    pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        let mut parts = reply.view().items().into_iter().flatten();
+        let mut number = || parts.next().and_then(View::as_int);
+        let (moved, next) = (number().unwrap_or(0), number().unwrap_or(-1));
+        let now_ms = parts.next().and_then(|ms| ms.as_str()?.parse().ok());
+        cx.stats.moved = cx.stats.moved.saturating_add(u64::try_from(moved).unwrap_or(0));
+        if let Some(reader) = self.readers.get_mut(at as usize) {
+            reader.sweep.waiting = next >= 0;
+            // Names are good by the server's clock, and that may be set.
+            reader.session.set_clock(now_ms, cx.now.mono);
+        }
+        if next == 0 {
+            return self.move_due(at, cx);
+        }
+        // Others may put something aside that is due earlier.
+        let next = u64::try_from(next).map_or(TICK, Duration::from_millis).min(TICK);
+        self.agenda.plan_only(cx.now.mono + next, Task::Due(at), cx);
+    }
+
+    /// Looks for what the dead held.
+    pub(super) fn sweep(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else { return };
+        reader.sweep.now.clear();
+        reader.sweep.held = false;
+        let (apart, asks, is_second) = (reader.sweep.apart, !reader.sweep.has_said, !reader.sweep.before.is_empty());
+        if !apart {
+            self.command(at, raw(&["SCRIPT", "EXISTS", OLDER]), ListTag::Older, cx);
+        }
+        if asks {
+            self.command(at, raw(&["CONFIG", "GET", SETTING]), ListTag::Tells, cx);
+        }
+        if is_second {
+            return self.scan(at, "0", cx);
+        }
+        // Every key of the broker is looked at: one consumer of the queue does that for all.
+        let (turn, period) =
+            (format!("{APART}{}:sweep", self.spec.list.queue().as_str()), TURN.as_millis().to_string());
+        self.command(at, raw(&["SET", &turn, "", "NX", "PX", &period]), ListTag::Turn, cx);
+    }
+
+    pub(super) fn on_turn(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        // A refusal says nothing of others: it may be that memory is full.
+        if matches!(reply, Reply::Nil) {
+            return self.agenda.plan_only(cx.now.mono + PERIOD, Task::Sweep(at), cx);
+        }
+        self.scan(at, "0", cx);
+    }
+
+    fn scan(&self, at: u32, cursor: &str, cx: &mut Cx<'_>) {
+        let pattern = format!("*{}:worker:*", self.spec.list.queue().as_str());
+        self.command(at, raw(&["SCAN", cursor, "MATCH", &pattern, "COUNT", "1000"]), ListTag::Scan, cx);
+    }
+
+    pub(super) fn on_scanned(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let mut parts = reply.view().items().into_iter().flatten();
+        let (Some(cursor), Some(keys)) = (parts.next().and_then(View::as_str), parts.next().and_then(View::items))
+        else {
+            // It refuses to say: everything else works.
+            return self.agenda.plan_only(cx.now.mono + PERIOD, Task::Sweep(at), cx);
+        };
+        let server_ms = reader.session.server_ms(cx.now.mono);
+        for key in keys.filter_map(View::as_str) {
+            let Some(until) = held_until(key, self.spec.list.queue()) else { continue };
+            reader.sweep.held = true;
+            if until < server_ms {
+                reader.sweep.now.insert(key.to_string());
+            }
+        }
+        if cursor != "0" {
+            return self.scan(at, cursor, cx);
+        }
+        let now = core::mem::take(&mut reader.sweep.now);
+        let (dead, late): (Vec<String>, Vec<String>) =
+            now.into_iter().partition(|key| reader.sweep.before.contains(key) && !cx.mutant(Mutant::ListSweepNever));
+        let next = if late.is_empty() { PERIOD } else { SECOND_LOOK };
+        reader.sweep.before = late.into_iter().collect();
+        self.agenda.plan_only(cx.now.mono + next, Task::Sweep(at), cx);
+        self.recover(at, dead, cx);
+    }
+
+    /// Puts back what was held for too long.
+    fn recover(&mut self, at: u32, mut dead: Vec<String>, cx: &mut Cx<'_>) {
+        let queue = match self.spec.list.queue().as_str() {
+            // What the other clients make of it.
+            queue if cx.mutant(Mutant::ListNameCut) => {
+                queue.splitn(3, ':').take(2).collect::<Vec<_>>().join(":").into()
+            }
+            queue => Key::from(queue),
+        };
+        // What was to be done last is put back first, so that the oldest is taken next.
+        dead.sort_by_key(|key| core::cmp::Reverse(held_until(key, self.spec.list.queue())));
+        for dead in dead.chunks(256) {
+            let keys = core::iter::once(queue.clone()).chain(dead.iter().map(|key| Key::from(key.as_str()))).collect();
+            let eval = Eval { script: Script::ListBack, keys, args: Vec::new() };
+            self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Recovered, cx);
+        }
+    }
+
+    pub(super) fn on_recovered(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        let count = reply.view().as_int().and_then(|count| u64::try_from(count).ok()).unwrap_or(0);
+        cx.stats.claimed = cx.stats.claimed.saturating_add(count);
+        if let Some(reader) = self.readers.get_mut(at as usize).filter(|_| count > 0) {
+            reader.found = true;
+        }
+    }
+
+    pub(super) fn on_older(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+        let is_there = reply.view().items().and_then(|mut items| items.next()).and_then(View::as_int) == Some(1);
+        let Some(reader) = self.readers.get_mut(at as usize).filter(|_| is_there) else { return };
+        if !core::mem::replace(&mut reader.sweep.apart, true) {
+            let what = format!(
+                "a client of @imqueue/core before version 3 has been here: when it leaves the fleet it deletes the queues it \
+                 consumes ({}{} is one if it does), with what is in them; update it",
+                reader.session.key_prefix(),
+                self.spec.list.queue().as_str()
+            );
+            cx.event(Event::Warning(Warning::Risky { broker: reader.session.endpoint().clone(), what }.into()));
+            // What is in hand gets a name that it leaves alone.
+            self.prolong_at(at, hand, cx);
+        }
+    }
+}
+
+pub(super) fn raw(words: &[&str]) -> Command {
+    Command::Raw(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+}

@@ -1,0 +1,320 @@
+//! Where messages of a key go: to one broker for as long as it may come back soon, then to the next, and back when it has
+//! been there for a while.
+//!
+//! Every broker that has ever answered is a home of keys, those that a rendezvous hash gives it. One that cannot take
+//! messages keeps its keys for [`Timing::rehome_after`](crate::config::Timing::rehome_after), and longer while nobody else
+//! could have them.
+
+use alloc::vec::Vec;
+
+use crate::config::Placement;
+use crate::effect::{Cx, Timer};
+use crate::id::{BrokerId, Table};
+use crate::mutant::Mutant;
+use crate::name::{fnv1a, weigh};
+use crate::router::Router;
+use crate::timers::TimerSlot;
+
+/// The brokers that keys are spread over.
+#[derive(Debug, Default)]
+pub(super) struct Homes {
+    /// Those that have keys, whether they can take messages or not.
+    spread: Router,
+    brokers: Table<BrokerId, Home>,
+    /// How many brokers are in each state.
+    counts: [u32; State::COUNT],
+    news: News,
+}
+
+#[derive(Debug)]
+struct Home {
+    state: State,
+    /// The broker's share in rendezvous hashing.
+    seed: u64,
+    /// The hash of the address at which it joined or was last ready.
+    address: u64,
+    timer: Option<TimerSlot>,
+}
+
+/// What became different for keys, for whoever holds messages back.
+#[derive(Debug, Default)]
+pub(crate) struct News {
+    /// Brokers that have keys from now on, or again.
+    pub(crate) joined: Vec<BrokerId>,
+    /// Brokers whose keys went to others, with the seeds that had brought them there.
+    pub(crate) left: Vec<(BrokerId, u64)>,
+    /// Some keys can be sent that could not.
+    pub(crate) opened: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// A member that has not answered yet, nor failed to.
+    Untried,
+    /// It has no keys: it has never answered, or is on standby.
+    Unknown,
+    /// The first that answered, while others are yet to: where keys belong shows when they have.
+    First,
+    /// It has keys and takes their messages.
+    Open,
+    /// It has keys, and may be back soon.
+    Away,
+    /// It has keys, and nobody else could take them.
+    Late,
+    /// Its keys have gone to others.
+    Out,
+    /// … and it is back, if it stays.
+    Returning,
+}
+
+impl State {
+    const COUNT: usize = Self::Returning as usize + 1;
+
+    fn has_keys(self) -> bool {
+        matches!(self, Self::Open | Self::Away | Self::Late)
+    }
+}
+
+impl Homes {
+    /// A new member. Where a key's broker is fixed it has keys at once, by its address.
+    pub(super) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
+        let strict = cx.config.placement == Placement::Strict;
+        let state = if strict { State::Late } else { State::Untried };
+        let address = fnv1a(address.as_bytes());
+        self.brokers.insert(broker, Home { state, seed: address, address, timer: None });
+        self.count(state, 1);
+        if strict {
+            self.spread.add(broker);
+        }
+    }
+
+    /// A member is ready at `address`. If a different store answers there and the previous address has just become a
+    /// member of its own, the keys go on waiting for that member until their original deadline.
+    pub(super) fn on_address(&mut self, broker: BrokerId, address: &str, store: &str, cx: &mut Cx<'_>) {
+        let Some(home) = self.brokers.get_mut(broker) else { return };
+        let previous = core::mem::replace(&mut home.address, fnv1a(address.as_bytes()));
+        let seed = home.seed;
+        if home.state != State::Away || home.address == previous || seed == fnv1a(store.as_bytes()) {
+            return;
+        }
+        let Some((slot, deadline)) = home.timer.and_then(|slot| Some((slot, cx.timers.deadline(slot)?))) else {
+            return;
+        };
+        let found = self.brokers.iter_mut().find(|(_, home)| home.state == State::Untried && home.address == previous);
+        let Some((successor, home)) = found else { return };
+        // The two swap states, so the counts stay correct and no key moves.
+        (home.state, home.seed) = (State::Away, seed);
+        let timer = *home.timer.get_or_insert_with(|| cx.timers.register(Timer::Home(successor)));
+        cx.timers.arm(timer, deadline);
+        cx.timers.disarm(slot);
+        self.spread.remove(broker);
+        self.spread.add(successor);
+        if let Some(home) = self.brokers.get_mut(broker) {
+            home.state = State::Untried;
+        }
+    }
+
+    /// It answers, and this is its data set, which has the same keys wherever it is reached.
+    pub(super) fn name(&mut self, broker: BrokerId, store: &str, cx: &Cx<'_>) {
+        let Some(home) = self.brokers.get_mut(broker).filter(|_| cx.config.placement != Placement::Strict) else {
+            return;
+        };
+        let before = core::mem::replace(&mut home.seed, fnv1a(store.as_bytes()));
+        if home.seed != before && home.state.has_keys() {
+            self.news.left.push((broker, before));
+            self.news.joined.push(broker);
+            self.news.opened = true;
+        }
+    }
+
+    /// Whether it can take messages of its keys now.
+    pub(super) fn set_able(&mut self, broker: BrokerId, able: bool, cx: &mut Cx<'_>) {
+        let Some(home) = self.brokers.get(broker) else { return };
+        let wait = cx.config.timing.rehome_after;
+        let strict = cx.config.placement == Placement::Strict;
+        let alone = self.of(State::Open) == 0;
+        let (state, after) = match (home.state, able) {
+            (State::Untried | State::Unknown, true) => {
+                let others = self.of(State::Untried) - u32::from(home.state == State::Untried);
+                let is_first = others > 0 && self.spread.is_empty();
+                if is_first { (State::First, Some(cx.config.timing.connect)) } else { (State::Open, None) }
+            }
+            (State::Away | State::Late, true) => (State::Open, None),
+            (State::Out, true) if alone => (State::Open, None),
+            (State::Out, true) => (State::Returning, Some(wait)),
+            (State::First, false) => (State::Unknown, None),
+            (State::Open, false) if strict => (State::Late, None),
+            (State::Open, false) if cx.mutant(Mutant::KeysLeaveAtOnce) => (State::Late, None),
+            (State::Open, false) => (State::Away, Some(wait)),
+            (State::Returning, false) => (State::Out, None),
+            _ => return,
+        };
+        self.enter(broker, state);
+        let Some(home) = self.brokers.get_mut(broker) else { return };
+        match (after, home.timer) {
+            (Some(after), slot) => {
+                let slot = slot.unwrap_or_else(|| cx.timers.register(Timer::Home(broker)));
+                home.timer = Some(slot);
+                cx.timers.arm(slot, cx.now.mono + after);
+            }
+            (None, Some(slot)) => {
+                cx.timers.disarm(slot);
+            }
+            (None, None) => {}
+        }
+        self.settle(cx);
+    }
+
+    /// Takes a broker's keys away at once: the broker in use with the same store id has exactly the same keys.
+    pub(super) fn exclude(&mut self, broker: BrokerId, cx: &Cx<'_>) {
+        self.enter(broker, State::Unknown);
+        self.settle(cx);
+    }
+
+    /// It could not be reached, or has left before it ever answered: nobody waits to hear which keys it has.
+    pub(super) fn on_failed(&mut self, broker: BrokerId, cx: &Cx<'_>) {
+        if self.brokers.get(broker).is_some_and(|home| home.state == State::Untried) {
+            self.enter(broker, State::Unknown);
+            self.settle(cx);
+        }
+    }
+
+    pub(super) fn on_timer(&mut self, broker: BrokerId, cx: &Cx<'_>) {
+        let state = match self.brokers.get(broker).map(|home| home.state) {
+            Some(State::Away) => State::Late,
+            Some(State::First | State::Returning) => State::Open,
+            _ => return,
+        };
+        self.enter(broker, state);
+        self.settle(cx);
+    }
+
+    pub(super) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        let Some(home) = self.brokers.get(broker) else { return };
+        let (state, slot) = (home.state, home.timer);
+        if state.has_keys() {
+            self.enter(broker, State::Out);
+        }
+        if let Some(home) = self.brokers.remove(broker) {
+            self.count(home.state, -1);
+        }
+        if let Some(slot) = slot {
+            cx.timers.remove(slot);
+        }
+        self.settle(cx);
+    }
+
+    /// The broker that has this key, if it can take a message now.
+    pub(super) fn pick(&self, key: u64) -> Option<BrokerId> {
+        self.home(key).filter(|home| self.is_open(*home))
+    }
+
+    /// The broker that has this key.
+    pub(super) fn home(&self, key: u64) -> Option<BrokerId> {
+        self.spread.pick_highest(|broker| self.weight(broker, key))
+    }
+
+    /// Whether its keys wait for it, and will go to others before long.
+    pub(super) fn is_away(&self, broker: BrokerId) -> bool {
+        self.brokers.get(broker).is_some_and(|home| home.state == State::Away)
+    }
+
+    /// How many brokers have keys.
+    pub(super) fn len(&self) -> usize {
+        self.spread.len()
+    }
+
+    /// Whether a key that had its home there has it elsewhere since these changes.
+    pub(super) fn has_moved(&self, key: u64, from: BrokerId, news: &News) -> bool {
+        // As much weight has another way to the same data.
+        let beats = |broker: &BrokerId| *broker != from && self.weight(*broker, key) >= self.weight(from, key);
+        news.left.iter().any(|(broker, _)| *broker == from) || news.joined.iter().any(beats)
+    }
+
+    /// Whether this key had its home there before its keys went to others.
+    pub(super) fn was_home(&self, key: u64, (_, seed): (BrokerId, u64)) -> bool {
+        self.home(key).is_none_or(|best| weigh(seed, key) > self.weight(best, key))
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        self.news.opened || !self.news.joined.is_empty() || !self.news.left.is_empty()
+    }
+
+    pub(super) fn take_news(&mut self) -> Option<News> {
+        self.has_news().then(|| core::mem::take(&mut self.news))
+    }
+
+    fn weight(&self, broker: BrokerId, key: u64) -> u64 {
+        self.brokers.get(broker).map_or(0, |home| weigh(home.seed, key))
+    }
+
+    fn is_open(&self, broker: BrokerId) -> bool {
+        self.brokers.get(broker).is_some_and(|home| home.state == State::Open)
+    }
+
+    /// What follows for others when one has changed.
+    fn settle(&mut self, cx: &Cx<'_>) {
+        if self.of(State::First) > 0 && (self.of(State::Untried) == 0 || self.of(State::Open) > 0) {
+            self.enter_all(State::First, State::Open);
+        }
+        if self.of(State::Late) > 0 && self.of(State::Open) > 0 && cx.config.placement != Placement::Strict {
+            self.enter_all(State::Late, State::Out);
+        }
+    }
+
+    fn enter_all(&mut self, from: State, to: State) {
+        let all: Vec<BrokerId> =
+            self.brokers.iter().filter(|(_, home)| home.state == from).map(|(broker, _)| broker).collect();
+        all.into_iter().for_each(|broker| self.enter(broker, to));
+    }
+
+    fn enter(&mut self, broker: BrokerId, state: State) {
+        let Some(home) = self.brokers.get_mut(broker) else { return };
+        let before = core::mem::replace(&mut home.state, state);
+        let seed = home.seed;
+        self.count(before, -1);
+        self.count(state, 1);
+        self.news.opened |= state == State::Open;
+        match (before.has_keys(), state.has_keys()) {
+            (false, true) => {
+                self.spread.add(broker);
+                self.news.joined.push(broker);
+            }
+            (true, false) => {
+                self.spread.remove(broker);
+                self.news.left.push((broker, seed));
+                // Its keys may have an open home now.
+                self.news.opened = true;
+            }
+            _ => {}
+        }
+    }
+
+    fn of(&self, state: State) -> u32 {
+        self.counts.get(state as usize).copied().unwrap_or(0)
+    }
+
+    fn count(&mut self, state: State, by: i32) {
+        if let Some(count) = self.counts.get_mut(state as usize) {
+            *count = count.saturating_add_signed(by);
+        }
+    }
+
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn owns_timer(&self, broker: BrokerId, slot: TimerSlot) -> bool {
+        self.brokers.get(broker).is_some_and(|home| home.timer == Some(slot))
+    }
+
+    /// Compares who has keys, and who is open, with what is known of each broker.
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn audit(&self, able: impl Fn(BrokerId) -> bool) -> Result<(), alloc::string::String> {
+        let with_keys = self.brokers.iter().filter(|(_, home)| home.state.has_keys()).count();
+        crate::audit::same("rotation", "brokers that have keys", self.spread.len(), with_keys)?;
+        for (broker, home) in self.brokers.iter() {
+            let fits = home.state != State::Open || able(broker);
+            crate::audit::holds("rotation", fits, || alloc::format!("{broker:?} takes keys, and cannot"))?;
+        }
+        let open = self.brokers.iter().filter(|(_, home)| home.state == State::Open).count();
+        crate::audit::same("rotation", "brokers that take keys", self.of(State::Open) as usize, open)
+    }
+}

@@ -1,0 +1,525 @@
+//! Sending: from an accepted operation to "stored", across brokers that come, go, fill up and die.
+//!
+//! An operation waits in one queue until the engine's flush finds it a broker. A broker that has not been told of the
+//! topic yet is told first, and says how many partitions the topic has there: until then it is parked. What comes back
+//! unsent, or refused by a broker that cannot take it now, waits before everything new, in the order in which it was
+//! accepted; what may have been stored is placed again or reported, as its policy says.
+
+#![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
+
+#[cfg(any(test, feature = "mutants"))]
+mod audit;
+mod keyed;
+mod outcome;
+mod pushed;
+mod reclaim;
+mod registration;
+mod topics;
+mod trim;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::format;
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use self::keyed::{Lines, Turn};
+use self::reclaim::Reclaim;
+use self::registration::{PARKED, Registration, Standing};
+use crate::command::{Add, Arg, By, Command, Eval, Extra};
+use crate::config::{Endpoint, Limits};
+use crate::effect::{Cx, Effect, Route, Timer};
+use crate::id::{BrokerId, OpId, Slab, Table, TopicId};
+use crate::key::{self, Key};
+use crate::list::ListSpec;
+use crate::mutant::Mutant;
+use crate::name::{MessageId, fnv1a};
+use crate::op::{Call, Op, OpError, Reject, Rejected, Send, Stale};
+use crate::output::Event;
+use crate::rng::{Purpose, Rng, Seed};
+use crate::script::Script;
+use crate::send::{NotSent, Policy, Refused};
+use crate::time::{Mono, Wall};
+use crate::timers::{TimerSlot, Timers};
+use crate::topic::partitions::Count;
+use crate::topic::registry::Registry;
+use crate::topic::retention::Ruling;
+use crate::topic::{Attributes, Expires, Message, TopicSpec, When, expires};
+
+/// Accepted operations, from submit to done.
+#[derive(Debug)]
+pub(crate) struct Producer {
+    ops: Slab<OpId, Pending>,
+    /// What must be placed again, by its place among all: however they come back, they go in their old order. Before
+    /// `backlog`.
+    again: BTreeMap<u64, OpId>,
+    backlog: VecDeque<OpId>,
+    lines: Lines,
+    /// How many messages have been accepted.
+    accepted: u64,
+    /// How many of those in the queues and lines still wait; the others were cancelled or have given up.
+    waiting: usize,
+    waiting_bytes: u64,
+    /// Deadlines of those that a flush found no broker for.
+    deadlines: BTreeSet<(Mono, OpId)>,
+    timer: TimerSlot,
+    topics: Slab<TopicId, Topic>,
+    /// By the first of its streams: a topic and a channel may have one name.
+    by_key: BTreeMap<Key, TopicId>,
+    /// The topic of the last submit: most processes send to few topics.
+    last: Option<(Arc<TopicSpec>, TopicId)>,
+    /// When there are so many topics, those that are idle are forgotten.
+    most_topics: usize,
+    brokers: Table<BrokerId, Contact>,
+    registry: Registry,
+    ids: Rng,
+    stopping: bool,
+}
+
+#[derive(Debug)]
+struct Topic {
+    spec: Arc<TopicSpec>,
+    /// What this process knows of the number of partitions: what the application states, or what a broker has heard of.
+    count: Count,
+    /// What is known of what is kept of its messages.
+    retention: Ruling,
+    /// The partition streams of the broker that has most.
+    keys: Vec<Key>,
+}
+
+/// What this process has told one broker since it was last contacted.
+#[derive(Debug)]
+struct Contact {
+    at: Endpoint,
+    /// Most topics of a process with many go to few brokers.
+    registered: BTreeMap<TopicId, Registration>,
+    /// The same for all list queues together.
+    queues: Registration,
+    /// As many messages as may wait for its word on one of them.
+    crowded: bool,
+    next_partition: u32,
+    reclaim: Reclaim,
+}
+
+#[derive(Debug)]
+enum Pending {
+    Send(Sending),
+    Call(BrokerId),
+}
+
+#[derive(Debug)]
+struct Sending {
+    to: To,
+    /// Where it is, or waits for the broker's word.
+    broker: Option<BrokerId>,
+    /// Counts up from message to message.
+    place: u64,
+    turn: Turn,
+    partition: u32,
+    id: MessageId,
+    body: Bytes,
+    extra: Option<Arc<Extra>>,
+    key_hash: Option<u64>,
+    /// Not to be delivered before.
+    due: Option<Due>,
+    bytes: u64,
+    policy: Policy,
+    deadline: Mono,
+    /// From then on it is of no use to anybody.
+    expires: Mono,
+    /// It was sent once and its answer never came: it may be stored already.
+    ambiguous: Option<Box<Endpoint>>,
+    /// What the last broker said that refused it for reasons of its own.
+    refused: Option<Box<Refused>>,
+    queued: bool,
+}
+
+/// Where a message goes.
+#[derive(Clone, Debug)]
+enum To {
+    Topic(TopicId),
+    /// To a list queue.
+    List(Arc<ListSpec>),
+}
+
+/// When a message that is to wait is due.
+#[derive(Clone, Copy, Debug)]
+enum Due {
+    /// On this process's clock: however long the message waits for a broker, it waits that much less there.
+    After(Mono),
+    /// This many milliseconds after the broker stores the message. Deducting each message's own wait for the broker
+    /// would reorder messages that have the same delay.
+    AfterStoring(i64),
+    /// On its broker's clock.
+    At(Wall),
+}
+
+impl Producer {
+    /// `single`: of each key one message at a time is under way.
+    pub(crate) fn new(seed: Seed, single: bool, timers: &mut Timers<Timer>) -> Self {
+        Self {
+            ops: Slab::new(),
+            again: BTreeMap::new(),
+            backlog: VecDeque::new(),
+            lines: Lines::new(single),
+            accepted: 0,
+            waiting: 0,
+            waiting_bytes: 0,
+            deadlines: BTreeSet::new(),
+            timer: timers.register(Timer::Backlog),
+            topics: Slab::new(),
+            by_key: BTreeMap::new(),
+            last: None,
+            most_topics: topics::KEPT,
+            brokers: Table::default(),
+            registry: Registry::default(),
+            ids: Rng::new(seed, Purpose::MessageIds),
+            stopping: false,
+        }
+    }
+
+    /// Accepts a send into the queue.
+    pub(crate) fn submit_send(&mut self, send: Send, cx: &mut Cx<'_>) -> Result<OpId, Rejected<Op>> {
+        if let Err(why) = self.admit(&send, &cx.config.limits) {
+            return Err(Rejected { why, given: Op::Send(send) });
+        }
+        let Send { topic, message, policy, wait } = send;
+        let bytes = message.len() as u64;
+        let Message { mut body, attributes } = message;
+        if cx.mutant(Mutant::BodyShort) {
+            body.truncate(body.len().saturating_sub(1));
+        }
+        let mut deadline = cx.now.mono + wait.unwrap_or(cx.config.timing.send_init);
+        let mut expires = Mono::NEVER;
+        let (mut id, mut extra, mut key_hash, mut due) = (None, None, None, None);
+        if let Some(attributes) = attributes {
+            if let (Some(Expires::After(after)), When::Now) = (attributes.expires, attributes.when) {
+                expires = cx.now.mono + after;
+                deadline = deadline.min(expires);
+            }
+            (id, due) = (attributes.id, Due::of(attributes.when, attributes.key.is_some(), cx.now.mono));
+            key_hash = attributes.key.as_deref().map(fnv1a);
+            extra = extra_fields(*attributes);
+        }
+        let sending = Sending {
+            to: To::Topic(self.topic_id(topic, cx.now.mono)),
+            broker: None,
+            place: self.accepted,
+            turn: Turn::Next,
+            partition: 0,
+            id: id.unwrap_or_else(|| self.new_id(cx)),
+            body,
+            extra,
+            key_hash,
+            due,
+            bytes,
+            policy,
+            deadline,
+            expires,
+            ambiguous: None,
+            refused: None,
+            queued: true,
+        };
+        Ok(self.accept(sending, cx))
+    }
+
+    fn new_id(&mut self, cx: &Cx<'_>) -> MessageId {
+        let mut random = [0; 10];
+        self.ids.fill(&mut random);
+        MessageId::new(cx.now.wall, random)
+    }
+
+    /// Puts a message at the end of the queue.
+    fn accept(&mut self, sending: Sending, cx: &mut Cx<'_>) -> OpId {
+        self.accepted += 1;
+        self.waiting += 1;
+        self.waiting_bytes += sending.bytes;
+        let op = self.ops.insert(Pending::Send(sending));
+        self.drop_finished();
+        self.backlog.push_back(op);
+        cx.stats.ops += 1;
+        op
+    }
+
+    /// Accepts a call and sends it.
+    pub(crate) fn submit_call(&mut self, call: Box<Call>, cx: &mut Cx<'_>) -> Result<OpId, Rejected<Op>> {
+        if self.stopping {
+            return Err(Rejected { why: Reject::Stopping, given: Op::Call(call) });
+        }
+        let op = self.ops.insert(Pending::Call(call.broker));
+        cx.stats.ops += 1;
+        cx.effect(Effect::Command { broker: call.broker, command: call.command, route: Route::Op(op) });
+        Ok(op)
+    }
+
+    /// Resolves an operation at once: as not sent if it still waits, else as ambiguous; its answer is ignored.
+    pub(crate) fn cancel(&mut self, op: OpId, cx: &mut Cx<'_>) -> Result<(), Stale> {
+        let error = match self.ops.get(op).ok_or(Stale)? {
+            Pending::Send(Sending { queued: true, ambiguous: None, .. }) => OpError::NotSent(NotSent::Cancelled),
+            Pending::Send(Sending { ambiguous: Some(at), .. }) => OpError::Ambiguous((**at).clone()),
+            Pending::Send(Sending { broker: Some(broker), .. }) | Pending::Call(broker) => {
+                self.at(*broker).map_or(OpError::NotSent(NotSent::Cancelled), OpError::Ambiguous)
+            }
+            Pending::Send(Sending { broker: None, .. }) => OpError::NotSent(NotSent::Cancelled),
+        };
+        let error = if cx.mutant(Mutant::CancelNotSent) { OpError::NotSent(NotSent::Cancelled) } else { error };
+        if cx.mutant(Mutant::CancelKeepsOp) {
+            cx.event(Event::Done { op, result: Err(error) });
+            return Ok(());
+        }
+        self.finish(op, Err(error), cx);
+        Ok(())
+    }
+
+    /// The next operation that wants a broker, with the hash of its key.
+    pub(crate) fn next_waiting(&mut self) -> Option<(OpId, Option<u64>)> {
+        loop {
+            let op = *self.again.values().next().or_else(|| self.backlog.front())?;
+            match self.ops.get(op) {
+                Some(Pending::Send(sending)) if self.waits_for_key(sending) => self.hold(op),
+                Some(Pending::Send(sending)) => return Some((op, sending.key_hash)),
+                // Cancelled while it waited.
+                _ => self.pop_waiting(),
+            }
+        }
+    }
+
+    /// Takes the operation that [`next_waiting`](Self::next_waiting) named, and returns the command for this broker; or parks
+    /// it until the broker has said how many partitions its topic has.
+    pub(crate) fn place(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<Command> {
+        self.pop_waiting();
+        let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return None };
+        if !cx.mutant(Mutant::DeadlineSurvivesPlacement) {
+            self.deadlines.remove(&(sending.deadline, op));
+        }
+        let topic = if let To::Topic(topic) = sending.to { topic } else { TopicId::QUEUES };
+        self.set_out(op, broker);
+        if let Some(standing) = self.register(topic, broker, cx) {
+            return self.send_or_refuse(op, broker, standing, cx);
+        }
+        match self.registration(topic, broker) {
+            Some(registration) => {
+                registration.parked.push(op);
+                if registration.parked.len() >= PARKED {
+                    // The rest is for others, until it has answered.
+                    self.set_crowded(broker, true, cx);
+                }
+            }
+            None => self.place_again(op, cx),
+        }
+        None
+    }
+
+    fn send_or_refuse(&mut self, op: OpId, broker: BrokerId, standing: Standing, cx: &mut Cx<'_>) -> Option<Command> {
+        match standing {
+            Standing::Partitions(count) => self.send(op, broker, count, cx),
+            Standing::Differs(theirs) => {
+                let Some(Pending::Send(Sending { to: To::Topic(topic), ambiguous, .. })) = self.ops.get(op) else {
+                    return None;
+                };
+                let (topic, doubt) = (*topic, ambiguous.clone());
+                let differ = self.differ(topic, broker, theirs).map(|differ| OpError::Partitions(differ.into()));
+                let error = doubt.map(|at| OpError::Ambiguous(*at)).or(differ);
+                self.finish(op, Err(error.unwrap_or(OpError::NotSent(NotSent::NotReady))), cx);
+                None
+            }
+        }
+    }
+
+    fn send(&mut self, op: OpId, broker: BrokerId, count: u32, cx: &mut Cx<'_>) -> Option<Command> {
+        let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return None };
+        // On its way from now on.
+        sending.queued = false;
+        self.waiting -= 1;
+        self.waiting_bytes = self.waiting_bytes.saturating_sub(sending.bytes);
+        let To::Topic(topic) = sending.to else { return pushed::command(sending, cx) };
+        let topic = self.topics.get(topic)?;
+        let count = u64::from(count).clamp(1, topic.keys.len() as u64);
+        sending.partition = match (sending.key_hash, self.brokers.get_mut(broker)) {
+            (Some(hash), _) => u32::try_from(hash % count).unwrap_or(0),
+            (None, Some(contact)) => {
+                contact.next_partition = contact.next_partition.wrapping_add(1);
+                u32::try_from(u64::from(contact.next_partition) % count).unwrap_or(0)
+            }
+            (None, None) => 0,
+        };
+        let partition = sending.partition;
+        let key = topic.keys.get(partition as usize).cloned()?;
+        Some(match sending.due {
+            Some(due) if !cx.mutant(Mutant::ScheduledAtOnce) => {
+                Command::Eval(schedule(topic.spec.name(), sending, due, cx.now.mono).into(), By::Sha1)
+            }
+            _ => {
+                let (body, extra) = (sending.body.clone(), sending.extra.clone());
+                let keep = topic.spec.keeps().filter(|_| !cx.mutant(Mutant::ChannelUncapped));
+                Command::Add(Add { key, body, id: sending.id.0, extra, keep })
+            }
+        })
+    }
+
+    /// A message has gone out: now and then what lies before it is trimmed.
+    pub(crate) fn on_gone_out(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) {
+        if let Some(Pending::Send(Sending { to: To::Topic(topic), partition, .. })) = self.ops.get(op)
+            && self.topics.get(*topic).is_some_and(|topic| topic.spec.keeps().is_none())
+        {
+            self.note_placed(*topic, broker, *partition, cx);
+        }
+    }
+
+    /// Nobody can take the waiting operations: their deadlines count.
+    pub(crate) fn wait(&mut self, cx: &mut Cx<'_>) {
+        // It grows at its end, so what lies before a known one is known.
+        for op in self.backlog.iter().rev() {
+            if let Some(Pending::Send(sending)) = self.ops.get(*op)
+                && !self.deadlines.insert((sending.deadline, *op))
+            {
+                break;
+            }
+        }
+        if let Some((at, _)) = self.deadlines.first()
+            && !cx.mutant(Mutant::DeadlineUnarmed)
+        {
+            cx.timers.arm(self.timer, *at);
+        }
+    }
+
+    pub(crate) fn on_deadline(&mut self, cx: &mut Cx<'_>) {
+        let early = Duration::from_secs(u64::from(cx.mutant(Mutant::DeadlineEarly)));
+        while let Some((at, op)) = self.deadlines.first().copied() {
+            if at > cx.now.mono + early {
+                if !cx.mutant(Mutant::DeadlineUnarmed) {
+                    cx.timers.arm(self.timer, at);
+                }
+                return;
+            }
+            // Whatever becomes of the operation: this comes to an end.
+            self.deadlines.pop_first();
+            self.give_up(op, NotSent::NoBroker, cx);
+        }
+        cx.timers.disarm(self.timer);
+    }
+
+    /// No new operations; what waits is given up, what is in flight may finish.
+    pub(crate) fn stop(&mut self, cx: &mut Cx<'_>) {
+        self.stopping = true;
+        self.dissolve_lines();
+        while let Some((op, _)) = self.next_waiting() {
+            self.give_up(op, NotSent::Stopping, cx);
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.ops.is_empty()
+    }
+
+    /// The grace is over: everything still open resolves now.
+    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
+        let open: Vec<OpId> = self.ops.keys().collect();
+        for op in open {
+            self.give_up(op, NotSent::Stopping, cx);
+        }
+    }
+
+    // ---- inside ----
+
+    fn admit(&self, send: &Send, limits: &Limits) -> Result<(), Reject> {
+        let message = &send.message;
+        if let Some(attributes) = &message.attributes {
+            if attributes.headers.len() > limits.headers as usize {
+                return Err(Reject::TooManyHeaders(limits.headers));
+            }
+            if send.topic.keeps().is_some() && (attributes.when != When::Now || attributes.expires.is_some()) {
+                return Err(Reject::TimedBroadcast);
+            }
+            if attributes.headers.iter().any(|(name, _)| name.is_empty()) {
+                return Err(Reject::EmptyHeaderName);
+            }
+        }
+        self.admit_body(message.body.len(), message.len(), limits)
+    }
+
+    /// `len`: with whatever goes with the body.
+    fn admit_body(&self, body: usize, len: usize, limits: &Limits) -> Result<(), Reject> {
+        if self.stopping {
+            return Err(Reject::Stopping);
+        }
+        if body > limits.body_bytes as usize {
+            return Err(Reject::BodyTooLarge(limits.body_bytes));
+        }
+        let bytes = self.waiting_bytes + len as u64;
+        if self.waiting >= limits.backlog_ops as usize || (bytes > limits.backlog_bytes && self.waiting > 0) {
+            return Err(Reject::BacklogFull);
+        }
+        Ok(())
+    }
+
+    /// Keeps those who finished while they waited from piling up behind one that waits for long.
+    fn drop_finished(&mut self) {
+        if self.again.len() + self.backlog.len() > 2 * self.waiting + 64 {
+            let ops = &self.ops;
+            self.again.retain(|_, op| ops.contains(*op));
+            self.backlog.retain(|op| ops.contains(*op));
+        }
+    }
+
+    fn pop_waiting(&mut self) {
+        if self.again.pop_first().is_none() {
+            self.backlog.pop_front();
+        }
+    }
+}
+
+impl Due {
+    fn of(when: When, ordered: bool, now: Mono) -> Option<Self> {
+        match when {
+            When::Now => None,
+            When::After(delay) if ordered => Some(Self::AfterStoring(delay_ms(delay))),
+            When::After(delay) => Some(Self::After(now + delay)),
+            When::At(wall) => Some(Self::At(wall)),
+        }
+    }
+
+    /// As scripts take it: how long from now on, or a time with an `@` before it.
+    fn to_arg(self, now: Mono) -> Arg {
+        match self {
+            Self::At(wall) => Arg::Text(format!("@{}", wall.0.clamp(0, LATEST_MS)).into()),
+            Self::After(at) => Arg::Int(delay_ms(at.since(now))),
+            Self::AfterStoring(ms) => Arg::Int(ms),
+        }
+    }
+}
+
+fn delay_ms(delay: Duration) -> i64 {
+    i64::try_from(delay.as_millis()).unwrap_or(LATEST_MS).min(LATEST_MS)
+}
+
+/// The fields of an entry that most do not have.
+fn extra_fields(Attributes { key, headers, expires, .. }: Attributes) -> Option<Arc<Extra>> {
+    if key.is_none() && headers.is_empty() && expires.is_none() {
+        return None;
+    }
+    let headers = headers.into_iter().map(|(name, value)| (format!("h:{name}").into(), value));
+    let expires = expires.map(|expires| (expires::FIELD.into(), expires.to_field()));
+    Some(Arc::new(Extra { key, headers: headers.chain(expires).collect() }))
+}
+
+/// The command that puts a message into its topic's bucket on a broker.
+fn schedule(topic: &str, sending: &Sending, due: Due, now: Mono) -> Eval {
+    let bucket = key::delay_bucket(topic, sending.partition);
+    let id: Arc<str> = sending.id.to_string().into();
+    let mut args = alloc::vec![sending.partition.into(), Arg::Text(id.clone()), due.to_arg(now)];
+    args.extend(["payload".into(), Arg::Bytes(sending.body.clone()), "id".into(), Arg::Text(id)]);
+    if let Some(extra) = &sending.extra {
+        args.extend(extra.key.iter().flat_map(|key| ["key".into(), Arg::Bytes(key.clone())]));
+        let headers = extra.headers.iter();
+        args.extend(headers.flat_map(|(name, value)| [Arg::Bytes(name.clone()), Arg::Bytes(value.clone())]));
+    }
+    Eval { script: Script::Schedule, keys: alloc::vec![bucket.items, bucket.bodies, bucket.index], args }
+}
+
+/// The latest time a message may be scheduled for: above it the numbers of scripts are not exact.
+const LATEST_MS: i64 = 1 << 50;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::call::envelope::Envelope;
-pub use crate::driver::correlation::check as correlation;
-use crate::driver::list::envelope as list;
+use crate::driver::client::list::envelope as list;
+pub use crate::driver::testing::correlation::check as correlation;
 pub use crate::engine::property::check as engine;
 use crate::time::Wall;
 

@@ -12,7 +12,7 @@ use std::net::UdpSocket;
 use super::client::Client;
 use super::net::{DialError, Net};
 use super::sockets::{Announcements, BindError};
-use super::turn::Driver;
+use super::task::turn::Driver;
 use crate::config::{Config, ConfigError};
 use crate::engine::Incarnation;
 use crate::options::Options;

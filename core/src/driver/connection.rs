@@ -7,8 +7,8 @@ use std::io::{self, Read, Write};
 
 use bytes::BufMut;
 
-use super::lane::{Next, Traffic};
 use super::net;
+use super::task::lane::{Next, Traffic};
 use crate::command::Command;
 use crate::engine::Engine;
 use crate::id::ConnId;

@@ -7,7 +7,7 @@ use core::mem;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::broadcast::Heard;
+use super::client::broadcast::Heard;
 use super::client::{BrokerInfo, CloseReport, Inspection};
 use super::inbox::{Inbox, Ticket, refresh, wake};
 use crate::call::{Answer, Ask, CallError, Serve};

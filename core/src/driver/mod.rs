@@ -5,48 +5,23 @@
 
 mod admin;
 mod alarm;
-mod broadcast;
 pub mod client;
-#[cfg(feature = "conformance")]
-pub mod conformance;
 mod connect;
 mod connection;
-#[cfg(all(any(test, fuzzing), feature = "lists", not(loom)))]
-pub(crate) mod correlation;
 mod diagnostics;
-mod dialler;
 mod env;
-#[cfg(all(any(test, fuzzing), not(loom)))]
-#[cfg_attr(not(test), allow(dead_code, reason = "tests use more of it than fuzzers"))]
-mod fake;
-mod front;
-mod group;
 #[cfg_attr(not(test), allow(dead_code, reason = "not every handle uses all of it"))]
 mod inbox;
-mod job;
-mod lane;
-mod lanes;
-#[cfg(feature = "lists")]
-pub(crate) mod list;
 mod message;
 pub mod net;
-mod password;
-mod port;
 mod ready;
-mod resolver;
 pub mod resp;
-mod routes;
-mod run;
 mod secret_file;
-mod service;
 pub mod sockets;
+mod task;
+pub(crate) mod testing;
 #[cfg_attr(not(feature = "tls-no-provider"), path = "tls/absent.rs")]
 mod tls;
-mod topic;
-mod turn;
-#[cfg(feature = "serde")]
-mod typed;
-mod verdict;
 
 pub use admin::{
     Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
@@ -54,23 +29,25 @@ pub use admin::{
     Swept, Tail, TopicOnBroker, TopicReport,
 };
 pub use alarm::{Alarm, Timer};
-pub use broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
+pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
+pub use client::group::{Group, Subscription};
+pub use client::job::{Job, Receipt};
+#[cfg(feature = "lists")]
+pub use client::list::{List, Mail, Mails};
+pub use client::run::{Batch, Batches, Each, Run, Spawned, Stopper};
+pub use client::service::{Answering, IntoAnswer, Request, Service};
+pub use client::topic::Topic;
+#[cfg(feature = "serde")]
+pub use client::typed::Typed;
+pub use client::verdict::{IntoVerdict, Reject};
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};
 pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};
 pub use connection::Connection;
 pub use diagnostics::Diagnostics;
-pub use group::{Group, Subscription};
-pub use job::{Job, Receipt};
-#[cfg(feature = "lists")]
-pub use list::{List, Mail, Mails};
 pub use message::FleetEvent;
-pub use run::{Batch, Batches, Each, Run, Spawned, Stopper};
-pub use service::{Answering, IntoAnswer, Request, Service};
-pub use topic::Topic;
-pub use turn::{Driver, Setup};
-#[cfg(feature = "serde")]
-pub use typed::Typed;
-pub use verdict::{IntoVerdict, Reject};
+pub use task::turn::{Driver, Setup};
+#[cfg(feature = "conformance")]
+pub use testing::conformance;
 
 pub use crate::position::{Moment, Position};
 

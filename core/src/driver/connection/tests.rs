@@ -9,9 +9,9 @@ use std::io::{self, Read, Write};
 
 use super::Connection;
 use crate::config::Config;
-use crate::driver::fake::{Wire, World, answer};
-use crate::driver::lane::WINDOW;
 use crate::driver::net::{Net, Stream};
+use crate::driver::task::lane::WINDOW;
+use crate::driver::testing::fake::{Wire, World, answer};
 use crate::engine::{Engine, Incarnation};
 use crate::op::Send;
 use crate::output::{Event, Output, UnreadyReason};

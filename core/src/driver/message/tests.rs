@@ -8,7 +8,7 @@ use core::task::{Context, Poll};
 use super::{Events, FleetEvent, FleetView, Message, Queue, Watcher};
 use crate::config::Endpoint;
 use crate::driver::client::BrokerInfo;
-use crate::driver::fake::Wakes;
+use crate::driver::testing::fake::Wakes;
 use crate::id::{BrokerId, DeliveryId, Id, SubId};
 use crate::output::{Delivery, Warning};
 use crate::reply::EntriesBuilder;

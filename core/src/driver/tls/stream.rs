@@ -16,8 +16,8 @@ use rustls::ClientConnection;
 
 use super::connector::Session;
 use super::explain;
-use crate::driver::lane::READ;
 use crate::driver::net::{DialError, Stream};
+use crate::driver::task::lane::READ;
 
 pub(in crate::driver) struct TlsStream<S: Stream> {
     socket: S,

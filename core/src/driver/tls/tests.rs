@@ -21,8 +21,8 @@ use rustls::{ServerConfig, ServerConnection};
 use super::material::provider;
 use super::{Connector, TlsStream};
 use crate::command::Command;
-use crate::driver::lane::Traffic;
 use crate::driver::net::Stream;
+use crate::driver::task::lane::Traffic;
 use crate::tls::Tls;
 
 /// A socket with the server directly behind it.

@@ -1,0 +1,564 @@
+//! The driver's side that faces the application: who asked for what, who wants to hear what.
+
+mod closing;
+mod failures;
+mod receipts;
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::mem;
+use core::task::Waker;
+use core::time::Duration;
+
+use self::closing::Closing;
+use self::failures::Failures;
+use self::receipts::{Receipts, Target};
+use super::routes::Routes;
+use crate::call::Ask;
+use crate::driver::client::broadcast::Heard;
+use crate::driver::client::{BrokerInfo, Client, Inspection};
+use crate::driver::diagnostics::Reporter;
+use crate::driver::inbox::{Completions, Taken, Ticket};
+use crate::driver::message::{Completion, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
+use crate::driver::sockets::Gauge;
+use crate::engine::Engine;
+use crate::id::{CallId, DeliveryId, ListenerId, OpId, SubId};
+use crate::mutant::Mutant;
+use crate::op::{Listen, Op, Prefetch, Reject, Settled, Verdict};
+use crate::output::{Delivery, Event};
+use crate::sync::Arc;
+use crate::time::{Mono, Now};
+
+/// Tickets, queues and watchers. Dropped, it leaves nobody waiting.
+pub(super) struct Front {
+    inbox: Arc<Mailbox>,
+    fleet: Arc<FleetView>,
+    taken: Vec<Message>,
+    ops: Routes<OpId, Ticket>,
+    calls: Routes<CallId, Ticket>,
+    receipts: Receipts,
+    failures: Failures,
+    subscribers: Routes<SubId, Subscriber>,
+    listeners: Routes<ListenerId, Ears>,
+    /// When which ticket is to be answered.
+    timers: BTreeSet<(Mono, Ticket)>,
+    /// With more timers than this, those nobody waits for are looked for: a batch that was full early has left its own.
+    timers_kept: usize,
+    /// Subscribers with something to publish.
+    touched: Vec<SubId>,
+    watchers: Vec<Watcher>,
+    reporter: Reporter,
+    completions: Completions<Completion>,
+    fleet_changed: bool,
+    closing: Option<Closing>,
+    stopped: bool,
+    /// How often the driver was woken.
+    turns: u64,
+}
+
+struct Subscriber {
+    /// Names its source in diagnostics.
+    source: Arc<str>,
+    is_service: bool,
+    queue: Arc<Queue>,
+    deliveries: Vec<Delivery>,
+    overdue: Vec<DeliveryId>,
+    /// Nobody takes from the queue any more.
+    leaving: bool,
+    tickets: Vec<Ticket>,
+}
+
+/// Somebody who listens to a channel, or waits until that is certain.
+struct Ears {
+    heard: Arc<Heard>,
+    ticket: Option<Ticket>,
+}
+
+impl Front {
+    pub(crate) fn new(client: &Client, reporter: Reporter) -> Self {
+        Self {
+            inbox: Arc::clone(client.inbox()),
+            fleet: Arc::clone(client.view()),
+            taken: Vec::new(),
+            ops: Routes::new(),
+            calls: Routes::new(),
+            receipts: Receipts::new(),
+            failures: Failures::default(),
+            subscribers: Routes::new(),
+            listeners: Routes::new(),
+            timers: BTreeSet::new(),
+            timers_kept: 0,
+            touched: Vec::new(),
+            watchers: Vec::new(),
+            reporter,
+            completions: Completions::new(),
+            fleet_changed: true,
+            closing: None,
+            stopped: false,
+            turns: 0,
+        }
+    }
+
+    /// The driver was woken.
+    pub(super) fn begin_turn(&mut self) {
+        self.turns += 1;
+    }
+
+    /// Whether the engine has stopped.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.stopped
+    }
+
+    /// Takes the inbox whole; with none taken, `waker` is armed.
+    pub(crate) fn take(&mut self, waker: &Waker) -> Taken {
+        self.inbox.take(&mut self.taken, waker)
+    }
+
+    /// Tells the engine what was taken.
+    pub(super) fn obey(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>) {
+        let mut taken = mem::take(&mut self.taken);
+        for message in taken.drain(..) {
+            self.message(engine, now, socket, message);
+        }
+        self.taken = taken;
+    }
+
+    /// Nobody holds the client any more.
+    pub(crate) fn abandoned(&mut self, grace: Duration) {
+        self.close(grace, None);
+    }
+
+    fn message(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>, message: Message) {
+        match message {
+            Message::Submit { op, ticket } => self.submit(engine, now, op, ticket),
+            Message::Ask { ask, ticket } => self.ask(engine, now, *ask, ticket),
+            Message::Settle { delivery, verdict, ticket } => self.settle(engine, now, delivery, verdict, ticket),
+            Message::SettleAll(verdicts) => {
+                for (delivery, verdict) in verdicts {
+                    if let Verdict::Retry { reason, after: None } | Verdict::Reject { reason } = &verdict {
+                        self.handler_failed(engine, now.mono, delivery, reason);
+                    }
+                    self.settle(engine, now, delivery, verdict, None);
+                }
+            }
+            // Stale here means that the engine has given the delivery up meanwhile: its verdict will be stale, too.
+            Message::Started(deliveries) => {
+                for delivery in deliveries {
+                    let _ = engine.started(now, delivery);
+                }
+            }
+            Message::Subscribe { sub, prefetch, queue, ticket } => {
+                self.subscribe(engine, now, *sub, prefetch, queue, ticket)
+            }
+            // Stale means that the subscription has ended.
+            Message::Prefetch { sub, prefetch } => _ = engine.set_prefetch(now, sub, prefetch),
+            Message::Unconfirmed(ticket) => {
+                self.completions.push(ticket, Completion::Unconfirmed(engine.unconfirmed()))
+            }
+            Message::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
+            Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
+            Message::Unlisten(heard) => {
+                if let Some(listener) = heard.listener() {
+                    // Whoever waited for the beginning has gone as well.
+                    let ticket = self.listeners.remove(listener).and_then(|ears| ears.ticket);
+                    ticket.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Unsubscribed));
+                    // Stale here means that the engine has stopped.
+                    let _ = engine.unlisten(now, listener);
+                }
+            }
+            Message::Taken { listener, messages } => engine.taken(now, listener, messages),
+            Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
+            Message::Watch(watcher) => {
+                self.forget_watchers();
+                self.watchers.push(watcher);
+            }
+            Message::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
+            Message::Report(diagnostic) => self.reporter.report(&diagnostic),
+            Message::Stalls(ticket) => {
+                self.completions.push(ticket, Completion::Stalls(engine.stalls().cloned().collect()))
+            }
+            Message::Inspect(ticket) => {
+                let inspection = Inspection {
+                    fleet: fleet_of(engine),
+                    stats: engine.stats().clone(),
+                    socket: socket.map(Gauge::read),
+                    turns: self.turns,
+                    at: now.mono,
+                };
+                self.completions.push(ticket, Completion::Inspected(Box::new(inspection)));
+            }
+            Message::Close { grace, ticket } => self.close(grace, Some(ticket)),
+        }
+    }
+
+    fn submit(&mut self, engine: &mut Engine, now: Now, op: Op, ticket: Ticket) {
+        match engine.submit(now, op) {
+            Ok(id) => self.ops.insert(id, ticket),
+            Err(rejected) => self.refuse(ticket, rejected.why),
+        }
+    }
+
+    fn ask(&mut self, engine: &mut Engine, now: Now, ask: Ask, ticket: Ticket) {
+        match engine.ask(now, ask) {
+            Ok(id) => self.calls.insert(id, ticket),
+            Err(rejected) => self.refuse(ticket, rejected.why),
+        }
+    }
+
+    fn refuse(&mut self, ticket: Ticket, why: Reject) {
+        self.count_failed(1);
+        self.completions.push(ticket, Completion::Rejected(why));
+    }
+
+    fn settle(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        delivery: DeliveryId,
+        verdict: Verdict,
+        ticket: Option<Ticket>,
+    ) {
+        // Most receipts are dropped at once. Nobody to tell: it may share a command with others.
+        let Some(ticket) = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket)) else {
+            let _ = engine.settle(now, delivery, verdict, false);
+            return;
+        };
+        let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &verdict);
+        let waits = !self.receipts.is_stalled(target);
+        match engine.settle(now, delivery, verdict, waits) {
+            Ok(()) if waits => self.receipts.insert(delivery, target, ticket, now.mono + engine.response_timeout()),
+            Ok(()) => self.completions.push(ticket, Completion::Settled(Settled::unconfirmed())),
+            Err(_) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
+        }
+    }
+
+    fn handler_failed(&mut self, engine: &Engine, now: Mono, delivery: DeliveryId, reason: &Arc<str>) {
+        let subscriber = engine.origin(delivery).and_then(|(sub, _)| self.subscribers.get_mut(sub));
+        if let Some(diagnostic) = subscriber.and_then(|of| self.failures.note(&of.source, reason, now)) {
+            self.reporter.report(&diagnostic);
+        }
+    }
+
+    fn summarise_failures(&mut self) {
+        self.failures.summarise().for_each(|summary| self.reporter.report(&summary));
+    }
+
+    /// Lets deadlines pass. Called after the replies that have arrived were read.
+    pub(super) fn expire(&mut self, now: Mono) {
+        self.receipts.expire(now, &mut self.completions);
+        if self.failures.deadline().is_some_and(|at| at <= now) {
+            self.summarise_failures();
+        }
+    }
+
+    fn wake_at(&mut self, at: Mono, ticket: Ticket) {
+        if self.timers.len() > self.timers_kept {
+            self.timers.retain(|(_, ticket)| !self.inbox.free_abandoned(*ticket));
+            self.timers_kept = 2 * self.timers.len();
+        }
+        self.timers.insert((at, ticket));
+    }
+
+    /// When the next timer or deadline is due.
+    pub(super) fn next_timer(&self) -> Option<Mono> {
+        let (timer, grace) =
+            (self.timers.first().map(|(at, _)| *at), self.closing.as_ref().and_then(Closing::deadline));
+        [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min()
+    }
+
+    /// Answers the timers that are due. The answers go out with the next [`publish`](Self::publish).
+    pub(crate) fn ring(&mut self, now: Mono) {
+        while let Some(due) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
+            self.timers.remove(&due);
+            self.completions.push(due.1, Completion::Timer);
+        }
+    }
+
+    fn subscribe(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        source: Source,
+        prefetch: Prefetch,
+        queue: Arc<Queue>,
+        ticket: Ticket,
+    ) {
+        let (name, is_service) = (source.describe(), matches!(source, Source::Service(_)));
+        let result = match source {
+            _ if self.closing.as_ref().is_some_and(Closing::has_begun) => Err(Reject::Stopping),
+            Source::Topic(sub) => engine.subscribe(now, sub).map_err(|rejected| rejected.why),
+            Source::List(sub) => engine.subscribe_list(now, sub).map_err(|rejected| rejected.why),
+            Source::Service(serve) => engine.serve(now, serve).map_err(|rejected| rejected.why),
+        };
+        match result {
+            Ok(id) => {
+                // Not stale: it has just been created.
+                let _ = engine.set_prefetch(now, id, prefetch);
+                queue.opened(id);
+                let subscriber = Subscriber {
+                    source: name.into(),
+                    is_service,
+                    queue,
+                    deliveries: Vec::new(),
+                    overdue: Vec::new(),
+                    leaving: false,
+                    tickets: Vec::new(),
+                };
+                self.subscribers.insert(id, subscriber);
+                self.completions.push(ticket, Completion::Subscribed);
+            }
+            Err(why) => {
+                queue.end();
+                self.completions.push(ticket, Completion::Rejected(why));
+            }
+        }
+    }
+
+    fn listen(&mut self, engine: &mut Engine, now: Now, listen: Listen, heard: Arc<Heard>, ticket: Ticket) {
+        match engine.listen(now, listen) {
+            Ok(listener) => {
+                heard.opened(listener);
+                self.listeners.insert(listener, Ears { heard, ticket: Some(ticket) });
+            }
+            Err(rejected) => {
+                heard.end();
+                self.completions.push(ticket, Completion::Rejected(rejected.why));
+            }
+        }
+    }
+
+    fn unsubscribe(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        queue: &Arc<Queue>,
+        grace: Duration,
+        ticket: Option<Ticket>,
+    ) {
+        let id = queue.sub();
+        if let Some((id, subscriber)) = id.and_then(|id| Some((id, self.subscribers.get_mut(id)?))) {
+            subscriber.leaving = true;
+            release(engine, now, subscriber);
+            subscriber.tickets.extend(ticket);
+            // What is left was handed out. A message that no handler comes back from must count, or it goes round for ever.
+            engine.all_started(now, id);
+            // Stale here means that its end is on the way already.
+            let _ = engine.unsubscribe(now, id, grace);
+            return;
+        }
+        // It was never accepted, or it has ended.
+        queue.end();
+        if let Some(ticket) = ticket {
+            self.completions.push(ticket, Completion::Unsubscribed);
+        }
+    }
+
+    /// Takes note of what the engine says to the application, for the next [`publish`](Self::publish).
+    pub(crate) fn event(&mut self, engine: &mut Engine, now: Now, event: Event) {
+        match event {
+            Event::Done { op, result } => {
+                if result.is_err() {
+                    self.count_failed(1);
+                }
+                if let Some(ticket) = self.ops.remove(op) {
+                    self.completions.push(ticket, Completion::Op(result));
+                }
+            }
+            Event::Answered { call, result } => {
+                if result.is_err() {
+                    self.count_failed(1);
+                }
+                if let Some(ticket) = self.calls.remove(call) {
+                    self.completions.push(ticket, Completion::Answered(result));
+                }
+            }
+            Event::Delivery(delivery) => self.deliver(engine, now, delivery),
+            Event::Settled { delivery, result } => {
+                if let Some(ticket) = self.receipts.resolve(delivery) {
+                    self.completions.push(ticket, Completion::Settled(result));
+                }
+            }
+            Event::Overdue { sub, delivery } => {
+                if let Some(subscriber) = self.subscribers.get_mut(sub) {
+                    subscriber.overdue.push(delivery);
+                    self.touched.push(sub);
+                }
+            }
+            Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
+            Event::Partition(change) => self.tell(engine, now, &FleetEvent::Partition((*change).into())),
+            Event::Unsubscribed { sub } => self.unsubscribed(sub),
+            Event::Broker(change) => {
+                self.fleet_changed = true;
+                self.tell(engine, now, &FleetEvent::Broker((*change).into()));
+            }
+            Event::Listening { listener } => {
+                if let Some(ticket) = self.listeners.get_mut(listener).and_then(|ears| ears.ticket.take()) {
+                    self.completions.push(ticket, Completion::Subscribed);
+                }
+            }
+            Event::Heard(heard) => {
+                if let Some(ears) = self.listeners.get_mut(heard.listener) {
+                    ears.heard.push(heard);
+                }
+            }
+            Event::Behind { listener, messages } => {
+                if let Some(ears) = self.listeners.get_mut(listener) {
+                    ears.heard.note_behind(messages);
+                }
+            }
+            Event::Gap(gap) => {
+                if let Some(ears) = self.listeners.get_mut(gap.listener) {
+                    ears.heard.note_gap();
+                }
+                self.tell(engine, now, &FleetEvent::Gap((*gap).into()));
+            }
+            Event::Warning(warning) => self.tell(engine, now, &FleetEvent::Warning((*warning).into())),
+            Event::Stopped => self.stopped = true,
+        }
+    }
+
+    fn deliver(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) {
+        match self.subscribers.get_mut(delivery.sub) {
+            Some(subscriber) if !subscriber.leaving => {
+                if subscriber.deliveries.is_empty() {
+                    self.touched.push(delivery.sub);
+                }
+                if engine.is_mutant(Mutant::DriverDropsDelivery) {
+                    subscriber.deliveries.clear();
+                }
+                subscriber.deliveries.push(delivery);
+            }
+            // It was on its way when its subscription ended.
+            _ => {
+                let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
+            }
+        }
+    }
+
+    /// Nobody should begin to handle it any more.
+    fn fenced(&mut self, engine: &mut Engine, now: Now, sub: SubId, delivery: DeliveryId) {
+        let Some(subscriber) = self.subscribers.get_mut(sub) else { return };
+        let unpublished = subscriber.deliveries.iter().position(|of| of.delivery == delivery);
+        if let Some(at) = unpublished {
+            subscriber.deliveries.remove(at);
+        }
+        if unpublished.is_some() || subscriber.queue.retract(delivery) {
+            let _ = engine.settle(now, delivery, UNSTARTED, false);
+        }
+    }
+
+    fn unsubscribed(&mut self, sub: SubId) {
+        if let Some(subscriber) = self.subscribers.remove(sub) {
+            subscriber.queue.end();
+            for ticket in subscriber.tickets {
+                self.completions.push(ticket, Completion::Unsubscribed);
+            }
+        }
+    }
+
+    /// Passes on the engine's diagnostics.
+    pub(crate) fn report(&mut self, engine: &mut Engine) {
+        while let Some(diagnostic) = engine.poll_diagnostic() {
+            self.reporter.report(&diagnostic);
+        }
+    }
+
+    fn tell(&mut self, engine: &Engine, now: Now, event: &FleetEvent) {
+        self.reporter.report_event(event, engine, now.mono);
+        self.forget_watchers();
+        self.watchers.iter().for_each(|watcher| watcher.push(event.clone()));
+    }
+
+    fn forget_watchers(&mut self) {
+        self.watchers.retain(Watcher::has_audience);
+    }
+
+    /// Whether a single delivery waits for the next [`publish`](Self::publish).
+    pub(super) fn delivers_one(&mut self) -> bool {
+        let [sub] = *self.touched else { return false };
+        self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.deliveries.len() == 1)
+    }
+
+    /// Hands out what has come together, one lock for all results and one per queue. Says how many results those were.
+    pub(crate) fn publish(&mut self, engine: &Engine) -> usize {
+        if mem::take(&mut self.fleet_changed) {
+            self.fleet.replace(fleet_of(engine));
+        }
+        for sub in self.touched.drain(..) {
+            if let Some(subscriber) = self.subscribers.get_mut(sub) {
+                subscriber.queue.push(&mut subscriber.deliveries, &mut subscriber.overdue);
+            }
+        }
+        if self.stopped {
+            self.finish_closing(engine);
+        }
+        let results = self.completions.len();
+        self.inbox.complete(&mut self.completions);
+        results
+    }
+}
+
+/// The driver stops, as asked or by a panic: every ticket resolves, every queue ends.
+impl Drop for Front {
+    fn drop(&mut self) {
+        for message in self.inbox.close(|| Completion::Stopped) {
+            match message {
+                Message::Subscribe { queue, .. } => queue.end(),
+                Message::Listen { heard, .. } => heard.end(),
+                _ => {}
+            }
+        }
+        self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.queue.end());
+        self.listeners.iter_mut().for_each(|(_, ears)| ears.heard.end());
+        self.fleet.end();
+    }
+}
+
+const UNSTARTED: Verdict = Verdict::Release { started: false };
+
+/// Gives back what nobody has begun to handle.
+fn release(engine: &mut Engine, now: Now, subscriber: &mut Subscriber) {
+    let unpublished = mem::take(&mut subscriber.deliveries);
+    for delivery in subscriber.queue.reclaim().into_iter().chain(unpublished) {
+        let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
+    }
+}
+
+fn fleet_of(engine: &Engine) -> Vec<BrokerInfo> {
+    let info = |broker: crate::engine::BrokerView<'_>| BrokerInfo {
+        id: broker.id,
+        guid: broker.guid,
+        address: broker.address.clone(),
+        ready: broker.ready,
+        unready: broker.unready.cloned(),
+        leaving: broker.leaving,
+        announcements: broker.announcements,
+        joined: broker.joined,
+        is_static: broker.is_static,
+    };
+    engine.fleet().map(info).collect()
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::rng::Seed;
+
+    #[test]
+    fn timers_nobody_waits_for_do_not_pile_up() {
+        let client = Client::new(&Config::discover().into(), Seed::from_u64(1));
+        let mut front = Front::new(&client, Reporter::new(false));
+        for n in 0..100 {
+            let after = Duration::from_secs(1);
+            drop(client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));
+            front.take(Waker::noop());
+            for message in mem::take(&mut front.taken) {
+                let Message::WakeAt { ticket, .. } = message else { panic!("{message:?}") };
+                front.wake_at(Mono(n), ticket);
+            }
+            assert!(front.timers.len() < 3, "{}", front.timers.len());
+        }
+    }
+}

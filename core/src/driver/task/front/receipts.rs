@@ -1,0 +1,84 @@
+//! Receipts that the application awaits, each with a deadline.
+//!
+//! The engine keeps a settlement until its broker answers, which can take minutes. The receipt resolves as unconfirmed
+//! after the response timeout. While a settlement is overdue, later receipts of that broker resolve at once, so a loop
+//! waits once per outage and not once per prefetched message.
+
+use alloc::collections::{BTreeMap, VecDeque};
+
+use crate::driver::inbox::{Completions, Ticket};
+use crate::driver::message::Completion;
+use crate::driver::task::routes::Routes;
+use crate::id::{BrokerId, DeliveryId};
+use crate::op::{Settled, Verdict};
+use crate::time::Mono;
+
+/// Settlements that stall together. A full broker can refuse retries and dead letters while it accepts acknowledgements.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    broker: Option<BrokerId>,
+    needs_memory: bool,
+}
+
+impl Target {
+    pub(super) fn new(broker: Option<BrokerId>, verdict: &Verdict) -> Self {
+        Self { broker, needs_memory: matches!(verdict, Verdict::Retry { .. } | Verdict::Reject { .. }) }
+    }
+}
+
+pub(super) struct Receipts {
+    /// The ticket is absent once the settlement is overdue.
+    pending: Routes<DeliveryId, (Target, Option<Ticket>)>,
+    /// Oldest first. Confirmed entries are removed when they reach the front.
+    deadlines: VecDeque<(Mono, DeliveryId)>,
+    overdue: BTreeMap<Target, usize>,
+}
+
+impl Receipts {
+    pub(super) fn new() -> Self {
+        Self { pending: Routes::new(), deadlines: VecDeque::new(), overdue: BTreeMap::new() }
+    }
+
+    /// Whether a new settlement would queue behind an overdue one.
+    pub(super) fn is_stalled(&self, target: Target) -> bool {
+        self.overdue.contains_key(&target) || self.overdue.contains_key(&Target { needs_memory: false, ..target })
+    }
+
+    pub(super) fn insert(&mut self, delivery: DeliveryId, target: Target, ticket: Ticket, deadline: Mono) {
+        self.pending.insert(delivery, (target, Some(ticket)));
+        self.deadlines.push_back((deadline, delivery));
+    }
+
+    /// The engine has a result. Returns the ticket if it still waits.
+    pub(super) fn resolve(&mut self, delivery: DeliveryId) -> Option<Ticket> {
+        let (target, ticket) = self.pending.remove(delivery)?;
+        if ticket.is_none()
+            && let Some(count) = self.overdue.remove(&target).filter(|count| *count > 1)
+        {
+            self.overdue.insert(target, count - 1);
+        }
+        while self.deadlines.front().is_some_and(|(_, first)| self.pending.get_mut(*first).is_none()) {
+            self.deadlines.pop_front();
+        }
+        ticket
+    }
+
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.deadlines.front().map(|(at, _)| *at)
+    }
+
+    pub(super) fn expire(&mut self, now: Mono, completions: &mut Completions<Completion>) {
+        while let Some((at, delivery)) = self.deadlines.front().copied() {
+            if let Some((target, ticket)) = self.pending.get_mut(delivery) {
+                if at > now {
+                    return;
+                }
+                if let Some(ticket) = ticket.take() {
+                    *self.overdue.entry(*target).or_default() += 1;
+                    completions.push(ticket, Completion::Settled(Settled::unconfirmed()));
+                }
+            }
+            self.deadlines.pop_front();
+        }
+    }
+}

@@ -1,0 +1,417 @@
+//! One connection: its dial or stream, what is to be written, what has been read, and the window between them.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::future::Future;
+use core::mem;
+use core::pin::Pin;
+use core::task::{Context, Poll, ready};
+use std::io;
+
+use crate::command::Command;
+use crate::driver::net::{Net, Stream};
+use crate::driver::resp::{Limits, Scan, Writer};
+use crate::driver::tls::{Session, TlsStream};
+use crate::id::ConnId;
+use crate::output::{Closed, ClosedReason};
+use crate::reply::Reply;
+
+#[cfg(all(test, not(loom)))]
+mod tests;
+
+/// No command is written while this many bytes of others are unanswered. A server whose receive window closes costs both
+/// sides; this also bounds what is ambiguous when a connection dies.
+pub(crate) const WINDOW: usize = 96 * 1024;
+/// A full window is written into again when this much of it is answered.
+const RESUME: usize = WINDOW / 4;
+/// Where one lane is among many: as long as so many commands are unanswered, others wait for company.
+const BUSY: usize = 16;
+/// A partly written command of at least this size shows that the connection is alive. The socket buffer takes smaller
+/// commands even if the server is frozen, so their short writes must not postpone the response timeout.
+const LARGE: usize = 4 * 1024;
+/// What one read asks for.
+pub(crate) const READ: usize = 64 * 1024;
+/// Reads of one lane in one round: others want their turn.
+const READS: usize = 16;
+/// An empty buffer larger than this is given back.
+const KEPT: usize = 1024 * 1024;
+
+/// One connection, from the dial to the close.
+pub(super) struct Lane<N: Net> {
+    pub(crate) conn: ConnId,
+    phase: Phase<N>,
+    traffic: Traffic,
+    /// It stands in the driver's lists of lanes to write to, and to read from.
+    pub(super) to_write: bool,
+    pub(super) to_read: bool,
+}
+
+enum Phase<N: Net> {
+    /// With the TLS session to start once the socket is connected.
+    Dialling(N::Dial, Option<Session>),
+    Plain(N::Stream),
+    Tls {
+        stream: Box<TlsStream<N::Stream>>,
+        is_handshaking: bool,
+    },
+}
+
+/// A completed step of a dial.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Dialled {
+    /// The socket is connected and the TLS handshake is next.
+    Socket,
+    /// The lane is ready for commands.
+    Open,
+}
+
+/// What writing or reading came to.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    /// Nothing more for now; the waker is armed, or the other direction has to move first.
+    Wait,
+    /// There may be more: come back in the next round.
+    Again,
+    /// It is over.
+    Closed(Closed),
+}
+
+impl<N: Net> Lane<N> {
+    pub(crate) fn new(conn: ConnId, dial: N::Dial, tls: Option<Session>) -> Self {
+        Self { conn, phase: Phase::Dialling(dial, tls), traffic: Traffic::new(), to_write: false, to_read: false }
+    }
+
+    pub(super) fn is_dialling(&self) -> bool {
+        matches!(self.phase, Phase::Dialling(..) | Phase::Tls { is_handshaking: true, .. })
+    }
+
+    /// Drives the dial to the end of its next step.
+    pub(super) fn poll_dial(&mut self, cx: &mut Context<'_>) -> Poll<Result<Dialled, Closed>> {
+        let closed = |error| Closed::from(&error);
+        match &mut self.phase {
+            Phase::Dialling(dial, tls) => {
+                let socket = ready!(Pin::new(dial).poll(cx)).map_err(closed)?;
+                let Some(session) = tls.take() else {
+                    self.phase = Phase::Plain(socket);
+                    return Poll::Ready(Ok(Dialled::Open));
+                };
+                self.phase = Phase::Tls { stream: Box::new(TlsStream::new(socket, session)), is_handshaking: true };
+                Poll::Ready(Ok(Dialled::Socket))
+            }
+            Phase::Tls { stream, is_handshaking: is_handshaking @ true } => {
+                ready!(stream.poll_handshake(cx)).map_err(closed)?;
+                *is_handshaking = false;
+                Poll::Ready(Ok(Dialled::Open))
+            }
+            Phase::Plain(_) | Phase::Tls { .. } => Poll::Pending,
+        }
+    }
+
+    /// Puts a command behind those that wait.
+    pub(crate) fn send(&mut self, command: Command) {
+        self.traffic.send(command);
+    }
+
+    /// Whether a write would have something to do.
+    pub(crate) fn has_output(&self) -> bool {
+        self.traffic.has_output()
+    }
+
+    /// Says whether there are many brokers.
+    ///
+    /// Then a busy lane's commands wait until the server has answered most of those before, and leave together. It takes
+    /// them in turn either way, and each write costs both sides more than a message. With few brokers nobody would have
+    /// anything else to do meanwhile.
+    pub(super) fn set_gathering(&mut self, many: bool) {
+        self.traffic.output.gathers = many;
+    }
+
+    /// Whether writing has failed: it is to be read to its end.
+    pub(super) fn is_broken(&self) -> bool {
+        self.traffic.broken.is_some()
+    }
+
+    /// See [`Traffic::write`]; nothing before it is open.
+    pub(crate) fn write(&mut self, cx: &mut Context<'_>, sent: impl FnMut(u64)) -> bool {
+        match &mut self.phase {
+            Phase::Plain(stream) => self.traffic.write(stream, cx, sent),
+            Phase::Tls { stream, is_handshaking: false } => self.traffic.write(&mut **stream, cx, sent),
+            Phase::Dialling(..) | Phase::Tls { .. } => false,
+        }
+    }
+
+    /// See [`Traffic::has_progressed`].
+    pub(crate) fn has_progressed(&mut self) -> bool {
+        self.traffic.has_progressed()
+    }
+
+    /// See [`Traffic::read`]; nothing before it is open.
+    pub(crate) fn read(&mut self, cx: &mut Context<'_>, spare: &mut Vec<u8>, heard: impl FnMut(Reply)) -> Next {
+        match &mut self.phase {
+            Phase::Plain(stream) => self.traffic.read(stream, cx, spare, heard),
+            Phase::Tls { stream, is_handshaking: false } => self.traffic.read(&mut **stream, cx, spare, heard),
+            Phase::Dialling(..) | Phase::Tls { .. } => Next::Wait,
+        }
+    }
+}
+
+/// Both directions of an open stream: commands become bytes, and bytes replies.
+pub(crate) struct Traffic {
+    output: Output,
+    input: Vec<u8>,
+    scan: Scan,
+    /// Bytes have arrived since somebody asked whether any have.
+    fresh: bool,
+    /// Writing failed. What the server still said is read first: it may say why.
+    broken: Option<Closed>,
+}
+
+impl Traffic {
+    pub(crate) fn new() -> Self {
+        let scan = Scan::new(Limits::default());
+        Self { output: Output::default(), input: Vec::new(), scan, fresh: false, broken: None }
+    }
+
+    pub(crate) fn send(&mut self, command: Command) {
+        self.output.waiting.push_back(command);
+    }
+
+    pub(crate) fn has_output(&self) -> bool {
+        self.broken.is_none() && self.output.has_work()
+    }
+
+    /// Whether more has arrived since the last call, and the last reply of it is not whole yet.
+    pub(crate) fn has_progressed(&mut self) -> bool {
+        mem::take(&mut self.fresh) && !self.input.is_empty()
+    }
+
+    /// Writes what the window allows. `sent` is told after each write how many more commands are accepted whole, if any.
+    /// Says whether anything was taken.
+    pub(crate) fn write(&mut self, to: &mut impl Stream, cx: &mut Context<'_>, mut sent: impl FnMut(u64)) -> bool {
+        if self.broken.is_some() {
+            return false;
+        }
+        let mut taken = false;
+        let result = self.output.write(to, cx, |commands| {
+            taken = true;
+            if let Some(commands) = commands {
+                sent(commands);
+            }
+        });
+        if let Err(error) = result {
+            self.broken = Some(Closed::from(&error));
+        }
+        taken
+    }
+
+    /// Reads until a read is short. `spare` is a buffer that lanes share: only one in the middle of a reply keeps it.
+    pub(crate) fn read(
+        &mut self,
+        from: &mut impl Stream,
+        cx: &mut Context<'_>,
+        spare: &mut Vec<u8>,
+        mut heard: impl FnMut(Reply),
+    ) -> Next {
+        if self.input.capacity() == 0 {
+            self.input = mem::take(spare);
+        }
+        let mut next = Next::Again;
+        for _ in 0..READS {
+            self.input.reserve(READ);
+            let room = self.input.capacity() - self.input.len();
+            let read = match from.poll_read(cx, &mut self.input) {
+                Poll::Pending => {
+                    next = Next::Wait;
+                    break;
+                }
+                Poll::Ready(Ok(0)) => {
+                    next = Next::Closed(ended(&self.input));
+                    break;
+                }
+                Poll::Ready(Ok(read)) => read,
+                Poll::Ready(Err(error)) => {
+                    next = Next::Closed(Closed::from(&error));
+                    break;
+                }
+            };
+            self.fresh = true;
+            if let Err(why) = hear(&mut self.scan, &mut self.input, &mut self.output, &mut heard) {
+                next = Next::Closed(Closed { reason: ClosedReason::Protocol, detail: why });
+                break;
+            }
+            // A short read has emptied the socket: it is asked again in the next round, which arms the waker.
+            if read < room {
+                break;
+            }
+        }
+        if self.input.is_empty() {
+            let used = mem::take(&mut self.input);
+            if used.capacity() <= KEPT {
+                *spare = used;
+            }
+        }
+        match (&self.broken, next) {
+            (Some(broken), Next::Wait) => Next::Closed(broken.clone()),
+            (_, next) => next,
+        }
+    }
+}
+
+/// Every whole reply in the buffer.
+fn hear(
+    scan: &mut Scan,
+    input: &mut Vec<u8>,
+    output: &mut Output,
+    heard: &mut impl FnMut(Reply),
+) -> Result<(), String> {
+    let mut at = 0;
+    let result = loop {
+        match scan.poll(input.get(at..).unwrap_or_default()) {
+            Ok(Some((reply, taken))) => {
+                at += taken;
+                // Who refuses a connection says so unasked.
+                if !reply.is_push() && !output.answered() && !matches!(reply, Reply::Error(_)) {
+                    break Err("an answer to a command that it has not got".into());
+                }
+                heard(reply);
+            }
+            Ok(None) => break Ok(()),
+            Err(error) => break Err(error.to_string()),
+        }
+    };
+    input.drain(..at);
+    result
+}
+
+fn ended(rest: &[u8]) -> Closed {
+    let detail = if rest.is_empty() { "the server closed the connection" } else { "it ended in the middle of a reply" };
+    Closed { reason: ClosedReason::Eof, detail: detail.into() }
+}
+
+/// Commands, from the engine to the answer.
+///
+/// They are encoded when the window has room for them: what is encoded early is out of the caches when it is written.
+#[derive(Default)]
+struct Output {
+    waiting: VecDeque<Command>,
+    bytes: Vec<u8>,
+    /// Up to here `bytes` is written.
+    at: usize,
+    /// Sizes of the commands that are encoded and unanswered, oldest first, and their sum.
+    sizes: VecDeque<usize>,
+    unanswered: usize,
+    /// How many of them are written whole, and bytes of the one after those.
+    written: usize,
+    partly: usize,
+    /// The window was full and not enough of it is answered yet.
+    full: bool,
+    /// Commands wait for company while the server is busy with others.
+    gathers: bool,
+    /// Bytes were written since the last complete flush.
+    unflushed: bool,
+}
+
+impl Output {
+    fn has_work(&self) -> bool {
+        self.at < self.bytes.len() || self.unflushed || !(self.is_closed() || self.waiting.is_empty())
+    }
+
+    /// Whether nothing is let into the window.
+    fn is_closed(&self) -> bool {
+        self.full || (self.gathers && self.sizes.len() >= BUSY)
+    }
+
+    /// Calls `taken` after each write, with the result of [`accepted`](Self::accepted).
+    fn write(
+        &mut self,
+        stream: &mut impl Stream,
+        cx: &mut Context<'_>,
+        mut taken: impl FnMut(Option<u64>),
+    ) -> io::Result<()> {
+        self.encode();
+        while self.at < self.bytes.len() {
+            let from = self.bytes.get(self.at..).unwrap_or_default();
+            match stream.poll_write(cx, from) {
+                Poll::Pending => break,
+                Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
+                // What a stream says is not ours to assert.
+                Poll::Ready(Ok(n)) => taken(self.accepted(n.min(from.len()))),
+                Poll::Ready(Err(error)) => return Err(error),
+            }
+        }
+        if self.unflushed
+            && let Poll::Ready(flushed) = stream.poll_flush(cx)
+        {
+            flushed?;
+            self.unflushed = false;
+        }
+        Ok(())
+    }
+
+    /// Lets commands into the window until it is full. The last may reach beyond it, or a large one would never go. What has
+    /// waited for company leaves together, however much that is.
+    fn encode(&mut self) {
+        if self.is_closed() {
+            return;
+        }
+        while !self.full
+            && let Some(command) = self.waiting.pop_front()
+        {
+            let before = self.bytes.len();
+            let mut writer = Writer::new(&mut self.bytes);
+            command.args(&mut writer);
+            writer.finish();
+            let size = self.bytes.len() - before;
+            self.sizes.push_back(size);
+            self.unanswered += size;
+            self.full = self.unanswered >= WINDOW;
+        }
+    }
+
+    /// The stream has taken this many bytes. Returns how many commands that completes: zero for a part of a [`LARGE`]
+    /// command, and `None` for a part of a small one.
+    fn accepted(&mut self, bytes: usize) -> Option<u64> {
+        self.at += bytes;
+        self.partly += bytes;
+        self.unflushed = true;
+        let before = self.written;
+        while let Some(size) = self.sizes.get(self.written)
+            && self.partly >= *size
+        {
+            self.partly -= size;
+            self.written += 1;
+        }
+        self.forget_written();
+        let completed = (self.written - before) as u64;
+        (completed > 0 || self.sizes.get(self.written).is_some_and(|size| *size >= LARGE)).then_some(completed)
+    }
+
+    fn forget_written(&mut self) {
+        if self.at == self.bytes.len() {
+            self.bytes.clear();
+            self.at = 0;
+            if self.bytes.capacity() > KEPT {
+                self.bytes = Vec::new();
+            }
+        } else if self.at >= WINDOW && self.at * 2 >= self.bytes.len() {
+            // At most as many bytes are moved as were written since the last time.
+            self.bytes.drain(..self.at);
+            self.at = 0;
+        }
+    }
+
+    /// The oldest written command is answered. Whether there was one.
+    fn answered(&mut self) -> bool {
+        if self.written > 0
+            && let Some(size) = self.sizes.pop_front()
+        {
+            self.written -= 1;
+            self.unanswered -= size;
+            self.full &= self.unanswered + RESUME > WINDOW;
+            return true;
+        }
+        false
+    }
+}

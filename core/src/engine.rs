@@ -80,12 +80,7 @@ pub struct Engine {
     out: VecDeque<Output>,
     effects: VecDeque<Effect>,
     stats: Stats,
-    fleet: Fleet,
-    links: Links,
-    placement: Placement,
-    departures: Departures,
-    draining: Draining,
-    duplicates: Duplicates,
+    brokers: Brokers,
     producer: Producer,
     consumers: Consumers,
     lists: Lists,
@@ -98,6 +93,16 @@ pub struct Engine {
     life: Life,
     /// Something was put in since the last flush.
     unflushed: bool,
+}
+
+/// The machines that track brokers: membership, connections and the choice of a broker for each send.
+struct Brokers {
+    fleet: Fleet,
+    links: Links,
+    placement: Placement,
+    departures: Departures,
+    draining: Draining,
+    duplicates: Duplicates,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,14 +179,16 @@ impl Engine {
             out: VecDeque::new(),
             effects: VecDeque::new(),
             stats: Stats::default(),
-            fleet: Fleet::new(&config, seed),
+            brokers: Brokers {
+                fleet: Fleet::new(&config, seed),
+                links: Links::new(seed, client_name(service, who.0).into()).in_namespace(namespace),
+                placement: Placement::default(),
+                departures: Departures::default(),
+                draining: Draining::default(),
+                duplicates: Duplicates::new(client_name(service, who.0).into()),
+            },
             caller: Caller::new(seed, &client_name(service, who.0), &mut timers),
             servers: Servers::new(consumer_name.clone()),
-            links: Links::new(seed, client_name(service, who.0).into()).in_namespace(namespace),
-            placement: Placement::default(),
-            departures: Departures::default(),
-            draining: Draining::default(),
-            duplicates: Duplicates::new(client_name(service, who.0).into()),
             producer: Producer::new(seed, one_of_a_key, &mut timers),
             broadcasts: Broadcasts::new(seed, &consumer_name),
             lists: Lists::new(seed, &consumer_name),
@@ -226,7 +233,7 @@ impl Engine {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
             if let Some(broker) = links.on_sent(conn, commands, &mut cx) {
-                engine.placement.on_written(broker);
+                engine.brokers.placement.on_written(broker);
             }
         });
     }
@@ -286,7 +293,7 @@ impl Engine {
             Op::Call(call) if !call.is_answered_once() => {
                 Err(Rejected { why: Reject::NotOneAnswer, given: Op::Call(call) })
             }
-            Op::Call(call) if !engine.links.is_ready(call.broker) => {
+            Op::Call(call) if !engine.brokers.links.is_ready(call.broker) => {
                 Err(Rejected { why: Reject::NotReady, given: Op::Call(call) })
             }
             Op::Call(call) => {
@@ -304,7 +311,7 @@ impl Engine {
     pub fn cancel(&mut self, now: Now, op: OpId) -> Result<(), Stale> {
         self.with(now, |engine, _| {
             if engine.config.is_mutant(Mutant::CancelRemovesSlot) {
-                engine.links.forget_route(Route::Op(op));
+                engine.brokers.links.forget_route(Route::Op(op));
             }
             let (producer, mut cx) = engine.lend_producer();
             producer.cancel(op, &mut cx)
@@ -510,11 +517,11 @@ impl Engine {
 
     /// The members, departed ones included, in no particular order.
     pub fn fleet(&self) -> impl Iterator<Item = BrokerView<'_>> {
-        self.fleet.iter().map(|(id, member)| BrokerView {
+        self.brokers.fleet.iter().map(|(id, member)| BrokerView {
             id,
             guid: member.guid(),
             address: member.address(),
-            ready: self.links.is_ready(id),
+            ready: self.brokers.links.is_ready(id),
             unready: member.unready(),
             leaving: member.is_leaving(),
             announcements: member.announcements(),
@@ -539,7 +546,7 @@ impl Engine {
     /// Whether messages go to so many brokers that few leave together.
     #[cfg(feature = "std")]
     pub(crate) fn has_many_brokers(&self) -> bool {
-        self.placement.has_many_brokers()
+        self.brokers.placement.has_many_brokers()
     }
 
     // ---- one input ----
@@ -598,7 +605,7 @@ impl Engine {
     /// Decides what a burst of inputs has made possible: placements, then acknowledgements, claims and reads.
     fn flush(&mut self) {
         if self.config.is_mutant(Mutant::RotationRestarts) {
-            self.placement.restart();
+            self.brokers.placement.restart();
         }
         self.place_waiting();
         self.place_calls();

@@ -23,7 +23,7 @@ impl Engine {
     /// Whether a broker has rejected credentials since the last call.
     #[cfg(feature = "std")]
     pub(crate) fn take_auth_failure(&mut self) -> bool {
-        self.links.take_auth_failure()
+        self.brokers.links.take_auth_failure()
     }
 
     /// Reports how far a dial has come. The stage decides the dial's deadline and the text of its timeout.

@@ -40,19 +40,19 @@ impl Engine {
     #[doc(hidden)]
     pub fn audit(&self) -> Result<(), String> {
         self.producer.audit(&self.config.limits)?;
-        self.links.audit()?;
+        self.brokers.links.audit()?;
         self.consumers.audit()?;
         self.lists.audit()?;
         self.caller.audit()?;
         self.servers.audit()?;
-        self.fleet.audit(&self.config)?;
+        self.brokers.fleet.audit(&self.config)?;
         self.audit_timers()?;
         if self.life == Life::Stopped {
             // What still arrives reaches the machine it is for, and no other.
             return Ok(());
         }
-        self.placement.audit()?;
-        self.producer.audit_lines(|key| self.placement.is_home_open(key))?;
+        self.brokers.placement.audit()?;
+        self.producer.audit_lines(|key| self.brokers.placement.is_home_open(key))?;
         self.audit_brokers()
     }
 
@@ -62,8 +62,8 @@ impl Engine {
     pub fn footprint(&self) -> Footprint {
         let (backlog_ops, backlog_bytes) = self.producer.backlog();
         Footprint {
-            brokers: self.fleet.member_count(),
-            connections: self.links.connection_count(),
+            brokers: self.brokers.fleet.member_count(),
+            connections: self.brokers.links.connection_count(),
             ops: self.producer.op_count(),
             backlog_ops,
             backlog_bytes,
@@ -83,13 +83,13 @@ impl Engine {
 
     fn owns_timer(&self, timer: Timer, slot: TimerSlot) -> bool {
         match timer {
-            Timer::Liveness(_) | Timer::AdmissionReport => self.fleet.owns_timer(timer, slot),
-            Timer::Conn(_) | Timer::Link(_) | Timer::ReaderDial(..) => self.links.owns_timer(timer, slot),
-            Timer::Departure(broker) => self.departures.owns_timer(broker, slot),
-            Timer::Memory(broker) => self.placement.owns_timer(broker, slot),
-            Timer::Home(broker) => self.placement.owns_home_timer(broker, slot),
-            Timer::Draining(broker) => self.draining.owns_timer(broker, slot),
-            Timer::Duplicates => self.duplicates.owns_timer(slot),
+            Timer::Liveness(_) | Timer::AdmissionReport => self.brokers.fleet.owns_timer(timer, slot),
+            Timer::Conn(_) | Timer::Link(_) | Timer::ReaderDial(..) => self.brokers.links.owns_timer(timer, slot),
+            Timer::Departure(broker) => self.brokers.departures.owns_timer(broker, slot),
+            Timer::Memory(broker) => self.brokers.placement.owns_timer(broker, slot),
+            Timer::Home(broker) => self.brokers.placement.owns_home_timer(broker, slot),
+            Timer::Draining(broker) => self.brokers.draining.owns_timer(broker, slot),
+            Timer::Duplicates => self.brokers.duplicates.owns_timer(slot),
             Timer::Backlog => self.producer.owns_timer(slot),
             Timer::Renew(_) | Timer::Claim(_) | Timer::Handler(_) | Timer::Agenda(_) | Timer::Stop(_) => {
                 self.consumers.owns_timer(timer, slot)
@@ -106,20 +106,22 @@ impl Engine {
 
     /// Every machine knows the members, and nobody else.
     fn audit_brokers(&self) -> Result<(), String> {
-        let members = self.fleet.member_count();
+        let members = self.brokers.fleet.member_count();
         let known = |who: &str, broker: BrokerId| {
-            holds("fleet", self.fleet.contains(broker), || format!("{broker:?} is gone, and still known to {who}"))
+            holds("fleet", self.brokers.fleet.contains(broker), || {
+                format!("{broker:?} is gone, and still known to {who}")
+            })
         };
-        self.links.brokers().try_for_each(|broker| known("the connections", broker))?;
-        self.placement.brokers().try_for_each(|broker| known("the rotation", broker))?;
-        self.departures.brokers().try_for_each(|broker| known("the departures", broker))?;
+        self.brokers.links.brokers().try_for_each(|broker| known("the connections", broker))?;
+        self.brokers.placement.brokers().try_for_each(|broker| known("the rotation", broker))?;
+        self.brokers.departures.brokers().try_for_each(|broker| known("the departures", broker))?;
         self.producer.contacts().try_for_each(|broker| known("the producer", broker))?;
         self.consumers.contacts().try_for_each(|broker| known("a consumer", broker))?;
         self.lists.contacts().try_for_each(|broker| known("a consumer of a list", broker))?;
         self.caller.contacts().try_for_each(|broker| known("the caller", broker))?;
         self.servers.contacts().try_for_each(|broker| known("a server", broker))?;
         self.broadcasts.contacts().try_for_each(|broker| known("a listener", broker))?;
-        same("fleet", "members with connections", self.links.brokers().count(), members)?;
-        same("fleet", "members in the rotation's table", self.placement.brokers().count(), members)
+        same("fleet", "members with connections", self.brokers.links.brokers().count(), members)?;
+        same("fleet", "members in the rotation's table", self.brokers.placement.brokers().count(), members)
     }
 }

@@ -27,13 +27,13 @@ impl Engine {
     /// The configured host name from which a broker's address was resolved, if any.
     #[must_use]
     pub fn configured_name(&self, address: &Endpoint) -> Option<&Endpoint> {
-        self.fleet.configured_name(address)
+        self.brokers.fleet.configured_name(address)
     }
 
     /// Whether a broker is ready and known not to be a second address of another one.
     #[cfg(feature = "std")]
     pub(crate) fn is_identified(&self, broker: BrokerId) -> bool {
-        self.links.is_ready(broker) && !self.duplicates.is_undecided(broker)
+        self.brokers.links.is_ready(broker) && !self.brokers.duplicates.is_undecided(broker)
     }
 
     /// Queues a diagnostic of the driver's.
@@ -66,7 +66,7 @@ impl Engine {
 
     /// Whether a broker is departed or draining.
     pub(super) fn is_retiring(&self, broker: BrokerId) -> bool {
-        self.fleet.is_leaving(broker) || self.draining.is_marked(broker)
+        self.brokers.fleet.is_leaving(broker) || self.brokers.draining.is_marked(broker)
     }
 
     pub(super) fn update_retiring(&mut self, broker: BrokerId) {

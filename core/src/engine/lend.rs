@@ -33,22 +33,22 @@ macro_rules! cx {
 
 /// Lends a machine together with that.
 macro_rules! lend {
-    ($($lend:ident => $machine:ident: $kind:ty;)*) => {
+    ($($lend:ident => $($field:ident).+: $kind:ty;)*) => {
         impl Engine {$(
             pub(super) fn $lend(&mut self) -> (&mut $kind, Cx<'_>) {
-                (&mut self.$machine, cx!(self))
+                (&mut self.$($field).+, cx!(self))
             }
         )*}
     };
 }
 
 lend! {
-    lend_fleet => fleet: Fleet;
-    lend_links => links: Links;
-    lend_placement => placement: Placement;
-    lend_departures => departures: Departures;
-    lend_draining => draining: Draining;
-    lend_duplicates => duplicates: Duplicates;
+    lend_fleet => brokers.fleet: Fleet;
+    lend_links => brokers.links: Links;
+    lend_placement => brokers.placement: Placement;
+    lend_departures => brokers.departures: Departures;
+    lend_draining => brokers.draining: Draining;
+    lend_duplicates => brokers.duplicates: Duplicates;
     lend_producer => producer: Producer;
     lend_consumers => consumers: Consumers;
     lend_lists => lists: Lists;

@@ -45,7 +45,7 @@ impl Engine {
     pub(super) fn monitor_effect(&mut self, effect: &Effect) {
         match *effect {
             // The server refuses commands. A lost connection arrives as `Effect::ConnectionFailed`.
-            Effect::Unready(broker, ref why) if self.links.is_connected(broker) => {
+            Effect::Unready(broker, ref why) if self.brokers.links.is_connected(broker) => {
                 self.connection_failed(broker, None, why, self.now.mono)
             }
             Effect::Ready(broker) => self.succeeded(Activity::Connect(broker), Step::Work),
@@ -70,11 +70,16 @@ impl Engine {
 
     /// Notices work that has no broker at all. A broker that is merely unavailable has its own warning.
     pub(super) fn monitor_fleet(&mut self) {
-        if self.fleet.iter().any(|(broker, member)| !member.is_leaving() && !self.draining.is_marked(broker)) {
+        if self
+            .brokers
+            .fleet
+            .iter()
+            .any(|(broker, member)| !member.is_leaving() && !self.brokers.draining.is_marked(broker))
+        {
             return self.succeeded(Activity::Discover, Step::Work);
         }
         // A departed broker that may hold messages stays a member for minutes, even if it is unreachable.
-        let is_empty = !self.fleet.iter().any(|(broker, _)| self.links.is_connected(broker));
+        let is_empty = !self.brokers.fleet.iter().any(|(broker, _)| self.brokers.links.is_connected(broker));
         let sends = !(self.producer.is_idle() && self.caller.is_idle());
         let consumes = !(self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty());
         let is_wanted = sends || (is_empty && (consumes || !self.broadcasts.is_empty()));
@@ -99,14 +104,16 @@ impl Engine {
         if let Some(sub) = sub {
             return self.read_failed((broker, sub), Step::Dial, since, &cause, remedy);
         }
-        let Some(address) = self.fleet.address(broker).cloned() else { return };
+        let Some(address) = self.brokers.fleet.address(broker).cloned() else { return };
         let warning = Diagnostic::warning("broker_unavailable", format!("the broker is unavailable: {cause}"));
         self.failed(Activity::Connect(broker), Step::Dial, since, warning.with_broker(address).with_remedy(remedy));
     }
 
     fn memory_full(&mut self, broker: BrokerId) {
         let activity = Activity::Store(broker);
-        let Some(address) = self.fleet.address(broker).filter(|_| !self.stalls.is_stalled(activity)) else { return };
+        let Some(address) = self.brokers.fleet.address(broker).filter(|_| !self.stalls.is_stalled(activity)) else {
+            return;
+        };
         let warning = Diagnostic::warning("memory_full", "cannot send: the broker's memory is full (OOM)")
             .with_broker(address.clone())
             .with_remedy(remedy::MEMORY);
@@ -132,14 +139,14 @@ impl Engine {
     fn read_failed(&mut self, (broker, sub): (BrokerId, SubId), step: Step, since: Mono, cause: &str, remedy: &str) {
         let Some(source) = self.source(broker, sub) else { return };
         let warning = Diagnostic::warning("read_stalled", format!("cannot read {source}: {cause}"))
-            .with_broker(self.fleet.address(broker).cloned())
+            .with_broker(self.brokers.fleet.address(broker).cloned())
             .with_remedy(remedy);
         self.failed(Activity::Read(broker, sub), step, since, warning);
     }
 
     /// Names the source that a read connection reads. `None` if the connection is closed or not essential.
     fn source(&self, broker: BrokerId, sub: SubId) -> Option<String> {
-        let connection = self.links.reader_name(broker, sub)?;
+        let connection = self.brokers.links.reader_name(broker, sub)?;
         Some(match (sub, crate::name::parse_reader_name(connection)) {
             // Without keyspace notifications, list consumers poll.
             (SubId::BELLS, _) => return None,

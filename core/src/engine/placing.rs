@@ -11,7 +11,7 @@ impl Engine {
     pub(super) fn place_waiting(&mut self) {
         let mut nobody = false;
         loop {
-            if self.placement.has_news() || self.producer.has_free_keys() {
+            if self.brokers.placement.has_news() || self.producer.has_free_keys() {
                 self.follow_keys();
             }
             let Some((op, key)) = self.producer.next_waiting() else { break };
@@ -51,7 +51,7 @@ impl Engine {
     /// Finds brokers for calls that wait for one.
     pub(super) fn place_calls(&mut self) {
         while self.caller.has_waiting() {
-            self.placement.skip_for_call(|broker| self.caller.is_unreadable(broker, self.now.mono));
+            self.brokers.placement.skip_for_call(|broker| self.caller.is_unreadable(broker, self.now.mono));
             let (placement, mut cx) = self.lend_placement();
             let Some(broker) = placement.pick_for_call(&mut cx) else { break };
             let (caller, mut cx) = self.lend_caller();
@@ -65,9 +65,9 @@ impl Engine {
 
     /// Has messages of a key wait while it moves, and go on where they can.
     fn follow_keys(&mut self) {
-        let news = self.placement.take_news();
+        let news = self.brokers.placement.take_news();
         if let Some(news) = &news {
-            let placement = &self.placement;
+            let placement = &self.brokers.placement;
             if !self.config.is_mutant(Mutant::MovedKeysOvertake) {
                 self.producer.hold_moved(|key, from| placement.has_moved(key, from, news));
             }
@@ -75,13 +75,13 @@ impl Engine {
                 self.tell_of_moved_keys(news);
             }
         }
-        let placement = &self.placement;
+        let placement = &self.brokers.placement;
         self.producer.call_lines(news.is_some_and(|news| news.opened), |key| placement.is_home_open(key));
     }
 
     /// One event for all keys of a broker.
     fn tell_of_moved_keys(&mut self, news: &News) {
-        let placement = &self.placement;
+        let placement = &self.brokers.placement;
         let left = news.left.iter().map(|left| {
             let waiting = self.producer.waiting_keys(|key| placement.was_home(key, *left));
             (left.0, KeysMoved::Away, waiting)
@@ -91,7 +91,7 @@ impl Engine {
             (*joined, KeysMoved::There, waiting)
         });
         for (broker, moved, (keys, messages)) in left.chain(joined) {
-            if let Some(broker) = self.fleet.address(broker).cloned() {
+            if let Some(broker) = self.brokers.fleet.address(broker).cloned() {
                 let warning = Warning::KeysMoved { broker, moved, keys, messages };
                 self.out.push_back(Output::Event(Event::Warning(warning.into())));
             }

@@ -73,7 +73,7 @@ impl Engine {
                 fleet.on_identity(broker, same, &mut cx);
             }
             Effect::Moved(broker) => {
-                let Some(to) = self.fleet.address(broker).cloned() else { return };
+                let Some(to) = self.brokers.fleet.address(broker).cloned() else { return };
                 let access = self.access_of(&to);
                 let (links, mut cx) = self.lend_links();
                 links.move_to(broker, to, access, &mut cx);
@@ -94,7 +94,7 @@ impl Engine {
                 placement.on_crowded(broker, crowded, &mut cx);
             }
             Effect::Memory(broker, full) => {
-                let news = self.placement.is_memory_full(broker) != full;
+                let news = self.brokers.placement.is_memory_full(broker) != full;
                 let (placement, mut cx) = self.lend_placement();
                 placement.on_memory(broker, full, &mut cx);
                 if full && self.config.is_mutant(Mutant::OomStopsReads) {
@@ -106,13 +106,13 @@ impl Engine {
                     producer.reclaim(broker, &mut cx);
                 }
                 // One that is being emptied gets no sends either way.
-                if news && !self.draining.is_marked(broker) {
+                if news && !self.brokers.draining.is_marked(broker) {
                     let (fleet, mut cx) = self.lend_fleet();
                     fleet.on_memory(broker, full, &mut cx);
                 }
             }
             Effect::ReaderReady { sub: SubId::BELLS, broker, pushes } => {
-                let database = self.links.database(broker);
+                let database = self.brokers.links.database(broker);
                 let (lists, mut cx) = self.lend_lists();
                 lists.on_bell_ready(broker, pushes, database, &mut cx);
             }
@@ -172,7 +172,7 @@ impl Engine {
     }
 
     fn on_joined(&mut self, broker: BrokerId) {
-        let Some(endpoint) = self.fleet.address(broker).cloned() else { return };
+        let Some(endpoint) = self.brokers.fleet.address(broker).cloned() else { return };
         let (placement, cx) = self.lend_placement();
         placement.join(broker, &endpoint.to_string(), &cx);
         let access = self.access_of(&endpoint);
@@ -212,8 +212,8 @@ impl Engine {
     }
 
     fn on_ready(&mut self, broker: BrokerId) {
-        let Some(facts) = self.links.facts(broker).cloned() else { return };
-        let Some(at) = self.links.endpoint(broker).cloned() else { return };
+        let Some(facts) = self.brokers.links.facts(broker).cloned() else { return };
+        let Some(at) = self.brokers.links.endpoint(broker).cloned() else { return };
         let mut identity = Identity::new(facts.store, facts.run_id.clone(), at.clone());
         let (fleet, mut cx) = self.lend_fleet();
         if !fleet.on_ready(broker, &facts.run_id, &mut cx) {
@@ -221,7 +221,7 @@ impl Engine {
         }
         // A second address of the same process is given up before this one is used: its readers must move, not double.
         self.route();
-        if !self.links.is_ready(broker) {
+        if !self.brokers.links.is_ready(broker) {
             return;
         }
         let retiring = self.is_retiring(broker);
@@ -240,7 +240,7 @@ impl Engine {
         broadcasts.on_broker_ready(broker, identity.clone(), &mut cx);
         let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.logs)
             .with_key_prefix(self.key_prefix.clone());
-        contact.set_departed(self.fleet.is_leaving(broker));
+        contact.set_departed(self.brokers.fleet.is_leaving(broker));
         let (consumers, mut cx) = self.lend_consumers();
         consumers.on_broker_ready(broker, contact.clone(), &mut cx);
         let (lists, mut cx) = self.lend_lists();
@@ -255,7 +255,7 @@ impl Engine {
     /// A member that is ready, again or for the first time, may have been emptied, or had no memory left, when that was last
     /// known. No send goes there but to find out: nobody should think otherwise.
     fn tell_why_no_sends(&mut self, broker: BrokerId) {
-        let (marked, full) = (self.draining.is_marked(broker), self.placement.is_memory_full(broker));
+        let (marked, full) = (self.brokers.draining.is_marked(broker), self.brokers.placement.is_memory_full(broker));
         let (fleet, mut cx) = self.lend_fleet();
         if marked {
             fleet.on_draining(broker, true, &mut cx);
@@ -285,7 +285,7 @@ impl Engine {
     }
 
     fn on_unready(&mut self, broker: BrokerId, why: Unready) {
-        if !(self.links.is_connected(broker) && self.config.is_mutant(Mutant::RefusingKept)) {
+        if !(self.brokers.links.is_connected(broker) && self.config.is_mutant(Mutant::RefusingKept)) {
             let (placement, mut cx) = self.lend_placement();
             placement.on_unready(broker, &mut cx);
         }
@@ -313,13 +313,13 @@ impl Engine {
             Route::Op(op) => {
                 let (producer, mut cx) = self.lend_producer();
                 let stored = producer.on_reply(op, broker, reply, &mut cx);
-                if stored && self.placement.is_memory_full(broker) {
+                if stored && self.brokers.placement.is_memory_full(broker) {
                     self.effects.push_back(Effect::Memory(broker, false));
                 }
             }
             Route::Register(topic) => {
                 // One message finds out whether there is memory again; the others that wait look elsewhere.
-                let full = self.placement.is_memory_full(broker);
+                let full = self.brokers.placement.is_memory_full(broker);
                 let (producer, mut cx) = self.lend_producer();
                 let sent = producer.on_registered(topic, broker, &reply, if full { 1 } else { usize::MAX }, &mut cx);
                 if full && sent {
@@ -356,7 +356,7 @@ impl Engine {
                 lists.on_answer(sub, broker, answer, &reply, &mut cx);
             }
             Route::Ask(call) => {
-                if !matches!(reply, Reply::Error(_)) && self.placement.is_memory_full(broker) {
+                if !matches!(reply, Reply::Error(_)) && self.brokers.placement.is_memory_full(broker) {
                     self.effects.push_back(Effect::Memory(broker, false));
                 }
                 let (caller, mut cx) = self.lend_caller();
@@ -375,7 +375,7 @@ impl Engine {
                 broadcasts.on_answer(broker, question, &reply, &mut cx);
             }
             Route::Memory if !matches!(reply, Reply::Error(_)) => {
-                if self.placement.is_memory_full(broker) {
+                if self.brokers.placement.is_memory_full(broker) {
                     self.effects.push_back(Effect::Memory(broker, false));
                 }
             }

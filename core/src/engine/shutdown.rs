@@ -61,7 +61,7 @@ impl Engine {
         if self.life == Life::Stopped {
             return;
         }
-        let all: alloc::vec::Vec<BrokerId> = self.fleet.iter().map(|(id, _)| id).collect();
+        let all: alloc::vec::Vec<BrokerId> = self.brokers.fleet.iter().map(|(id, _)| id).collect();
         for broker in all {
             let (links, mut cx) = self.lend_links();
             links.close(broker, &mut cx);

@@ -103,8 +103,9 @@ impl Engine {
         let consumed =
             self.consumers.is_drained(broker) && self.broadcasts.is_drained(broker) && self.lists.is_drained(broker);
         let nobody_needs_it = consumed && self.caller.is_drained(broker) && self.servers.is_drained(broker);
-        let empty = nobody_needs_it && self.links.is_quiet(broker) && !self.placement.waits_with_keys(broker);
-        let look = Look { connected: self.links.is_connected(broker), empty };
+        let empty =
+            nobody_needs_it && self.brokers.links.is_quiet(broker) && !self.brokers.placement.waits_with_keys(broker);
+        let look = Look { connected: self.brokers.links.is_connected(broker), empty };
         let (departures, mut cx) = self.lend_departures();
         departures.look(broker, look, &mut cx);
     }

@@ -1,6 +1,6 @@
 //! Both announcement parsers over everything that is known to be interesting: the table of cases and the fuzz corpus.
 
-#[path = "support/announce_check.rs"]
+#[path = "../support/announce_check.rs"]
 #[allow(unreachable_pub, reason = "the fuzz target includes the same file")]
 mod announce_check;
 
@@ -12,7 +12,7 @@ use announce_check::check;
 use announce_check::naive_announce::{naive_parse, to_json_line};
 
 /// Input, outcome, note; the input with escapes.
-const ROWS: &str = include_str!("../src/announce/datagrams.tsv");
+const ROWS: &str = include_str!("../../src/announce/datagrams.tsv");
 
 const REASONS: [&str; 9] =
     ["TooLong", "NotUtf8", "MissingField", "EmptyName", "BadGuid", "BadStatus", "BadAddress", "BadPort", "BadInterval"];

@@ -2,7 +2,7 @@
 
 #![cfg(feature = "std")]
 
-#[path = "support/resp_check.rs"]
+#[path = "../support/resp_check.rs"]
 #[allow(unreachable_pub, reason = "the fuzz target includes the same file")]
 mod resp_check;
 

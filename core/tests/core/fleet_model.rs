@@ -1,12 +1,12 @@
 //! The reference model of membership against histories with a known outcome.
 
-#[path = "support/fleet_model.rs"]
+#[path = "../support/fleet_model.rs"]
 #[allow(unreachable_pub, reason = "the unit tests of the fleet include the same file")]
-mod fleet_model;
+mod model;
 
 use std::collections::BTreeMap;
 
-use fleet_model::Model;
+use model::Model;
 
 const A: u8 = 0xA;
 const B: u8 = 0xB;

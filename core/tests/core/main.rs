@@ -1,0 +1,8 @@
+//! The integration tests of the core. They share one binary, because each binary costs a link step.
+
+mod announce_corpus;
+mod fleet_model;
+mod layering;
+mod public_paths;
+mod resp_corpus;
+mod runtime_crates;

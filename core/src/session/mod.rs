@@ -1,19 +1,23 @@
 //! Per-broker and per-subscription state shared by topics, lists, calls and broadcast.
 
 mod agenda;
+mod credit;
 mod identity;
 mod probe;
 mod running;
 mod state;
+mod stop;
 mod subscriptions;
 mod trim;
 mod window;
 
 pub(crate) use agenda::Agenda;
+pub(crate) use credit::Credit;
 pub(crate) use identity::{Identity, StoreMatch};
 pub(crate) use probe::Probe;
 pub(crate) use running::Running;
 pub(crate) use state::{Contact, Session};
-pub(crate) use subscriptions::Subs;
+pub(crate) use stop::{FLUSH_TIMEOUT, Stop};
+pub(crate) use subscriptions::{InFlight, Subs, Subscriptions, deliveries_of};
 pub(crate) use trim::report_trim;
 pub(crate) use window::Window;

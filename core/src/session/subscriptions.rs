@@ -1,22 +1,38 @@
-//! What subscriptions to topics, lists and services have in common: which there are, which of them may have something to
-//! send, and what each does at times of its own.
+//! The subscriptions of one machine (topics, lists or services), with their in-flight deliveries.
 
 use alloc::vec::Vec;
 
+use super::Contact;
 use crate::config::{Endpoint, Limits};
 use crate::diagnostic::Diagnostic;
 use crate::effect::Cx;
-use crate::id::{Slab, SubId};
+use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
 use crate::op::Reject;
 
-/// All subscriptions of one kind.
+/// The topic consumer still keeps its deliveries and contacts itself.
+pub(crate) type Subs<S> = Subscriptions<S, ()>;
+
+/// All subscriptions of type `S`, their unsettled deliveries of type `D`, and the brokers that they can use.
+///
+/// A subscription is *marked* when something has happened to it, so that a flush visits only those that may have commands to
+/// send.
 #[derive(Debug)]
-pub(crate) struct Subs<S> {
+pub(crate) struct Subscriptions<S, D> {
     all: Slab<SubId, Marked<S>>,
     marked: Vec<SubId>,
+    deliveries: Slab<DeliveryId, D>,
+    /// The ready brokers, for subscriptions that are created later. Each machine has its own table, because only topics
+    /// write clock corrections back into it.
+    contacts: Table<BrokerId, Contact>,
     closed: bool,
     /// Settlements that were unconfirmed when their subscription ended.
     unconfirmed: u64,
+}
+
+/// An unsettled delivery.
+pub(crate) trait InFlight {
+    /// The subscription that received the message.
+    fn sub(&self) -> SubId;
 }
 
 #[derive(Debug)]
@@ -25,13 +41,20 @@ struct Marked<S> {
     marked: bool,
 }
 
-impl<S> Subs<S> {
-    /// None yet, with a part of the ids.
+impl<S, D> Subscriptions<S, D> {
+    /// An empty set. Each machine has its own `part` of the id space, so an id also identifies the machine.
     pub(crate) fn part(part: u8) -> Self {
-        Self { all: Slab::part(part), marked: Vec::new(), closed: false, unconfirmed: 0 }
+        Self {
+            all: Slab::part(part),
+            marked: Vec::new(),
+            deliveries: Slab::part(part),
+            contacts: Table::default(),
+            closed: false,
+            unconfirmed: 0,
+        }
     }
 
-    /// Why there is no room for another one that may have so many messages in hand, if there is none.
+    /// Why a new subscription with this `in_flight` limit is refused, if it is.
     pub(crate) fn refuse(&self, in_flight: u32, limits: &Limits) -> Option<Reject> {
         if self.closed {
             Some(Reject::Stopping)
@@ -44,7 +67,7 @@ impl<S> Subs<S> {
         }
     }
 
-    /// No new ones from now on. Returns those that are there.
+    /// Refuses new subscriptions from now on, and returns the existing ones.
     pub(crate) fn close(&mut self) -> Vec<SubId> {
         self.closed = true;
         self.ids()
@@ -96,14 +119,68 @@ impl<S> Subs<S> {
         self.all.iter_mut().map(|(id, marked)| (id, &mut marked.sub))
     }
 
-    /// A list of its own, for who changes them on the way.
+    /// A copy of the ids, for callers that change the subscriptions while they iterate.
     pub(crate) fn ids(&self) -> Vec<SubId> {
         self.all.keys().collect()
     }
 
-    // ---- who may have something to send ----
+    /// A subscription together with the deliveries of all subscriptions.
+    pub(crate) fn split_mut(&mut self, id: SubId) -> Option<(&mut S, &mut Slab<DeliveryId, D>)> {
+        Some((&mut self.all.get_mut(id)?.sub, &mut self.deliveries))
+    }
 
-    /// Something has happened to it.
+    /// All subscriptions together with their deliveries.
+    pub(crate) fn split_all_mut(&mut self) -> (impl Iterator<Item = &mut S>, &mut Slab<DeliveryId, D>) {
+        (self.all.iter_mut().map(|(_, marked)| &mut marked.sub), &mut self.deliveries)
+    }
+
+    // ---- deliveries ----
+
+    pub(crate) fn deliveries(&self) -> &Slab<DeliveryId, D> {
+        &self.deliveries
+    }
+
+    /// The subscription of an unsettled delivery.
+    pub(crate) fn sub_of(&self, delivery: DeliveryId) -> Option<SubId>
+    where
+        D: InFlight,
+    {
+        self.deliveries.get(delivery).map(InFlight::sub)
+    }
+
+    /// Removes a subscription and forgets its unsettled deliveries.
+    pub(crate) fn remove_with_deliveries(&mut self, id: SubId) -> Option<S>
+    where
+        D: InFlight,
+    {
+        for delivery in deliveries_of(&self.deliveries, id) {
+            self.deliveries.remove(delivery);
+        }
+        self.remove(id)
+    }
+
+    // ---- ready brokers ----
+
+    /// The ready brokers. The contacts are copies, so that the caller can change subscriptions while it iterates.
+    pub(crate) fn contacts(&self) -> Vec<(BrokerId, Contact)> {
+        self.contacts.iter().map(|(broker, contact)| (broker, contact.clone())).collect()
+    }
+
+    pub(crate) fn contact_mut(&mut self, broker: BrokerId) -> Option<&mut Contact> {
+        self.contacts.get_mut(broker)
+    }
+
+    pub(crate) fn add_contact(&mut self, broker: BrokerId, contact: Contact) {
+        self.contacts.insert(broker, contact);
+    }
+
+    pub(crate) fn remove_contact(&mut self, broker: BrokerId) {
+        self.contacts.remove(broker);
+    }
+
+    // ---- subscriptions to flush ----
+
+    /// Marks a subscription for the next flush.
     pub(crate) fn mark(&mut self, id: SubId) -> Option<&mut S> {
         let Marked { sub, marked } = self.all.get_mut(id)?;
         if !core::mem::replace(marked, true) {
@@ -124,7 +201,7 @@ impl<S> Subs<S> {
         !self.marked.is_empty()
     }
 
-    /// One to which something has happened since it was last named here.
+    /// Unmarks and returns a marked subscription.
     pub(crate) fn next_marked(&mut self) -> Option<SubId> {
         while let Some(id) = self.marked.pop() {
             if let Some(sub) = self.all.get_mut(id) {
@@ -144,13 +221,18 @@ impl<S> Subs<S> {
     }
 }
 
+/// The unsettled deliveries of one subscription.
+pub(crate) fn deliveries_of<D: InFlight>(deliveries: &Slab<DeliveryId, D>, sub: SubId) -> Vec<DeliveryId> {
+    deliveries.iter().filter(|(_, delivery)| delivery.sub() == sub).map(|(id, _)| id).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_marked_is_named_once_unless_it_has_gone() {
-        let mut subs = Subs::part(1);
+    fn a_marked_subscription_is_returned_once_unless_it_was_removed() {
+        let mut subs = Subscriptions::<_, ()>::part(1);
         let [one, two, three] = [1, 2, 3].map(|n| subs.insert_with(|_| n));
         assert_eq!(subs.next_marked(), None);
         subs.mark(one);
@@ -165,9 +247,9 @@ mod tests {
     }
 
     #[test]
-    fn none_is_taken_beyond_the_limit_or_after_the_end() {
+    fn subscriptions_are_refused_over_the_limit_and_after_close() {
         let limits = Limits { subscriptions: 1, ..Limits::default() };
-        let mut subs = Subs::part(0);
+        let mut subs = Subscriptions::<_, ()>::part(0);
         assert_eq!((subs.refuse(1, &limits), subs.refuse(0, &limits)), (None, Some(Reject::NoCredit)));
         let only = subs.insert_with(|_| ());
         assert_eq!(subs.refuse(1, &limits), Some(Reject::TooManySubscriptions));

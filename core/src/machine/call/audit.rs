@@ -25,13 +25,13 @@ impl Caller {
 impl Servers {
     /// Compares the accounts with what is in hand and asked for.
     pub(crate) fn audit(&self) -> Result<(), String> {
-        let (subs, hand) = self.parts();
+        let (subs, hand) = (&self.subs, self.subs.deliveries());
         subs.audit()?;
         for (id, server) in subs.iter() {
             let held = hand.iter().filter(|(_, held)| held.sub == id).count();
-            same("credit", format_args!("{id:?} in hand"), server.held as usize, held)?;
+            same("credit", format_args!("{id:?} in hand"), server.credit.held() as usize, held)?;
             let reserved: u32 = server.posts.iter().map(|post| post.reserved()).sum();
-            same("credit", format_args!("{id:?} reserved"), server.reserved as usize, reserved as usize)?;
+            same("credit", format_args!("{id:?} reserved"), server.credit.reserved() as usize, reserved as usize)?;
             let most = server.spec.in_flight as usize;
             within("credit", format_args!("{id:?} in hand and reserved"), held + reserved as usize, most)?;
         }
@@ -41,15 +41,15 @@ impl Servers {
 
     /// The brokers that any of it is about.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        let posts = self.parts().0.iter().flat_map(|(_, server)| server.posts.iter().map(|post| post.broker));
-        self.brokers().chain(posts)
+        let posts = self.subs.iter().flat_map(|(_, server)| server.posts.iter().map(|post| post.broker));
+        self.subs.contacts().into_iter().map(|(broker, _)| broker).chain(posts)
     }
 
     pub(crate) fn owns_timer(&self, sub: SubId, slot: TimerSlot) -> bool {
-        self.parts().0.get(sub).is_some_and(|server| server.agenda.timer() == slot)
+        self.subs.get(sub).is_some_and(|server| server.agenda.timer() == slot)
     }
 
     pub(crate) fn delivery_count(&self) -> usize {
-        self.parts().1.len()
+        self.subs.deliveries().len()
     }
 }

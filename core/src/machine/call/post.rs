@@ -243,17 +243,17 @@ impl Server {
         if self.stop.is_some() || self.held_bytes >= IN_HAND {
             return 0;
         }
-        limit.min(self.spec.in_flight).saturating_sub(self.held.saturating_add(self.reserved))
+        self.credit.available(limit.min(self.spec.in_flight))
     }
 
     /// Asks every broker that is not asked already, as long as there is room. A server that stops goes on to say that it
     /// lives, for as long as it has requests in hand: or others would be given those.
     pub(super) fn ask(&mut self, cx: &mut Cx<'_>) {
-        if self.stop.is_some() && (self.held == 0 || cx.mutant(Mutant::SilentWhileStopping)) {
+        if self.stop.is_some() && (self.credit.held() == 0 || cx.mutant(Mutant::SilentWhileStopping)) {
             return;
         }
         let mut hungry = self.posts.iter().filter(|post| post.may_read() && post.found).count();
-        let (from, count) = (self.deal_from, self.posts.len());
+        let (from, count) = (self.credit.next_broker(), self.posts.len());
         for at in (0..count).map(|n| (from + n) % count) {
             let free = self.free();
             let Some(post) = self.posts.get(at).filter(|post| post.may_read()) else { continue };
@@ -265,7 +265,7 @@ impl Server {
             if due.is_none_or(|due| due <= cx.now.mono) || (post.found && free > 0) {
                 let share = free / u32::try_from(hungry).unwrap_or(u32::MAX).max(1);
                 self.take(at, share.clamp(u32::from(free > 0), MOST), cx);
-                self.deal_from = at + 1;
+                self.credit.rotate_past(at);
             } else if free > 0 {
                 self.wait(at, cx);
             } else if let Some(due) = due {
@@ -290,7 +290,7 @@ impl Server {
         let keys = [post.held.clone(), service.holders()].into_iter().chain(minutes.map(|of| service.requests(of)));
         let args = alloc::vec![Arg::Text(me), most.into(), ms(DEAD_AFTER), ms(REQUEST_TTL), size(MOST_BYTES)];
         let eval = Eval { script: Script::CallTake, keys: keys.collect(), args };
-        self.reserved += most;
+        self.credit.reserve(most);
         self.read(at, Command::Eval(eval.into(), By::Sha1), Read::Takes(most), cx);
     }
 
@@ -318,7 +318,7 @@ impl Server {
     pub(super) fn on_requests(&mut self, at: usize, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(post) = self.posts.get_mut(at) else { return };
         let Some(read) = post.read.take() else { return };
-        self.reserved -= if let Read::Takes(most) = read { most } else { 0 };
+        self.credit.unreserve(if let Read::Takes(most) = read { most } else { 0 });
         if let Reply::Error(error) = reply {
             return self.on_refused(at, error, cx);
         }
@@ -378,7 +378,7 @@ impl Server {
         let content_type = envelope.content_type.as_deref().map(|of| ("content_type", of));
         let fields = [("payload", &*body), ("date", &*date)].into_iter().chain(content_type);
         let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono);
-        self.held += 1;
+        self.credit.on_delivered();
         self.held_bytes += held.request.len();
         if let Some(window) = &mut self.window {
             window.on_fetched(held.request.len() as u64, cx.now.mono);
@@ -451,7 +451,7 @@ impl Server {
             {
                 post.send(Command::Kill(lost.id), Route::Discard, cx);
             }
-            let is_leaving = self.stop.is_some() && self.held == 0 && !post.left && post.owes_nothing();
+            let is_leaving = self.stop.is_some() && self.credit.held() == 0 && !post.left && post.owes_nothing();
             let leaves = is_leaving && post.read.is_none() && post.looked.is_some();
             if post.lost == Lost::Perhaps || (leaves && post.lost == Lost::Nothing) {
                 post.lost = Lost::Mending;

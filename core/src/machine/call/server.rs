@@ -14,21 +14,18 @@ use bytes::Bytes;
 use super::post::{Post, What, Word};
 use crate::call::{Serve, envelope};
 use crate::effect::{Client, Cx, Effect, ServeTag, Timer};
-use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
+use crate::id::{BrokerId, DeliveryId, Slab, SubId};
 use crate::key::Key;
 use crate::op::{Prefetch, Rejected, Settled, Stale, Verdict};
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
-use crate::session::{Agenda, Contact, Subs, Window};
+use crate::session::{Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Window, deliveries_of};
 use crate::time::Mono;
 
 /// All services that are served here, and every request in hand.
 #[derive(Debug)]
 pub(crate) struct Servers {
-    subs: Subs<Server>,
-    hand: Slab<DeliveryId, Held>,
-    /// Brokers in contact, for services that come later.
-    brokers: Table<BrokerId, Contact>,
+    pub(super) subs: Subscriptions<Server, Held>,
     /// What this process calls itself.
     me: Arc<str>,
     /// How many names were given to what is held.
@@ -41,15 +38,10 @@ pub(super) struct Server {
     pub(super) id: SubId,
     pub(super) spec: Serve,
     pub(super) posts: Vec<Post>,
-    /// Requests in the application's hands.
-    pub(super) held: u32,
+    pub(super) credit: Credit,
     /// … and their bytes.
     pub(super) held_bytes: usize,
-    /// Requests that were asked for.
-    pub(super) reserved: u32,
     pub(super) window: Option<Window>,
-    /// Where dealing starts next time, so that scarce room goes round.
-    pub(super) deal_from: usize,
     pub(super) agenda: Agenda<Task>,
     pub(super) stop: Option<Stop>,
     /// Since when it may complain again of requests that cannot be answered.
@@ -63,15 +55,6 @@ pub(super) enum Task {
     Look(BrokerId),
     /// The stop is enforced.
     Stop,
-}
-
-/// How far a stop has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// Running handlers have their grace.
-    Draining,
-    /// The grace is over: everything was given back, and the brokers are being told.
-    Closing,
 }
 
 /// A request in the application's hands.
@@ -89,8 +72,6 @@ pub(super) struct Held {
     started: bool,
 }
 
-/// After the grace, how long the last words may take.
-const LAST_WORDS: Duration = Duration::from_secs(2);
 /// Between two complaints of one service.
 const COMPLAINTS: Duration = Duration::from_secs(10);
 
@@ -100,7 +81,7 @@ impl Servers {
 
     /// `me` is what answers name as their server.
     pub(crate) fn new(me: Arc<str>) -> Self {
-        Self { subs: Subs::part(Self::PART), hand: Slab::part(Self::PART), brokers: Table::default(), me, holders: 0 }
+        Self { subs: Subscriptions::part(Self::PART), me, holders: 0 }
     }
 
     pub(crate) fn subscribe(&mut self, spec: Serve, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Serve>> {
@@ -108,8 +89,9 @@ impl Servers {
             return Err(Rejected { why, given: spec });
         }
         let id = self.subs.insert_with(|id| Server::new(id, spec, cx));
-        let known: Vec<(BrokerId, Contact)> = self.brokers.iter().map(|(id, of)| (id, of.clone())).collect();
-        known.iter().for_each(|(broker, contact)| self.contact(id, *broker, contact, cx));
+        for (broker, contact) in self.subs.contacts() {
+            self.contact(id, broker, &contact, cx);
+        }
         self.subs.mark(id);
         Ok(id)
     }
@@ -135,16 +117,17 @@ impl Servers {
 
     /// Whether it is a delivery of this machine, and in hand.
     pub(crate) fn holds(&self, delivery: DeliveryId) -> bool {
-        self.hand.contains(delivery)
+        self.subs.deliveries().contains(delivery)
     }
 
     /// A handler has started: its time runs.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
-        let held = self.hand.get_mut(delivery).ok_or(Stale)?;
-        let server = self.subs.get_mut(held.sub).ok_or(Stale)?;
+        let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
+        let (server, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = hand.get_mut(delivery).ok_or(Stale)?;
         if !core::mem::replace(&mut held.started, true) {
             let until = cx.now.mono + server.spec.handler_timeout;
-            server.agenda.start(until, delivery, server.held, |delivery| self.hand.contains(delivery), cx);
+            server.agenda.start(until, delivery, server.credit.held(), |delivery| hand.contains(delivery), cx);
         }
         Ok(())
     }
@@ -156,9 +139,9 @@ impl Servers {
         tell: bool,
         cx: &mut Cx<'_>,
     ) -> Result<(), Stale> {
-        let held = self.hand.remove(id).ok_or(Stale)?;
-        let sub = held.sub;
-        let server = self.subs.get_mut(sub).ok_or(Stale)?;
+        let sub = self.subs.sub_of(id).ok_or(Stale)?;
+        let (server, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = hand.remove(id).ok_or(Stale)?;
         let empty = "".into();
         let most = cx.config.limits.body_bytes;
         let too_large = match verdict {
@@ -186,20 +169,20 @@ impl Servers {
 
     pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
         let server = self.subs.mark(sub).ok_or(Stale)?;
-        Window::configure(&mut server.window, prefetch, server.held, now);
+        Window::configure(&mut server.window, prefetch, server.credit.held(), now);
         Ok(())
     }
 
     /// The subscription and the broker of an unsettled delivery.
     #[cfg(feature = "std")]
     pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
-        let held = self.hand.get(delivery)?;
+        let held = self.subs.deliveries().get(delivery)?;
         Some((held.sub, Some(held.broker)))
     }
 
     #[cfg(feature = "std")]
     pub(crate) fn in_flight(&self) -> usize {
-        self.hand.len()
+        self.subs.deliveries().len()
     }
 
     pub(crate) fn unconfirmed(&self) -> u64 {
@@ -213,7 +196,7 @@ impl Servers {
             self.contact(sub, broker, &contact, cx);
             self.subs.mark(sub);
         }
-        self.brokers.insert(broker, contact);
+        self.subs.add_contact(broker, contact);
     }
 
     /// A service can take requests there (again).
@@ -233,18 +216,18 @@ impl Servers {
     }
 
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
-        self.brokers.remove(broker);
+        self.subs.remove_contact(broker);
         self.posts_of(broker).for_each(|post| post.session.on_unready(now));
         self.subs.mark_all();
     }
 
     /// What is in hand of it may be handled to the end; there is nobody to answer.
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        self.brokers.remove(broker);
+        self.subs.remove_contact(broker);
         for (_, server) in self.subs.iter_mut() {
             if let Some(at) = server.posts.iter().position(|post| post.broker == broker) {
                 let post = server.posts.remove(at);
-                server.reserved -= post.reserved();
+                server.credit.unreserve(post.reserved());
                 post.stop_telling(cx);
             }
         }
@@ -254,7 +237,7 @@ impl Servers {
     /// Whether no service knows of anything left on a broker.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
         let mut posts = self.subs.iter().flat_map(|(_, server)| &server.posts).filter(|post| post.broker == broker);
-        posts.all(Post::is_drained) && self.hand.iter().all(|(_, held)| held.broker != broker)
+        posts.all(Post::is_drained) && self.subs.deliveries().iter().all(|(_, held)| held.broker != broker)
     }
 
     pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
@@ -272,10 +255,10 @@ impl Servers {
     }
 
     pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(server) = self.subs.get_mut(sub) else { return };
+        let Some((server, hand)) = self.subs.split_mut(sub) else { return };
         let Some(at) = server.posts.iter().position(|post| post.broker == broker) else { return };
         match asked {
-            ServeTag::Requests => server.on_requests(at, reply, &mut self.hand, cx),
+            ServeTag::Requests => server.on_requests(at, reply, hand, cx),
             ServeTag::Said(number) => server.on_said(at, number, reply, cx),
             ServeTag::Recovered => server.on_recovered(at),
             ServeTag::Mended => server.on_mended(at, reply, cx),
@@ -287,14 +270,14 @@ impl Servers {
     pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, sent: bool) {
         let Some(server) = self.subs.get_mut(sub) else { return };
         if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
-            server.reserved -= post.on_orphan(asked, sent);
+            server.credit.unreserve(post.on_orphan(asked, sent));
         }
         self.subs.mark(sub);
     }
 
     pub(crate) fn on_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(server) = self.subs.get_mut(sub) else { return };
-        while let Some(delivery) = server.agenda.next_overdue(cx.now.mono, |of| self.hand.contains(of)) {
+        let Some((server, hand)) = self.subs.split_mut(sub) else { return };
+        while let Some(delivery) = server.agenda.next_overdue(cx.now.mono, |of| hand.contains(of)) {
             cx.event(Event::Overdue { sub, delivery });
         }
         while let Some(task) = server.agenda.next_due(cx.now.mono) {
@@ -304,8 +287,8 @@ impl Servers {
                 }
                 Task::Stop if server.stop == Some(Stop::Draining) => {
                     server.stop = Some(Stop::Closing);
-                    server.agenda.plan(cx.now.mono + LAST_WORDS, Task::Stop, cx);
-                    server.give_back(&mut self.hand, cx);
+                    server.agenda.plan(cx.now.mono + FLUSH_TIMEOUT, Task::Stop, cx);
+                    server.give_back(hand, cx);
                 }
                 // What was not said by now stays unsaid: other servers find what is held.
                 Task::Stop => return self.remove(sub, cx),
@@ -324,8 +307,8 @@ impl Servers {
     /// Answers requests, and asks for more.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
-            let Some(server) = self.subs.get_mut(sub) else { continue };
-            server.speak(&self.hand, cx);
+            let Some((server, hand)) = self.subs.split_mut(sub) else { continue };
+            server.speak(hand, cx);
             server.window.iter_mut().for_each(|window| window.update(cx.now.mono));
             server.ask(cx);
             if server.has_stopped() {
@@ -354,9 +337,7 @@ impl Servers {
     }
 
     fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(server) = self.subs.remove(sub) else { return };
-        let left: Vec<DeliveryId> = self.hand.iter().filter(|(_, held)| held.sub == sub).map(|(id, _)| id).collect();
-        left.into_iter().for_each(|delivery| drop(self.hand.remove(delivery)));
+        let Some(server) = self.subs.remove_with_deliveries(sub) else { return };
         cx.timers.remove(server.agenda.timer());
         for post in server.posts {
             self.subs.note_unconfirmed(post.unconfirmed(), server.spec.service.name(), post.session.endpoint(), cx);
@@ -375,16 +356,6 @@ impl Servers {
     fn posts_of(&mut self, broker: BrokerId) -> impl Iterator<Item = &mut Post> {
         self.subs.iter_mut().flat_map(|(_, server)| &mut server.posts).filter(move |post| post.broker == broker)
     }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub(super) fn parts(&self) -> (&Subs<Server>, &Slab<DeliveryId, Held>) {
-        (&self.subs, &self.hand)
-    }
-
-    #[cfg(any(test, feature = "mutants"))]
-    pub(super) fn brokers(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        self.brokers.iter().map(|(broker, _)| broker)
-    }
 }
 
 impl Server {
@@ -393,11 +364,9 @@ impl Server {
             id,
             spec,
             posts: Vec::new(),
-            held: 0,
+            credit: Credit::default(),
             held_bytes: 0,
-            reserved: 0,
             window: None,
-            deal_from: 0,
             agenda: Agenda::new(cx.timers.register(Timer::Serve(id))),
             stop: None,
             complained: None,
@@ -406,7 +375,7 @@ impl Server {
 
     /// The application has let go of a request.
     fn let_go(&mut self, held: Held, what: What, told: Option<DeliveryId>, cx: &mut Cx<'_>) {
-        self.held -= 1;
+        self.credit.on_settled();
         self.held_bytes -= held.request.len();
         if let Some(window) = &mut self.window {
             window.on_settled(held.request.len() as u64, cx.now.mono);
@@ -420,15 +389,14 @@ impl Server {
 
     /// The grace is over: what is in hand is given back.
     fn give_back(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let ours: Vec<DeliveryId> = hand.iter().filter(|(_, held)| held.sub == self.id).map(|(id, _)| id).collect();
-        for held in ours.into_iter().filter_map(|id| hand.remove(id)) {
+        for held in deliveries_of(hand, self.id).into_iter().filter_map(|id| hand.remove(id)) {
             self.let_go(held, What::Back, None, cx);
         }
     }
 
     /// Whether it has ended, and every broker that can be reached has heard it.
     fn has_stopped(&self) -> bool {
-        self.stop.is_some() && self.held == 0 && self.posts.iter().all(Post::has_left)
+        self.stop.is_some() && self.credit.held() == 0 && self.posts.iter().all(Post::has_left)
     }
 
     /// Says what is wrong with the requests of others, now and then.
@@ -438,6 +406,12 @@ impl Server {
             let service = self.spec.service.name().into();
             cx.event(Event::Warning(Warning::Request { service, what }.into()));
         }
+    }
+}
+
+impl InFlight for Held {
+    fn sub(&self) -> SubId {
+        self.sub
     }
 }
 

@@ -10,7 +10,7 @@ use crate::timers::TimerSlot;
 impl Lists {
     /// Compares the accounts with what is in hand and asked for.
     pub(crate) fn audit(&self) -> Result<(), String> {
-        let Self { subs, hand, .. } = self;
+        let (subs, hand) = (&self.subs, self.subs.deliveries());
         subs.audit()?;
         for (id, consumer) in subs.iter() {
             let mut all = 0;
@@ -19,10 +19,10 @@ impl Lists {
                 same("credit", format_args!("{id:?} in hand from reader {at}"), reader.held as usize, here)?;
                 all += here;
             }
-            same("credit", format_args!("{id:?} in hand"), consumer.held as usize, all)?;
+            same("credit", format_args!("{id:?} in hand"), consumer.credit.held() as usize, all)?;
             let reserved = consumer.readers.iter().filter_map(|reader| reader.read.as_ref()).map(|read| read.reserved);
             let reserved: u32 = reserved.sum();
-            same("credit", format_args!("{id:?} reserved"), consumer.reserved as usize, reserved as usize)?;
+            same("credit", format_args!("{id:?} reserved"), consumer.credit.reserved() as usize, reserved as usize)?;
             let most = consumer.spec.in_flight as usize;
             within("credit", format_args!("{id:?} in hand and reserved"), all + reserved as usize, most)?;
         }
@@ -32,9 +32,9 @@ impl Lists {
 
     /// The brokers that any of it is about.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        let Self { subs, brokers, .. } = self;
-        let read = subs.iter().flat_map(|(_, consumer)| consumer.readers.iter().filter_map(|reader| reader.broker));
-        brokers.iter().map(|(broker, _)| broker).chain(read)
+        let read =
+            self.subs.iter().flat_map(|(_, consumer)| consumer.readers.iter().filter_map(|reader| reader.broker));
+        self.subs.contacts().into_iter().map(|(broker, _)| broker).chain(read)
     }
 
     pub(crate) fn owns_timer(&self, sub: SubId, slot: TimerSlot) -> bool {
@@ -42,6 +42,6 @@ impl Lists {
     }
 
     pub(crate) fn delivery_count(&self) -> usize {
-        self.hand.len()
+        self.subs.deliveries().len()
     }
 }

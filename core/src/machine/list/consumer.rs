@@ -13,22 +13,19 @@ use super::lease::{Leases, Names, PROLONG};
 use super::reader::Reader;
 use super::settle::What;
 use crate::effect::{Client, Cx, Effect, ListTag, Route, Timer};
-use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
+use crate::id::{BrokerId, DeliveryId, Slab, SubId};
 use crate::list::ListSub;
 use crate::op::{Prefetch, Rejected, Stale, Verdict};
 use crate::output::Event;
 use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
-use crate::session::{Agenda, Contact, Subs, Window};
+use crate::session::{Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Window, deliveries_of};
 use crate::time::Mono;
 
 /// All subscriptions to list queues, and every message of theirs in hand.
 #[derive(Debug)]
 pub(crate) struct Lists {
-    pub(super) subs: Subs<Consumer>,
-    pub(super) hand: Slab<DeliveryId, Held>,
-    /// Brokers in contact, for subscriptions that come later.
-    pub(super) brokers: Table<BrokerId, Contact>,
+    pub(super) subs: Subscriptions<Consumer, Held>,
     tags: Rng,
     pub(super) bells: Bells,
 }
@@ -40,13 +37,8 @@ pub(super) struct Consumer {
     pub(super) spec: ListSub,
     pub(super) leases: Leases,
     pub(super) readers: Vec<Reader>,
-    /// Messages in the application's hands.
-    pub(super) held: u32,
-    /// Messages that were asked for.
-    pub(super) reserved: u32,
+    pub(super) credit: Credit,
     pub(super) window: Option<Window>,
-    /// Where dealing starts next time, so that scarce room goes round.
-    pub(super) deal_from: usize,
     pub(super) agenda: Agenda<Task>,
     pub(super) stop: Option<Stop>,
 }
@@ -64,15 +56,6 @@ pub(super) enum Task {
     Prolong,
     /// The stop is enforced.
     Stop,
-}
-
-/// How far a stop has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// Running handlers have their grace.
-    Draining,
-    /// The grace is over: everything was given back, and the brokers are being told.
-    Closing,
 }
 
 /// A message in the application's hands.
@@ -97,22 +80,13 @@ pub(super) enum Place {
     Gone,
 }
 
-/// After the grace, how long the last words may take.
-const LAST_WORDS: Duration = Duration::from_secs(2);
-
 impl Lists {
     /// The part of the ids of subscriptions and deliveries that are of lists.
     const PART: u8 = 1;
 
     /// `name` is this process's, for its connections.
     pub(crate) fn new(seed: Seed, name: &str) -> Self {
-        Self {
-            subs: Subs::part(Self::PART),
-            hand: Slab::part(Self::PART),
-            brokers: Table::default(),
-            tags: Rng::new(seed, Purpose::ListTags),
-            bells: Bells::new(name),
-        }
+        Self { subs: Subscriptions::part(Self::PART), tags: Rng::new(seed, Purpose::ListTags), bells: Bells::new(name) }
     }
 
     pub(crate) fn subscribe(&mut self, spec: ListSub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<ListSub>> {
@@ -121,10 +95,11 @@ impl Lists {
         }
         let leases = Leases::new(self.tags.next_u64());
         let id = self.subs.insert_with(|id| Consumer::new(id, spec, leases, cx));
-        if let Some(consumer) = self.subs.get_mut(id) {
+        let contacts = self.subs.contacts();
+        if let Some((consumer, hand)) = self.subs.split_mut(id) {
             consumer.agenda.plan(cx.now.mono + PROLONG, Task::Prolong, cx);
-            for (broker, contact) in self.brokers.iter() {
-                consumer.on_broker_ready(broker, contact, &mut self.hand, cx);
+            for (broker, contact) in contacts {
+                consumer.on_broker_ready(broker, &contact, hand, cx);
             }
         }
         self.subs.mark(id);
@@ -133,11 +108,11 @@ impl Lists {
 
     /// Ends a subscription. Handlers that run have the grace; then their messages are given back.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
-        let consumer = self.subs.get_mut(sub).ok_or(Stale)?;
+        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
         if consumer.stop.is_none() {
             consumer.stop = Some(Stop::Draining);
             if grace.is_zero() {
-                consumer.close(&mut self.hand, cx);
+                consumer.close(hand, cx);
             } else {
                 consumer.agenda.plan(cx.now.mono + grace, Task::Stop, cx);
             }
@@ -156,16 +131,17 @@ impl Lists {
 
     /// Whether it is a delivery of this machine, and in hand.
     pub(crate) fn holds(&self, delivery: DeliveryId) -> bool {
-        self.hand.contains(delivery)
+        self.subs.deliveries().contains(delivery)
     }
 
     /// A handler has started: its time runs.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
-        let held = self.hand.get_mut(delivery).ok_or(Stale)?;
-        let consumer = self.subs.get_mut(held.sub).ok_or(Stale)?;
+        let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
+        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = hand.get_mut(delivery).ok_or(Stale)?;
         if !core::mem::replace(&mut held.started, true) {
             let until = cx.now.mono + consumer.spec.handler_timeout;
-            consumer.agenda.start(until, delivery, consumer.held, |delivery| self.hand.contains(delivery), cx);
+            consumer.agenda.start(until, delivery, consumer.credit.held(), |delivery| hand.contains(delivery), cx);
         }
         Ok(())
     }
@@ -177,9 +153,9 @@ impl Lists {
         tell: bool,
         cx: &mut Cx<'_>,
     ) -> Result<(), Stale> {
-        let held = self.hand.remove(id).ok_or(Stale)?;
-        let sub = held.sub;
-        let consumer = self.subs.get_mut(sub).ok_or(Stale)?;
+        let sub = self.subs.sub_of(id).ok_or(Stale)?;
+        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = hand.remove(id).ok_or(Stale)?;
         let what = match verdict {
             Verdict::Done | Verdict::Answer(_) => What::Done,
             Verdict::Retry { after, .. } => What::Later(after.unwrap_or(consumer.spec.retry_after)),
@@ -193,20 +169,20 @@ impl Lists {
 
     pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
         let consumer = self.subs.mark(sub).ok_or(Stale)?;
-        Window::configure(&mut consumer.window, prefetch, consumer.held, now);
+        Window::configure(&mut consumer.window, prefetch, consumer.credit.held(), now);
         Ok(())
     }
 
     /// The subscription and the broker of an unsettled delivery.
     #[cfg(feature = "std")]
     pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
-        let held = self.hand.get(delivery)?;
+        let held = self.subs.deliveries().get(delivery)?;
         Some((held.sub, self.subs.get(held.sub)?.readers.get(held.reader as usize)?.broker))
     }
 
     #[cfg(feature = "std")]
     pub(crate) fn in_flight(&self) -> usize {
-        self.hand.len()
+        self.subs.deliveries().len()
     }
 
     pub(crate) fn unconfirmed(&self) -> u64 {
@@ -216,22 +192,23 @@ impl Lists {
     // ---- what brokers do ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
-        for (_, consumer) in self.subs.iter_mut() {
-            consumer.on_broker_ready(broker, &contact, &mut self.hand, cx);
+        let (consumers, hand) = self.subs.split_all_mut();
+        for consumer in consumers {
+            consumer.on_broker_ready(broker, &contact, hand, cx);
         }
-        self.brokers.insert(broker, contact);
+        self.subs.add_contact(broker, contact);
         self.subs.mark_all();
     }
 
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
-        self.brokers.remove(broker);
+        self.subs.remove_contact(broker);
         self.readers_of(broker).for_each(|reader| reader.session.on_unready(now));
         self.subs.mark_all();
     }
 
     /// A broker has left the fleet, or is back.
     pub(crate) fn set_departed(&mut self, broker: BrokerId, departed: bool) {
-        if let Some(contact) = self.brokers.get_mut(broker) {
+        if let Some(contact) = self.subs.contact_mut(broker) {
             contact.set_departed(departed);
         }
         self.readers_of(broker).for_each(|reader| reader.session.set_departed(departed));
@@ -240,7 +217,7 @@ impl Lists {
 
     /// Another live server has this broker's store id: its readers no longer follow the id to other brokers.
     pub(crate) fn mark_cloned(&mut self, broker: BrokerId) {
-        self.brokers.get_mut(broker).into_iter().for_each(Contact::mark_cloned);
+        self.subs.contact_mut(broker).into_iter().for_each(Contact::mark_cloned);
         self.readers_of(broker).for_each(|reader| reader.session.mark_cloned());
     }
 
@@ -275,8 +252,8 @@ impl Lists {
     }
 
     pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: ListTag, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some((consumer, at)) = find(&mut self.subs, sub, broker) else { return };
-        let hand = &mut self.hand;
+        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
+        let Some(at) = consumer.reader_index(broker) else { return };
         match answer {
             ListTag::Read => consumer.on_read(at, reply, hand, cx),
             ListTag::Said(number) => consumer.on_said(at, number, reply, cx),
@@ -296,14 +273,15 @@ impl Lists {
 
     /// No answer will come; whether the command had been written.
     pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: ListTag, sent: bool, cx: &mut Cx<'_>) {
-        let Some((consumer, at)) = find(&mut self.subs, sub, broker) else { return };
+        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        let Some(at) = consumer.reader_index(broker) else { return };
         consumer.on_orphan(at, answer, sent, cx);
         self.subs.mark(sub);
     }
 
     pub(crate) fn on_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(consumer) = self.subs.get_mut(sub) else { return };
-        while let Some(delivery) = consumer.agenda.next_overdue(cx.now.mono, |of| self.hand.contains(of)) {
+        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
+        while let Some(delivery) = consumer.agenda.next_overdue(cx.now.mono, |of| hand.contains(of)) {
             cx.event(Event::Overdue { sub, delivery });
         }
         while let Some(task) = consumer.agenda.next_due(cx.now.mono) {
@@ -313,11 +291,11 @@ impl Lists {
                 Task::Sweep(reader) => consumer.sweep(reader, cx),
                 Task::Prolong => {
                     // What is held elsewhere by now has not been prolonged for a while.
-                    consumer.unite(&mut self.hand, cx);
-                    consumer.prolong(&mut self.hand, cx);
+                    consumer.unite(hand, cx);
+                    consumer.prolong(hand, cx);
                     consumer.agenda.plan(cx.now.mono + PROLONG, Task::Prolong, cx);
                 }
-                Task::Stop if consumer.stop == Some(Stop::Draining) => consumer.close(&mut self.hand, cx),
+                Task::Stop if consumer.stop == Some(Stop::Draining) => consumer.close(hand, cx),
                 // What was not said by now stays unsaid: what is held is found when its time is over.
                 Task::Stop => return self.remove(sub, cx),
             }
@@ -335,8 +313,8 @@ impl Lists {
     /// Tells brokers what became of messages, and asks for more.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
-            let Some(consumer) = self.subs.get_mut(sub) else { continue };
-            consumer.unite(&mut self.hand, cx);
+            let Some((consumer, hand)) = self.subs.split_mut(sub) else { continue };
+            consumer.unite(hand, cx);
             consumer.move_told(cx);
             consumer.speak(cx);
             consumer.window.iter_mut().for_each(|window| window.update(cx.now.mono));
@@ -367,13 +345,11 @@ impl Lists {
     }
 
     fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(mut consumer) = self.subs.remove(sub) else { return };
+        let Some(mut consumer) = self.subs.remove_with_deliveries(sub) else { return };
         (0..consumer.readers.len()).for_each(|at| consumer.stop_telling(at, cx));
         for reader in &consumer.readers {
             self.subs.note_unconfirmed(reader.unconfirmed(), consumer.spec.list.name(), reader.session.endpoint(), cx);
         }
-        let left: Vec<DeliveryId> = self.hand.iter().filter(|(_, held)| held.sub == sub).map(|(id, _)| id).collect();
-        left.into_iter().for_each(|delivery| drop(self.hand.remove(delivery)));
         cx.timers.remove(consumer.agenda.timer());
         for broker in consumer.readers.iter().filter_map(|reader| reader.broker) {
             cx.effect(Effect::CloseReader { sub, broker });
@@ -396,13 +372,6 @@ impl Lists {
     }
 }
 
-/// A subscription, and which of its readers is that broker's.
-fn find(subs: &mut Subs<Consumer>, sub: SubId, broker: BrokerId) -> Option<(&mut Consumer, u32)> {
-    let consumer = subs.get_mut(sub)?;
-    let at = consumer.readers.iter().position(|reader| reader.broker == Some(broker))?;
-    Some((consumer, u32::try_from(at).ok()?))
-}
-
 impl Consumer {
     fn new(id: SubId, spec: ListSub, leases: Leases, cx: &mut Cx<'_>) -> Self {
         Self {
@@ -410,21 +379,22 @@ impl Consumer {
             spec,
             leases,
             readers: Vec::new(),
-            held: 0,
-            reserved: 0,
+            credit: Credit::default(),
             window: None,
-            deal_from: 0,
             agenda: Agenda::new(cx.timers.register(Timer::List(id))),
             stop: None,
         }
     }
 
+    fn reader_index(&self, broker: BrokerId) -> Option<u32> {
+        self.readers.iter().position(|reader| reader.broker == Some(broker)).and_then(|at| u32::try_from(at).ok())
+    }
+
     /// The grace is over: what is in hand is given back.
     fn close(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         self.stop = Some(Stop::Closing);
-        self.agenda.plan(cx.now.mono + LAST_WORDS, Task::Stop, cx);
-        let ours: Vec<DeliveryId> = hand.iter().filter(|(_, held)| held.sub == self.id).map(|(id, _)| id).collect();
-        for id in ours {
+        self.agenda.plan(cx.now.mono + FLUSH_TIMEOUT, Task::Stop, cx);
+        for id in deliveries_of(hand, self.id) {
             if let Some(held) = hand.remove(id) {
                 self.let_go(id, held, What::Back, false, cx);
             }
@@ -433,13 +403,19 @@ impl Consumer {
 
     /// Whether it has ended, and every broker that can be reached has heard it.
     fn has_stopped(&self) -> bool {
-        self.stop.is_some() && self.held == 0 && self.readers.iter().all(Reader::is_done)
+        self.stop.is_some() && self.credit.held() == 0 && self.readers.iter().all(Reader::is_done)
     }
 
     pub(super) fn command(&self, at: u32, command: crate::command::Command, answer: ListTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
             cx.effect(Effect::Command { broker, command, route: Route::List(self.id, answer) });
         }
+    }
+}
+
+impl InFlight for Held {
+    fn sub(&self) -> SubId {
+        self.sub
     }
 }
 

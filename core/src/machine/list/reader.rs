@@ -211,7 +211,7 @@ impl Consumer {
     /// How many more messages it may have in hand.
     fn free(&self) -> u32 {
         let limit = self.window.as_ref().map_or(u32::MAX, |window| window.limit(0));
-        limit.min(self.spec.in_flight).saturating_sub(self.held.saturating_add(self.reserved))
+        self.credit.available(limit.min(self.spec.in_flight))
     }
 
     /// Asks every broker that is not asked already, as long as there is room.
@@ -220,7 +220,7 @@ impl Consumer {
             return;
         }
         let mut hungry = self.readers.iter().filter(|reader| reader.may_read() && reader.found).count();
-        let (from, count) = (self.deal_from, self.readers.len());
+        let (from, count) = (self.credit.next_broker(), self.readers.len());
         for at in (0..count).map(|n| (from + n) % count) {
             let Some(reader) = self.readers.get(at).filter(|reader| reader.may_read()) else { continue };
             if !reader.found {
@@ -231,7 +231,7 @@ impl Consumer {
             if free > 0 {
                 let share = free / u32::try_from(hungry).unwrap_or(u32::MAX).max(1);
                 self.take_many(at, share.clamp(1, MOST), cx);
-                self.deal_from = at + 1;
+                self.credit.rotate_past(at);
             }
             hungry -= 1;
         }
@@ -244,7 +244,7 @@ impl Consumer {
         // By a script in any case: an answer that is too large to arrive would take with it what is kept nowhere.
         let eval = Eval { script: Script::ListTake, keys, args: alloc::vec![Arg::Int(MOST_BYTES), most.into()] };
         let command = Command::Eval(eval.into(), By::Sha1);
-        self.reserved += most;
+        self.credit.reserve(most);
         self.read(at, command, Read { leases, waits: false, reserved: most }, cx);
     }
 
@@ -278,7 +278,7 @@ impl Consumer {
     pub(super) fn on_read(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(read) = reader.read.take() else { return };
-        self.reserved -= read.reserved;
+        self.credit.unreserve(read.reserved);
         if let Reply::Error(error) = reply {
             return self.on_read_refused(at, error, cx);
         }
@@ -314,7 +314,7 @@ impl Consumer {
                 reader.words.push_back(Word::new(What::Done, place.clone(), None));
             }
             reader.held += 1;
-            self.held += 1;
+            self.credit.on_delivered();
             let bytes = batch.field(index, b"").map_or(0, |value| value.len() as u64);
             if let Some(window) = &mut self.window {
                 window.on_fetched(bytes, cx.now.mono);
@@ -366,7 +366,7 @@ impl Consumer {
         match answer {
             ListTag::Read => {
                 let Some(read) = reader.read.take() else { return };
-                self.reserved -= read.reserved;
+                self.credit.unreserve(read.reserved);
                 reader.found |= !read.waits;
                 // What it took lies under these names, if anything: nobody has seen it.
                 let taken = read.leases.into_iter().filter(|_| sent);

@@ -5,7 +5,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::consumer::{Consumer, Held, Place, Stop};
+use super::consumer::{Consumer, Held, Place};
 use super::lease::Lease;
 use super::reader::Reader;
 use crate::command::list::OnList;
@@ -18,6 +18,7 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{Reply, View};
 use crate::script::Script;
+use crate::session::Stop;
 
 /// Messages that one command is about.
 const EACH: usize = 256;
@@ -51,7 +52,7 @@ impl Consumer {
     pub(super) fn let_go(&mut self, id: DeliveryId, held: Held, what: What, tell: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(held.reader as usize) else { return };
         reader.held -= 1;
-        self.held -= 1;
+        self.credit.on_settled();
         if let Some(window) = &mut self.window {
             window.on_settled(held.bytes, cx.now.mono);
         }

@@ -11,6 +11,7 @@ mod cold_start;
 mod connect;
 mod consume;
 mod decode;
+mod demo;
 mod dev;
 mod dlq;
 mod drain;

@@ -1,0 +1,8 @@
+//! TLS, broker URLs, password files and slow resolvers, against real servers.
+
+mod conformance;
+mod fixtures;
+mod resets;
+mod resolvers;
+mod tls;
+mod urls;

@@ -1,0 +1,47 @@
+//! The client against real servers. All tests share one binary, so that they compile once and wait concurrently.
+
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+mod support;
+
+#[cfg(feature = "lists")]
+mod abuse;
+#[cfg(feature = "lists")]
+mod acl;
+mod admin;
+#[cfg(feature = "lists")]
+mod admin_faults;
+mod broadcast;
+mod calls;
+mod connect;
+mod cuts;
+mod diagnostics;
+mod drain;
+mod exclusive;
+mod faults;
+mod fleet;
+mod handles;
+mod held_up;
+mod identity;
+#[cfg(feature = "lists")]
+mod imqueue;
+mod leaks;
+#[cfg(feature = "lists")]
+mod lists;
+mod membership;
+mod memory;
+mod messages;
+mod modules;
+mod names;
+mod oversized;
+mod retention;
+#[cfg(feature = "lists")]
+mod shapes;
+#[cfg(feature = "lists")]
+mod smoke;
+mod spread;
+mod stored;
+mod threads;
+mod waiting;
+#[cfg(feature = "lists")]
+mod workers;

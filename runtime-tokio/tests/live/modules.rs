@@ -1,0 +1,56 @@
+//! Announcements byte for byte as the modules for Redis sent them that other fleets use.
+
+use flota_tokio::config::{Config, Discovery};
+use flota_tokio::connect;
+
+use crate::support::{Redis, Shout, discovery, free_udp_port, redis_is_there, within};
+
+/// Where the servers were whose announcements these are.
+const PORT: u16 = 16_379;
+
+/// A process with two addresses announces both, under one GUID.
+const UP: &str = "696d712d62726f6b65720934616266626439312d373733332d343234382d396638342d663436616530306561626664097570\
+                  093132372e302e302e313a31363337390931";
+const UP_ELSEWHERE: &str = "696d712d62726f6b65720934616266626439312d373733332d343234382d396638342d66343661653030656162\
+                            66640975700931302e37372e302e313a31363337390931";
+/// One that takes TLS alone, of before that was told: it names no port.
+const UP_NOWHERE: &str = "696d712d62726f6b65720966633037346135642d643638612d343638632d383935302d6462373238313037646633\
+                          32097570093132372e302e302e313a300931";
+/// A later generation, with one more field; its goodbye has none of them.
+const UP_PLAIN: &str = "696d712d62726f6b65720965666539376635302d323565372d343337352d623637342d353362666263363234333535\
+                        097570093132372e302e302e313a3136333739093109706c61696e";
+const DOWN_PLAIN: &str = "696d712d62726f6b65720965666539376635302d323565372d343337352d623637342d3533626662633632343335\
+                          3509646f776e093132372e302e302e313a3136333739";
+
+fn bytes(hex: &str) -> Vec<u8> {
+    hex.as_bytes().chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+}
+
+#[tokio::test]
+async fn brokers_with_a_module_are_found_and_heard_when_they_leave() {
+    if !redis_is_there() {
+        return;
+    }
+    let Some(_server) = Redis::at(PORT) else {
+        let why = format!("port {PORT} is taken, and the announcements name it");
+        assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "{why}");
+        eprintln!("SKIPPED: {why}");
+        return;
+    };
+    for (up, down) in [(vec![UP_NOWHERE, UP_ELSEWHERE, UP], None), (vec![UP_PLAIN], Some(DOWN_PLAIN))] {
+        let port = free_udp_port();
+        // Nothing else is to be dialled here.
+        let here = Discovery { allow: vec!["127.0.0.0/8".parse().unwrap()], ..discovery(port).discovery.unwrap() };
+        let client = connect(Config { discovery: Some(here), ..Config::default() }).await.unwrap();
+        let shout = Shout::to(port);
+        up.iter().for_each(|datagram| shout.say(&bytes(datagram)));
+        within(client.until(|fleet| fleet.iter().any(|broker| broker.ready))).await.unwrap();
+        let found: Vec<String> = client.fleet().iter().map(|broker| broker.address.to_string()).collect();
+        assert_eq!(found, [format!("127.0.0.1:{PORT}")]);
+        within(client.topic("orders").send("4 apples")).await.unwrap();
+        if let Some(down) = down {
+            shout.say(&bytes(down));
+            within(client.until(|fleet| fleet.iter().all(|broker| broker.leaving))).await.unwrap();
+        }
+    }
+}

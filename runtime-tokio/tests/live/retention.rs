@@ -1,0 +1,114 @@
+//! What is kept of messages, against real servers.
+
+use std::time::Duration;
+
+use flota_core::output::Warning;
+use flota_tokio::op::Retention;
+use flota_tokio::{Client, FleetEvent, FleetEvents, Message};
+
+use crate::support::{Redis, client_of, redis_is_there, stream, within};
+
+async fn send(client: &Client, topic: &str, retention: Option<Retention>, count: usize) {
+    let topic = client.topic(topic);
+    let topic = retention.map_or(topic.clone(), |retention| topic.retention(retention));
+    let sent = topic.send_all((0..count).map(|n| Message::new(n.to_string()))).await;
+    assert!(sent.iter().all(Result::is_ok), "{sent:?}");
+}
+
+async fn dropped(events: &mut FleetEvents) -> (String, u64) {
+    loop {
+        if let Some(FleetEvent::Warning(warning)) = within(events.next()).await
+            && let Warning::Dropped { group, count, .. } = &*warning
+        {
+            return (group.clone(), *count);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_topic_that_nobody_consumes_keeps_within_its_cap_by_whoever_sends() {
+    if !redis_is_there() {
+        return;
+    }
+    let server = Redis::start();
+    let client = client_of(std::slice::from_ref(&server)).await;
+    send(&client, "log", Some(Retention::max_len(100)), 5_500).await;
+    // The last trim was after the 5,000th.
+    assert_eq!(server.count(&["XLEN", &stream("log", 0)]), 600);
+    assert_eq!(within(client.inspect()).await.unwrap().stats.dropped, 0, "there is nobody who could have handled them");
+    send(&client, "other", None, 3_000).await;
+    assert_eq!(server.count(&["XLEN", &stream("other", 0)]), 3_000, "nobody asked for a cap");
+}
+
+#[tokio::test]
+async fn a_cap_removes_what_is_done_with_first_and_says_what_it_took_from_whom() {
+    if !redis_is_there() {
+        return;
+    }
+    let server = Redis::start();
+    let client = client_of(std::slice::from_ref(&server)).await;
+    let mut events = client.events();
+    let orders = client.topic("orders").retention(Retention::acked().and_max_len(300));
+    let jobs = within(orders.group("slow").subscribe()).await.unwrap();
+    let mut quick = within(orders.group("quick").in_flight(256).subscribe()).await.unwrap();
+    // It has 64 in hand, and handles none.
+    send(&client, "orders", Some(Retention::acked().and_max_len(300)), 999).await;
+    for _ in 0..999 {
+        within(within(quick.next()).await.unwrap().done()).await.unwrap();
+    }
+    assert_eq!(server.count(&["XLEN", &stream("orders", 0)]), 999, "it is not yet time");
+    send(&client, "orders", None, 1).await;
+    assert_eq!(dropped(&mut events).await, ("slow".into(), 700));
+    assert_eq!(server.count(&["XLEN", &stream("orders", 0)]), 300);
+    assert_eq!(within(client.inspect()).await.unwrap().stats.dropped, 700);
+    drop(jobs);
+}
+
+#[tokio::test]
+async fn an_administrators_word_counts_for_everybody_and_of_services_that_which_loses_less() {
+    if !redis_is_there() {
+        return;
+    }
+    let server = Redis::start();
+    let client = client_of(std::slice::from_ref(&server)).await;
+    let (few, many) = (Retention::max_len(10), Retention::max_len(500));
+    let admin = client.admin();
+    let rule = || async { within(admin.retention("orders")).await.unwrap().remove(0).1 };
+    assert_eq!(rule().await, None);
+    send(&client, "orders", Some(few), 1_000).await;
+    assert_eq!(rule().await, Some(few));
+    let other = client_of(std::slice::from_ref(&server)).await;
+    send(&other, "orders", Some(many), 1_000).await;
+    assert_eq!(rule().await, Some(many));
+
+    let hour = Retention::max_age(Duration::from_secs(3_600));
+    let retained = within(admin.retain("orders", hour)).await.unwrap();
+    assert_eq!((retained.brokers.len(), retained.removed), (1, 0));
+    send(&other, "orders", Some(many), 1_000).await;
+    assert_eq!(rule().await, Some(hour));
+    let length = server.count(&["XLEN", &stream("orders", 0)]);
+    assert!(length > 1_000, "{length}");
+    let retained = within(admin.retain("orders", few)).await.unwrap();
+    assert_eq!((retained.removed, retained.dropped), (length - 10, 0));
+}
+
+#[tokio::test]
+async fn what_was_removed_unread_is_no_backlog_for_ever() {
+    if !redis_is_there() {
+        return;
+    }
+    let server = Redis::start();
+    let client = client_of(std::slice::from_ref(&server)).await;
+    let group = client.topic("orders").group("billing");
+    for (sent, kept) in [(1, 1), (1_500, 10)] {
+        send(&client, "orders", None, sent).await;
+        server.count(&["XTRIM", &stream("orders", 0), "MAXLEN", &kept.to_string()]);
+        let mut jobs = within(group.subscribe()).await.unwrap();
+        for _ in 0..kept {
+            within(within(jobs.next()).await.unwrap().done()).await.unwrap();
+        }
+        within(jobs.close(Duration::from_secs(1))).await.unwrap();
+    }
+    let report = within(client.admin().topics(Some("orders"))).await.unwrap().remove(0);
+    assert_eq!((report.pending, report.lag), (0, 0));
+}

@@ -6,7 +6,6 @@
 mod listeners;
 
 use alloc::string::ToString;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -227,6 +226,7 @@ mod tests {
     use crate::time::{Now, Wall};
     use alloc::collections::VecDeque;
     use alloc::string::String;
+    use alloc::vec::Vec;
 
     const RUN: &str = "0123456789abcdef0123456789abcdef01234567";
 

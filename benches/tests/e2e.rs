@@ -6,7 +6,7 @@ use std::process::Command;
 fn every_row_is_measured_for_everybody() {
     if Command::new("redis-server").arg("--version").output().is_err() {
         assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "redis-server is not installed");
-        eprintln!("SKIPPED: redis-server is not installed");
+        flota_test_support::report_skip("redis-server is not installed");
         return;
     }
     // Without those that take a second or more, however few messages there are.

@@ -16,7 +16,7 @@ fn server() -> bool {
     let required = std::env::var("FLOTA_REQUIRE_REDIS").is_ok_and(|value| value == "1");
     assert!(found || !required, "FLOTA_REQUIRE_REDIS=1, and neither redis-server nor valkey-server is in PATH");
     if !found {
-        eprintln!("SKIPPED: neither redis-server nor valkey-server is in PATH");
+        flota_test_support::report_skip("neither redis-server nor valkey-server is in PATH");
     }
     found
 }

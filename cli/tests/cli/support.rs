@@ -20,7 +20,7 @@ pub(crate) fn redis_is_there() -> bool {
     let there = Command::new(program()).arg("--version").stdout(Stdio::null()).status().is_ok_and(|s| s.success());
     if !there {
         assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "{} is not installed", program());
-        eprintln!("SKIPPED: {} is not installed", program());
+        flota_test_support::report_skip(format_args!("{} is not installed", program()));
     }
     there
 }

@@ -15,7 +15,7 @@ const BODIES: [&str; 3] = ["first", "größe ✓ \"\\\t", ""];
 fn released() -> Option<String> {
     let program = std::env::var("FLOTA_RELEASED_BIN").ok();
     if program.is_none() {
-        eprintln!("SKIPPED: FLOTA_RELEASED_BIN is not set; run .ci/compat");
+        flota_test_support::report_skip("FLOTA_RELEASED_BIN is not set; run .ci/compat");
     }
     program
 }

@@ -38,7 +38,7 @@ fn python_is_there() -> bool {
     let there = Command::new("python3").arg("--version").stdout(Stdio::null()).status().is_ok_and(|s| s.success());
     if !there {
         assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "python3 is not installed");
-        eprintln!("SKIPPED: python3 is not installed");
+        flota_test_support::report_skip("python3 is not installed");
     }
     there
 }

@@ -4,6 +4,7 @@ use std::process::{self, Command};
 use std::thread;
 use std::time::Duration;
 
+use flota_test_support::is_own_process;
 use flota_tokio::{Client, Subscription};
 use tokio::task::spawn_blocking;
 
@@ -44,7 +45,7 @@ async fn what_arrives_while_the_only_thread_is_busy_is_read_before_time_passes()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_was_stopped_reads_before_time_passes() {
-    if !redis_is_there() {
+    if !redis_is_there() || !is_own_process("held_up::a_process_that_was_stopped_reads_before_time_passes") {
         return;
     }
     let servers = [Redis::start()];

@@ -39,7 +39,7 @@ fn node_is_there() -> bool {
     if !there {
         let missing = "node is not installed, or `npm ci` was not run in interop/";
         assert!(std::env::var_os("FLOTA_REQUIRE_NODE").is_none(), "{missing}");
-        eprintln!("SKIPPED: {missing}");
+        flota_test_support::report_skip(missing);
     }
     there
 }

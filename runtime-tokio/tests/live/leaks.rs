@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use flota_test_support::is_own_process;
 use flota_tokio::{Client, Request};
 use tokio::runtime::Handle;
 
@@ -45,10 +46,10 @@ impl Left {
     }
 }
 
-/// One test, because it counts what the whole process has.
+/// Counts the open files of the whole process, so it runs alone.
 #[tokio::test]
 async fn nothing_is_left_of_what_is_dropped_at_any_point() {
-    if !redis_is_there() {
+    if !redis_is_there() || !is_own_process("leaks::nothing_is_left_of_what_is_dropped_at_any_point") {
         return;
     }
     let server = Redis::start();

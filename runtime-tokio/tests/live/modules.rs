@@ -34,7 +34,7 @@ async fn brokers_with_a_module_are_found_and_heard_when_they_leave() {
     let Some(_server) = Redis::at(PORT) else {
         let why = format!("port {PORT} is taken, and the announcements name it");
         assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "{why}");
-        eprintln!("SKIPPED: {why}");
+        flota_test_support::report_skip(why);
         return;
     };
     for (up, down) in [(vec![UP_NOWHERE, UP_ELSEWHERE, UP], None), (vec![UP_PLAIN], Some(DOWN_PLAIN))] {

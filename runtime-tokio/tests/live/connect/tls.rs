@@ -138,7 +138,7 @@ async fn a_client_certificate_and_an_encrypted_rsa_key_from_openssl_work() {
         return;
     }
     if Command::new("openssl").arg("version").output().is_err() {
-        return eprintln!("SKIPPED: openssl is not installed");
+        return flota_test_support::report_skip("openssl is not installed");
     }
     let ca = Authority::new();
     for args in [

@@ -6,7 +6,6 @@
 mod fleet;
 mod patterns;
 
-use std::io::{Write, stderr};
 use std::time::Duration;
 
 use fleet::{Fleet, Restriction};
@@ -16,12 +15,12 @@ use flota_tokio::{BrokerInfo, Config, connect};
 use crate::support::versions::{self, Version};
 use crate::support::{Redis, eventually, stream, within};
 
-/// A passing test's output is hidden, so this writes to the stream itself.
 #[test]
 fn missing_servers_are_reported() {
     for name in versions::missing() {
-        writeln!(stderr(), "SKIPPED: smoke suite on {name}; run sim/servers.sh FOLDER and set FLOTA_SERVERS=FOLDER")
-            .unwrap();
+        flota_test_support::report_skip(format_args!(
+            "smoke suite on {name}; run sim/servers.sh FOLDER and set FLOTA_SERVERS=FOLDER"
+        ));
     }
     if std::env::var_os("FLOTA_REQUIRE_SERVERS").is_some() {
         assert_eq!(versions::missing(), [""; 0]);

@@ -63,7 +63,7 @@ fn the_model_is_like_valkey_9_1() {
 fn a_model_that_lies_is_found_out() {
     let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let Some((kind, executable)) = Kind::ALL.into_iter().find_map(|kind| Some((kind, kind.find()?))) else {
-        say!("SKIPPED: no server is there");
+        flota_test_support::report_skip("no server is there");
         return;
     };
     let server = Server::start(&executable, "lies");
@@ -90,7 +90,10 @@ fn check(kind: Kind) {
 
 fn run(kind: Kind, subject: &mut dyn Subject, sequences: u64) {
     let Some(executable) = kind.find() else {
-        say!("SKIPPED: {} is not there; run sim/servers.sh FOLDER and set FLOTA_SERVERS=FOLDER", kind.name());
+        flota_test_support::report_skip(format_args!(
+            "{} is not there; run sim/servers.sh FOLDER and set FLOTA_SERVERS=FOLDER",
+            kind.name()
+        ));
         return;
     };
     let server = Server::start(&executable, "real");

@@ -196,7 +196,7 @@ fn a_stock_client_can_talk_to_it() {
     let cli = |words: &[&str]| Command::new("redis-cli").args(["-3", "-p", &port]).args(words).output();
     let Ok(first) = cli(&["SET", "k", "v"]) else {
         assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "redis-cli is not installed");
-        eprintln!("SKIPPED: redis-cli is not installed");
+        flota_test_support::report_skip("redis-cli is not installed");
         return;
     };
     assert_eq!(String::from_utf8_lossy(&first.stdout), "OK\n");

@@ -6,6 +6,7 @@ use std::ops::Deref;
 
 use flota_tokio::{BrokerInfo, Client, Config, ConnectError, Stopped};
 
+use super::control::{Action, Shutdown};
 use super::{Embedded, Options};
 
 /// Embedded brokers, for as long as this exists: keep it beside its clients.
@@ -90,6 +91,86 @@ impl Fleet {
         let is_tried = |broker: &&BrokerInfo| broker.ready || broker.unready.is_some();
         client.until(|fleet| fleet.iter().filter(is_tried).count() >= self.brokers.len()).await?;
         Ok(client)
+    }
+
+    /// Shuts down the broker at `index` of [`brokers`](Self::brokers) cleanly: sends its pending replies, waiting at most
+    /// 200 ms for clients to read them, and then closes its connections.
+    ///
+    /// The broker keeps its data and its port for [`restart_broker`](Self::restart_broker), so no other test can take the
+    /// address. Until the restart, it closes each new connection immediately instead of refusing it.
+    ///
+    /// Clients notice the stop asynchronously. Wait for that with [`Client::until`]:
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let flota = flota_sim::embedded::client().await?;
+    /// let orders = flota.topic("orders");
+    /// orders.send("4 apples").await?;
+    ///
+    /// flota.fleet().stop_broker(0)?;
+    /// flota.until(|brokers| brokers.iter().all(|broker| !broker.ready)).await?;
+    /// flota.fleet().restart_broker(0)?;
+    ///
+    /// let mut billing = orders.group("billing").subscribe().await?;
+    /// let job = billing.next().await.expect("the message survived the restart");
+    /// assert_eq!(job.body(), b"4 apples");
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if `index` is out of range or the broker is already stopped.
+    pub fn stop_broker(&self, index: usize) -> io::Result<()> {
+        self.request(index, "stop", Action::Stop(Shutdown::Clean))
+    }
+
+    /// Stops the broker at `index` as `kill -9` would: closes its connections and discards the replies that it has not sent
+    /// yet. A command may therefore have taken effect without its client receiving a reply.
+    ///
+    /// As with [`stop_broker`](Self::stop_broker), the broker keeps its data and its port for a restart.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if `index` is out of range or the broker is already stopped.
+    pub fn kill_broker(&self, index: usize) -> io::Result<()> {
+        self.request(index, "kill", Action::Stop(Shutdown::Kill))
+    }
+
+    /// Restarts the stopped or killed broker at `index`, on the same address and with all its data, like a Redis server
+    /// with `appendfsync always`. The data was kept in memory; no files are written.
+    ///
+    /// The broker has a new `run_id` and an empty script cache. It accepts connections when this method returns; clients
+    /// reconnect after their backoff.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if `index` is out of range or the broker is still running.
+    pub fn restart_broker(&self, index: usize) -> io::Result<()> {
+        self.request(index, "restart", Action::Restart { keep_data: true })
+    }
+
+    /// Restarts the stopped or killed broker at `index`, on the same address but without its data, like a Redis server
+    /// without persistence.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if `index` is out of range or the broker is still running. No data is
+    /// deleted in that case.
+    pub fn restart_broker_empty(&self, index: usize) -> io::Result<()> {
+        self.request(index, "restart", Action::Restart { keep_data: false })
+    }
+
+    fn request(&self, index: usize, verb: &str, action: Action) -> io::Result<()> {
+        let result = match self.brokers.get(index) {
+            Some(broker) => broker.request(action),
+            None => {
+                let reason = format!("the index is out of range for a fleet of {}", self.brokers.len());
+                Err(io::Error::new(io::ErrorKind::InvalidInput, reason))
+            }
+        };
+        result.map_err(|why| io::Error::new(why.kind(), format!("cannot {verb} broker {index}: {why}")))
     }
 }
 

@@ -14,6 +14,7 @@
 
 mod clock;
 mod connection;
+mod control;
 #[cfg(feature = "tokio")]
 mod fleet;
 mod log;
@@ -23,7 +24,6 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
@@ -34,6 +34,7 @@ pub use fleet::{Fleet, OwnedClient, StartError, client};
 pub use log::{FILE, MAGIC};
 
 use crate::broker::Profile;
+use control::{Action, Control, Shutdown};
 use server::Server;
 
 /// How a broker is set up.
@@ -81,16 +82,9 @@ pub struct Embedded {
     address: SocketAddr,
     replayed: u64,
     torn: u64,
-    orders: Arc<AtomicU8>,
+    control: Control,
     waker: Arc<Waker>,
     thread: Option<JoinHandle<io::Result<()>>>,
-}
-
-/// What the thread is told.
-mod order {
-    pub(super) const RUN: u8 = 0;
-    pub(super) const STOP: u8 = 1;
-    pub(super) const KILL: u8 = 2;
 }
 
 /// What the thread says once it listens.
@@ -109,12 +103,11 @@ impl Embedded {
     /// The address cannot be had; the folder cannot be used or another broker uses it; the log is damaged. The error says
     /// what to do.
     pub fn start(options: Options) -> io::Result<Self> {
-        let orders = Arc::new(AtomicU8::new(order::RUN));
+        let (control, inbox) = control::channel();
         let (started, start) = mpsc::sync_channel(1);
-        let theirs = Arc::clone(&orders);
         // The broker is made where it stays: its scripts cannot be moved between threads.
         let thread = thread::Builder::new().name("flota-broker".to_string()).spawn(move || {
-            match Server::open(options, theirs) {
+            match Server::open(options, inbox) {
                 Ok((server, news)) => {
                     // Nobody waits for it only if `start` has panicked.
                     let _ = started.send(Ok(news));
@@ -129,7 +122,7 @@ impl Embedded {
         let news =
             start.recv().unwrap_or_else(|_| Err(io::Error::other("the broker's thread has ended at its start")))?;
         let Started { address, replayed, torn, waker } = news;
-        Ok(Self { address, replayed, torn, orders, waker, thread: Some(thread) })
+        Ok(Self { address, replayed, torn, control, waker, thread: Some(thread) })
     }
 
     /// Where it listens.
@@ -154,13 +147,13 @@ impl Embedded {
     /// Whether it still runs. It ends by itself when its log cannot be written; [`stop`](Self::stop) then says why.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
+        !self.control.is_stopped() && self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
     /// Ends it as a kill -9 would: connections break, and what was not sent or written never is.
     pub fn kill(mut self) {
         // It does not matter any more why it ended.
-        let _ = self.end(order::KILL);
+        let _ = self.end(Shutdown::Kill);
     }
 
     /// Ends it: what it was about to send is sent, and its log is on the disk.
@@ -169,12 +162,20 @@ impl Embedded {
     ///
     /// What had ended it before, or the log cannot be put on the disk.
     pub fn stop(mut self) -> io::Result<()> {
-        self.end(order::STOP)
+        self.end(Shutdown::Clean)
     }
 
-    fn end(&mut self, order: u8) -> io::Result<()> {
+    /// Has the broker's thread carry out `action`, and waits for the result.
+    #[cfg(feature = "tokio")]
+    fn request(&self, action: Action) -> io::Result<()> {
+        let result = self.control.send(action);
+        self.waker.wake()?;
+        result.recv().unwrap_or_else(|_| Err(io::Error::other("its thread has ended unexpectedly")))
+    }
+
+    fn end(&mut self, shutdown: Shutdown) -> io::Result<()> {
         let Some(thread) = self.thread.take() else { return Ok(()) };
-        self.orders.store(order, Ordering::Release);
+        self.control.send(Action::Exit(shutdown));
         self.waker.wake()?;
         thread.join().unwrap_or_else(|_| Err(io::Error::other("the broker's thread has panicked: please report it")))
     }
@@ -183,6 +184,6 @@ impl Embedded {
 impl Drop for Embedded {
     fn drop(&mut self) {
         // Whoever wants to know calls `stop`.
-        let _ = self.end(order::STOP);
+        let _ = self.end(Shutdown::Clean);
     }
 }

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use mio::event::Event;
@@ -16,8 +15,9 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::clock::Clock;
 use super::connection::{Connection, READ};
+use super::control::{Action, Inbox, Request, Shutdown};
 use super::log::Log;
-use super::{Fsync, Options, Started, order};
+use super::{Fsync, Options, Started};
 use crate::broker::{Broker, ClientId, Out, Value};
 
 /// Commands of one connection in a turn: others are not kept waiting by a long pipeline.
@@ -39,7 +39,7 @@ pub(super) struct Server {
     clock: Clock,
     poll: Poll,
     listener: TcpListener,
-    orders: Arc<AtomicU8>,
+    inbox: Inbox,
     output_max: usize,
     connections: BTreeMap<ClientId, Connection>,
     next: u64,
@@ -56,7 +56,7 @@ pub(super) struct Server {
 
 impl Server {
     /// Reads the log and listens.
-    pub(super) fn open(options: Options, orders: Arc<AtomicU8>) -> io::Result<(Self, Started)> {
+    pub(super) fn open(options: Options, inbox: Inbox) -> io::Result<(Self, Started)> {
         let Options { address, dir, fsync, mut profile, output_max } = options;
         let clock = Clock::new();
         let poll = Poll::new()?;
@@ -85,7 +85,7 @@ impl Server {
             clock,
             poll,
             listener,
-            orders,
+            inbox,
             output_max,
             connections: BTreeMap::new(),
             next: 1,
@@ -112,15 +112,56 @@ impl Server {
                 Err(why) if why.kind() != io::ErrorKind::Interrupted => return Err(why),
                 _ => {}
             }
-            match self.orders.load(Ordering::Acquire) {
-                order::STOP => return self.finish(),
-                order::KILL => return Ok(()),
-                _ => {}
-            }
             events.iter().for_each(|event| self.note(event));
+            while let Some(Request { action, result }) = self.inbox.take() {
+                let outcome = match action {
+                    Action::Exit(Shutdown::Clean) => return self.finish(),
+                    Action::Exit(Shutdown::Kill) => return Ok(()),
+                    Action::Stop(shutdown) => self.stop(shutdown),
+                    Action::Restart { keep_data } => self.restart(keep_data),
+                };
+                // Sending fails only if the caller no longer waits for the result.
+                let _ = result.send(outcome);
+            }
             self.accept();
-            self.turn()?;
+            if !self.inbox.is_stopped() {
+                self.turn()?;
+            }
         }
+    }
+
+    /// Closes all connections and serves none until a restart.
+    ///
+    /// The listener stays open. If it were closed, a test running in parallel could take the port: the restart would fail,
+    /// and this broker's clients would reconnect to the other test's server.
+    fn stop(&mut self, shutdown: Shutdown) -> io::Result<()> {
+        if self.inbox.is_stopped() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is already stopped"));
+        }
+        if shutdown == Shutdown::Clean {
+            self.finish()?;
+        }
+        while let Some(&client) = self.connections.keys().next() {
+            self.close(client);
+        }
+        self.inbox.set_stopped(true);
+        Ok(())
+    }
+
+    /// Serves connections again, as a new server process would: with a new run id and no cached scripts.
+    fn restart(&mut self, keep_data: bool) -> io::Result<()> {
+        if !self.inbox.is_stopped() {
+            let reason = "it is still running; call stop_broker or kill_broker first";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+        }
+        let run_id = run_id()?;
+        if keep_data {
+            self.broker.restart(&run_id);
+        } else {
+            self.broker = Broker::new(self.broker.profile().clone(), &run_id);
+        }
+        self.inbox.set_stopped(false);
+        Ok(())
     }
 
     fn wait(&mut self) -> Option<Duration> {
@@ -129,7 +170,8 @@ impl Server {
         }
         let now = self.clock.now();
         // Rounded up by the microsecond it has begun: a look that is too early would be followed by many.
-        let tick = self.broker.next_tick().map(|at| Duration::from_micros(at.0.saturating_sub(now.0)));
+        let tick = self.broker.next_tick().filter(|_| !self.inbox.is_stopped());
+        let tick = tick.map(|at| Duration::from_micros(at.0.saturating_sub(now.0)));
         let again = self.accept.then_some(ACCEPT_AGAIN);
         tick.into_iter().chain(again).min()
     }
@@ -153,6 +195,8 @@ impl Server {
     fn accept(&mut self) {
         while self.accept {
             match self.listener.accept() {
+                // A stopped broker closes each new connection immediately.
+                Ok(_) if self.inbox.is_stopped() => {}
                 Ok((stream, peer)) => self.welcome(stream, peer),
                 Err(why) if why.kind() == io::ErrorKind::WouldBlock => self.accept = false,
                 // The connection was gone before it was accepted.
@@ -200,7 +244,7 @@ impl Server {
         if let Some(log) = &mut self.log {
             log.write()?;
         }
-        if self.orders.load(Ordering::Acquire) != order::KILL {
+        if !self.inbox.is_kill_next() {
             self.flush();
         }
         Ok(())
@@ -306,7 +350,7 @@ impl Server {
     }
 
     /// The last answers leave, and the log is on the disk.
-    fn finish(mut self) -> io::Result<()> {
+    fn finish(&mut self) -> io::Result<()> {
         self.touched.extend(self.connections.keys());
         self.flush();
         let mut events = Events::with_capacity(256);
@@ -323,7 +367,7 @@ impl Server {
             events.iter().for_each(|event| self.note(event));
             self.flush();
         }
-        self.log.map_or(Ok(()), |log| log.sync())
+        self.log.as_ref().map_or(Ok(()), Log::sync)
     }
 }
 

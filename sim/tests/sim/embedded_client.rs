@@ -1,11 +1,13 @@
 //! The client on embedded brokers: what applications do, without a server.
 
 use std::collections::BTreeSet;
+use std::io::{ErrorKind, Read};
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use flota_sim::embedded::{self, Embedded, Fleet, Options};
 use flota_tokio::topic::Message;
-use flota_tokio::{BrokerInfo, Config, Letters, connect};
+use flota_tokio::{BrokerInfo, Client, Config, Letters, Subscription, connect};
 
 /// What hangs fails.
 async fn within<T>(work: impl Future<Output = T>) -> T {
@@ -16,7 +18,7 @@ async fn within<T>(work: impl Future<Output = T>) -> T {
 async fn a_new_client_is_ready_on_a_current_thread_runtime() {
     let ready = |fleet: &[BrokerInfo]| fleet.iter().filter(|broker| broker.ready).count();
     let owned = within(embedded::client()).await.unwrap();
-    assert_eq!(ready(&flota_tokio::Client::fleet(&owned)), 1);
+    assert_eq!(ready(&Client::fleet(&owned)), 1);
     let fleet = Fleet::start(3).unwrap();
     assert_eq!(ready(&within(fleet.client()).await.unwrap().fleet()), 3);
 }
@@ -112,4 +114,123 @@ async fn a_broker_that_was_killed_comes_back_with_its_messages() {
     assert_eq!(seen, (0..10).map(|n| n.to_string()).collect::<Vec<_>>());
     drop(broker);
     std::fs::remove_dir_all(folder).unwrap();
+}
+
+/// Waits until the client sees exactly `count` ready brokers.
+async fn until_ready(client: &Client, count: usize) {
+    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == count)).await.unwrap();
+}
+
+/// Receives and acknowledges `count` messages, and returns their bodies.
+async fn receive(jobs: &mut Subscription, count: usize) -> BTreeSet<String> {
+    let mut bodies = BTreeSet::new();
+    for _ in 0..count {
+        let job = within(jobs.next()).await.unwrap();
+        bodies.insert(String::from_utf8(job.body().to_vec()).unwrap());
+        within(job.done()).await.unwrap();
+    }
+    bodies
+}
+
+#[tokio::test]
+async fn sends_avoid_a_stopped_broker_and_its_messages_arrive_after_the_restart() {
+    for stop in [Fleet::stop_broker, Fleet::kill_broker] {
+        let fleet = Fleet::start(3).unwrap();
+        let client = within(fleet.client()).await.unwrap();
+        let address = fleet.brokers()[1].address().into();
+        let stopped = client.fleet().iter().find(|broker| broker.address == address).unwrap().id;
+        let topic = client.topic("orders");
+        let (mut stranded, mut reachable) = (BTreeSet::new(), BTreeSet::new());
+        for body in (0..30).map(|n| format!("before {n}")) {
+            let stored = within(topic.send(body.clone())).await.unwrap();
+            if stored.broker == stopped { &mut stranded } else { &mut reachable }.insert(body);
+        }
+        assert!(!stranded.is_empty());
+
+        stop(&fleet, 1).unwrap();
+        until_ready(&client, 2).await;
+        for body in (0..30).map(|n| format!("during {n}")) {
+            assert_ne!(within(topic.send(body.clone())).await.unwrap().broker, stopped);
+            reachable.insert(body);
+        }
+        let mut jobs = within(topic.group("billing").subscribe()).await.unwrap();
+        assert_eq!(receive(&mut jobs, reachable.len()).await, reachable);
+
+        fleet.restart_broker(1).unwrap();
+        assert_eq!(receive(&mut jobs, stranded.len()).await, stranded);
+    }
+}
+
+#[tokio::test]
+async fn a_restart_keeps_acknowledgements_and_an_empty_restart_loses_messages() {
+    let flota = embedded::client().await.unwrap();
+    let topic = flota.topic("orders");
+    let next = async |expected: &str| {
+        let mut jobs = within(topic.group("billing").subscribe()).await.unwrap();
+        assert_eq!(receive(&mut jobs, 1).await, BTreeSet::from([expected.to_string()]));
+        within(jobs.close(Duration::from_secs(5))).await.unwrap();
+    };
+    let restart = async |restart: fn(&Fleet, usize) -> std::io::Result<()>| {
+        flota.fleet().kill_broker(0).unwrap();
+        until_ready(&flota, 0).await;
+        restart(flota.fleet(), 0).unwrap();
+        until_ready(&flota, 1).await;
+    };
+    within(topic.send("acknowledged")).await.unwrap();
+    next("acknowledged").await;
+    within(topic.send("kept")).await.unwrap();
+    restart(Fleet::restart_broker).await;
+    next("kept").await;
+
+    within(topic.send("lost")).await.unwrap();
+    restart(Fleet::restart_broker_empty).await;
+    within(topic.send("new")).await.unwrap();
+    // One broker delivers in order, so "lost" would have come first.
+    next("new").await;
+}
+
+#[tokio::test]
+async fn a_stopped_broker_closes_connections_and_keeps_its_port() {
+    let fleet = Fleet::start(2).unwrap();
+    let address = fleet.brokers()[0].address();
+    fleet.stop_broker(0).unwrap();
+    assert_eq!(fleet.brokers().iter().map(Embedded::is_running).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(TcpListener::bind(address).unwrap_err().kind(), ErrorKind::AddrInUse);
+    let mut connection = TcpStream::connect(address).unwrap();
+    connection.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    assert_eq!(connection.read(&mut [0]).unwrap(), 0);
+
+    // A new client does not wait for the stopped broker.
+    let client = within(fleet.client()).await.unwrap();
+    assert_eq!(client.fleet().iter().filter(|broker| broker.ready).count(), 1);
+    fleet.restart_broker(0).unwrap();
+    assert!(fleet.brokers()[0].is_running());
+    until_ready(&client, 2).await;
+
+    // Dropping joins the thread of a stopped broker too.
+    fleet.kill_broker(1).unwrap();
+    drop(fleet);
+    until_ready(&client, 0).await;
+}
+
+#[tokio::test]
+async fn misuse_of_stop_and_restart_is_an_error_and_deletes_nothing() {
+    let flota = embedded::client().await.unwrap();
+    let (fleet, topic) = (flota.fleet(), flota.topic("orders"));
+    within(topic.send("kept")).await.unwrap();
+    let error = |result: std::io::Result<()>| {
+        let error = result.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidInput);
+        error.to_string()
+    };
+    assert_eq!(error(fleet.stop_broker(1)), "cannot stop broker 1: the index is out of range for a fleet of 1");
+    let running = "cannot restart broker 0: it is still running; call stop_broker or kill_broker first";
+    assert_eq!(error(fleet.restart_broker(0)), running);
+    assert_eq!(error(fleet.restart_broker_empty(0)), running);
+    fleet.stop_broker(0).unwrap();
+    assert_eq!(error(fleet.kill_broker(0)), "cannot kill broker 0: it is already stopped");
+    until_ready(&flota, 0).await;
+    fleet.restart_broker(0).unwrap();
+    let mut jobs = within(topic.group("billing").subscribe()).await.unwrap();
+    assert_eq!(receive(&mut jobs, 1).await, BTreeSet::from(["kept".to_string()]));
 }

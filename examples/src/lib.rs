@@ -20,3 +20,9 @@ mod reference {
     #[doc = include_str!("../../docs/embedding.md")]
     struct Embedding;
 }
+
+#[cfg(doctest)]
+mod testing {
+    #[doc = include_str!("../../docs/testing.md")]
+    struct Testing;
+}

@@ -1,4 +1,4 @@
-//! The server's clock: the wall clock, except that it never goes back.
+//! The embedded broker's clock: wall-clock time that never goes backwards.
 
 #![allow(
     clippy::disallowed_types,
@@ -10,7 +10,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use crate::broker::ServerTime;
 
-/// A clock.
+/// The last time returned, and the instant at which it was read.
 #[derive(Debug)]
 pub(super) struct Clock {
     last: ServerTime,
@@ -22,12 +22,13 @@ impl Clock {
         Self { last: wall(), read: Instant::now() }
     }
 
-    /// When the wall clock is set back this one goes on from where it was, so that whoever waits is not forgotten.
+    /// Returns the current time. If the wall clock is set back, time keeps advancing from the last value, so blocked
+    /// commands still time out.
     pub(super) fn now(&mut self) -> ServerTime {
         let now = Instant::now();
         let passed = u64::try_from(now.saturating_duration_since(self.read).as_micros()).unwrap_or(u64::MAX);
         let steady = ServerTime(self.last.0.saturating_add(passed));
-        // What is less than a microsecond is not dropped at each look.
+        // Keep the old instant until a whole microsecond has passed, so frequent calls do not lose the fractions.
         if passed > 0 {
             self.last = steady.max(wall());
             self.read = now;

@@ -1,4 +1,4 @@
-//! One client's connection: bytes in, requests out of them, replies waiting to leave.
+//! One client connection: its socket, request parser and output buffer.
 
 use std::io::{self, Read, Write};
 
@@ -8,31 +8,31 @@ use mio::net::TcpStream;
 use crate::broker::Value;
 use crate::wire::{self, Requests};
 
-/// As many bytes are read at once.
+/// The size of one socket read, in bytes.
 pub(super) const READ: usize = 64 << 10;
-/// Requests beyond this wait in the system, and so with the sender.
+/// The read-ahead limit, in bytes. Further input stays in the socket, which applies backpressure to the client.
 const UNREAD_MAX: usize = 1 << 20;
-/// A buffer that has grown beyond this is given back once it is empty.
+/// The capacity that an empty output buffer is shrunk to, in bytes.
 const KEEP: usize = 256 << 10;
 
-/// A connection.
+/// The state of a client connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) stream: TcpStream,
     requests: Requests,
-    /// Bytes fed to `requests` since it last had no whole one.
+    /// Bytes fed to `requests` since it last ran out of complete requests.
     unread: usize,
     output: Vec<u8>,
     sent: usize,
-    /// The system may have bytes of the client.
+    /// The socket may have data to read.
     readable: bool,
-    /// The system may take bytes for the client.
+    /// The socket may accept more data.
     writable: bool,
-    /// The client has said that it sends no more, or the connection is broken.
+    /// The poller reported that the client closed its write side, or that the connection failed.
     hung_up: bool,
-    /// The client's end was read.
+    /// A read returned end-of-file or an error.
     ended: bool,
-    /// Nothing more is executed; it is closed once everything has been sent.
+    /// No more commands are executed; the connection is closed once its output is sent.
     pub(super) closing: bool,
 }
 
@@ -52,18 +52,18 @@ impl Connection {
         }
     }
 
-    /// The system has news of it.
+    /// Records a readiness event.
     pub(super) fn note(&mut self, readable: bool, writable: bool, hung_up: bool) {
         self.readable |= readable || hung_up;
         self.writable |= writable;
         self.hung_up |= hung_up;
     }
 
-    /// The next request, out of what has been read.
+    /// Parses the next request from the buffered input.
     ///
     /// # Errors
     ///
-    /// What is to be answered to bytes that are no request, before the connection is closed.
+    /// On a protocol error, returns the error reply to send before closing the connection.
     pub(super) fn request(&mut self) -> Result<Option<Vec<Bytes>>, String> {
         let request = self.requests.next().map_err(String::from);
         if matches!(request, Ok(None)) {
@@ -72,13 +72,13 @@ impl Connection {
         request
     }
 
-    /// Reads what there is. False when that is nothing new.
+    /// Reads once from the socket. Returns whether any bytes were read.
     pub(super) fn read(&mut self, scratch: &mut [u8]) -> bool {
         while self.readable && !self.ended && self.unread < UNREAD_MAX {
             match self.stream.read(scratch) {
                 Ok(0) => self.ended = true,
                 Ok(n) => {
-                    // Less than there was room for is all there was, unless the client's end comes behind it.
+                    // A short read drained the socket. After a hang-up, read again to reach end-of-file.
                     self.readable = n == scratch.len() || self.hung_up;
                     self.unread += n;
                     self.requests.feed(scratch.get(..n).unwrap_or_default());
@@ -92,27 +92,27 @@ impl Connection {
         false
     }
 
-    /// Whether the client will send no more than it has sent.
+    /// Whether the client has finished sending.
     pub(super) fn has_ended(&self) -> bool {
-        // The end that comes behind more than is read ahead is not read, only told of.
+        // At the read-ahead limit no read reaches end-of-file, so rely on the hang-up event.
         self.ended || (self.hung_up && self.unread >= UNREAD_MAX)
     }
 
-    /// Adds a reply to what leaves with the next [`write`](Self::write).
+    /// Buffers a reply for the next [`write`](Self::write).
     pub(super) fn answer(&mut self, value: &Value, resp: u8) {
         wire::encode(value, resp, &mut self.output);
     }
 
-    /// How many bytes wait to leave.
+    /// The number of buffered bytes that are not sent yet.
     pub(super) fn waiting(&self) -> usize {
         self.output.len() - self.sent
     }
 
-    /// Sends as much as the system takes.
+    /// Writes as much buffered output as the socket accepts.
     ///
     /// # Errors
     ///
-    /// The connection is broken.
+    /// If the connection is broken.
     pub(super) fn write(&mut self) -> io::Result<()> {
         while self.writable && self.sent < self.output.len() {
             match self.stream.write(self.output.get(self.sent..).unwrap_or_default()) {

@@ -1,4 +1,4 @@
-//! A client on embedded brokers, for tests.
+//! A fleet of embedded brokers and its tokio clients, for tests.
 
 use std::fmt;
 use std::io;
@@ -9,21 +9,27 @@ use flota_tokio::{BrokerInfo, Client, Config, ConnectError, Stopped};
 use super::control::{Action, Shutdown};
 use super::{Embedded, Options};
 
-/// Embedded brokers, for as long as this exists: keep it beside its clients.
+/// A fleet of in-memory brokers for a test. Dropping it stops the brokers, so keep it for as long as its clients are in
+/// use.
+///
+/// Use [`stop_broker`](Self::stop_broker), [`kill_broker`](Self::kill_broker) and
+/// [`restart_broker`](Self::restart_broker) to test an outage.
 #[derive(Debug)]
 pub struct Fleet {
     brokers: Vec<Embedded>,
 }
 
-/// A client and the broker it talks to. What is made from it (topics, groups, clones of the client) works as long as this
-/// exists.
+/// A [`Client`] that owns its embedded broker, returned by [`client`].
+///
+/// It dereferences to [`Client`]. Dropping it stops the broker, so it must outlive the topics, groups and client clones
+/// created from it.
 #[derive(Debug)]
 pub struct OwnedClient {
     client: Client,
     fleet: Fleet,
 }
 
-/// One broker in memory and a client that is ready to use it: what a unit test needs.
+/// Starts one in-memory broker and returns a client that is connected to it and ready.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -42,11 +48,11 @@ pub struct OwnedClient {
 ///
 /// # Errors
 ///
-/// No address on loopback can be had, or the system has no randomness.
+/// If a loopback port cannot be bound, or the system's random number generator is unavailable.
 ///
 /// # Panics
 ///
-/// Outside of a tokio runtime, or in one whose I/O or time is not enabled.
+/// If called outside a tokio runtime, or in a runtime without the I/O and time drivers.
 pub async fn client() -> Result<OwnedClient, StartError> {
     let fleet = Fleet::start(1)?;
     let client = fleet.client().await?;
@@ -54,40 +60,40 @@ pub async fn client() -> Result<OwnedClient, StartError> {
 }
 
 impl Fleet {
-    /// Starts brokers in memory, at free ports on loopback.
+    /// Starts `brokers` in-memory brokers on free loopback ports.
     ///
     /// # Errors
     ///
-    /// No address on loopback can be had.
+    /// If a loopback port cannot be bound or a thread cannot be started.
     pub fn start(brokers: usize) -> io::Result<Self> {
         let brokers = (0..brokers).map(|_| Embedded::start(Options::default())).collect::<io::Result<_>>()?;
         Ok(Self { brokers })
     }
 
-    /// Its brokers.
+    /// The brokers, including stopped ones. A broker's index and address never change.
     #[must_use]
     pub fn brokers(&self) -> &[Embedded] {
         &self.brokers
     }
 
-    /// A configuration with exactly these brokers, to add to and [connect](flota_tokio::connect) with.
+    /// A client configuration that lists exactly these brokers. Adjust it and pass it to [`flota_tokio::connect`].
     #[must_use]
     pub fn config(&self) -> Config {
         Config { brokers: self.brokers.iter().map(|broker| broker.address().into()).collect(), ..Config::default() }
     }
 
-    /// A client that is ready to use every broker that runs.
+    /// Connects a new client, and waits until it is ready to use every running broker.
     ///
     /// # Errors
     ///
-    /// There is no broker, or the system has no randomness.
+    /// If the fleet has no brokers, or the system's random number generator is unavailable.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime, or in one whose I/O or time is not enabled.
+    /// If called outside a tokio runtime, or in a runtime without the I/O and time drivers.
     pub async fn client(&self) -> Result<Client, StartError> {
         let client = flota_tokio::connect(self.config()).await?;
-        // The fleet is empty until the driver has run, so count the brokers.
+        // The client lists no brokers until its driver has run, so wait for the expected count.
         let is_tried = |broker: &&BrokerInfo| broker.ready || broker.unready.is_some();
         client.until(|fleet| fleet.iter().filter(is_tried).count() >= self.brokers.len()).await?;
         Ok(client)
@@ -175,7 +181,9 @@ impl Fleet {
 }
 
 impl OwnedClient {
-    /// Its broker.
+    /// The fleet that holds this client's only broker, at index 0. Use it to stop and restart the broker.
+    ///
+    /// This method hides [`Client::fleet`]; call that one as `Client::fleet(&owned)`.
     #[must_use]
     pub fn fleet(&self) -> &Fleet {
         &self.fleet
@@ -190,14 +198,14 @@ impl Deref for OwnedClient {
     }
 }
 
-/// Why there is no client.
+/// An error from starting an embedded broker or its client.
 #[derive(Debug)]
 pub enum StartError {
-    /// A broker did not start.
+    /// A broker failed to start.
     Broker(io::Error),
-    /// The client did not.
+    /// The client could not be created.
     Connect(ConnectError),
-    /// The client has stopped at once.
+    /// The client stopped before it was ready.
     Stopped(Stopped),
 }
 

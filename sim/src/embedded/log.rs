@@ -1,4 +1,4 @@
-//! The command log: what makes a broker's data outlive its process. Its format is with [`FILE`].
+//! The append-only command log that persists a broker's data. [`FILE`] documents its format.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
@@ -10,68 +10,68 @@ use rustix::fs::{FlockOperation, flock};
 use super::Fsync;
 use crate::broker::{Logged, ServerTime};
 
-/// The name of the command log in a broker's folder.
+/// The file name of the command log in a broker's directory.
 ///
-/// The file begins with [`MAGIC`]; records follow, each for what changed at once: by a command, or by a transaction or a
-/// script, with `MULTI` before and `EXEC` behind its commands.
+/// The file starts with [`MAGIC`], followed by records. Each record holds one atomic change: a single command, or the
+/// commands of a transaction or script between `MULTI` and `EXEC`.
 ///
 /// ```text
 /// u32  length of the payload
-/// u32  CRC-32 of these four bytes
+/// u32  CRC-32 of the four length bytes
 /// u32  CRC-32 of the payload
 /// payload:
-///   u64  the server's clock when it took effect, in microseconds since 1970-01-01
-///   commands up to the end of the payload:
-///     u32  number of words
-///     each word: u32 its length, then its bytes
+///   u64  server time of the change, in microseconds since 1970-01-01
+///   commands, up to the end of the payload:
+///     u32  number of arguments, including the command name
+///     each argument: u32 length, then its bytes
 /// ```
 ///
-/// Numbers are little-endian; the CRC is that of zip and of Python's `zlib.crc32`. Commands executed again in this
-/// order, each at its time, give the same data.
+/// Numbers are little-endian. The CRC is the one used by zip and by Python's `zlib.crc32`. Replaying the commands in
+/// order, each at its recorded time, restores the data.
 ///
-/// Records are handed to the system before the replies of their commands leave, so what was answered survives the kill
-/// of the process. It survives the death of the machine only with [`Fsync::Always`]. The log is never rewritten: it grows
-/// with every change, and a start executes all of it, some 200,000 changes a second.
+/// A record is written to the operating system before the replies to its commands are sent, so a confirmed write
+/// survives a crash of the process. It survives a machine crash only with [`Fsync::Always`]. The log is never
+/// compacted: it grows with every write, and startup replays all of it at about 200,000 changes per second.
 pub const FILE: &str = "commands.log";
-/// What a log begins with: the version of its format.
+/// The first bytes of a command log, which identify the format version.
 pub const MAGIC: &[u8] = b"flota commands 1\n";
 
-/// Of a record's header.
+/// The size of a record header, in bytes.
 const HEADER: usize = 12;
-/// Larger than any command a client may send; a header that says more was not written by this program.
+/// Larger than any command that a client may send, so a longer record means that the log is damaged.
 const PAYLOAD_MAX: usize = 1 << 30;
-/// Records are collected up to this size while commands are executed; it bounds memory, not a record.
+/// The capacity that the write buffer is shrunk to after a write, in bytes. Records may be larger.
 const KEEP: usize = 1 << 20;
 
-/// A log that is written to. Nobody else has it open: two brokers on one folder would destroy it.
+/// An open command log. The file is locked exclusively, because two brokers writing to it would corrupt it.
 #[derive(Debug)]
 pub(super) struct Log {
     file: File,
     path: PathBuf,
     fsync: Fsync,
-    /// Records that the system does not have yet.
+    /// Encoded records that are not written to the file yet.
     pending: Vec<u8>,
-    /// The record of a transaction that has no end yet.
+    /// The commands of a transaction whose `EXEC` has not been appended yet.
     open: Option<Vec<Logged>>,
 }
 
-/// What was found in a log.
+/// The result of replaying a log.
 #[derive(Debug, Default)]
 pub(super) struct Replayed {
-    /// Commands.
+    /// The number of commands replayed.
     pub(super) commands: u64,
-    /// Bytes of an unfinished last record, which were cut off.
+    /// The number of bytes truncated because the last record was incomplete.
     pub(super) torn: u64,
 }
 
 impl Log {
-    /// Opens the log in `folder`, which is made if it is not there, and hands every record to `apply`, in order.
+    /// Opens the log in `folder`, creating both if necessary, and passes every logged command to `apply` in order.
     ///
-    /// A last record that is not whole was never answered for: it is cut off.
+    /// An incomplete last record is truncated; the broker never replied to its commands.
     ///
     /// # Errors
     ///
-    /// The system's own; a folder that another broker uses; a record that is damaged.
+    /// On an I/O error, if another broker has locked the log, or if a record is damaged.
     pub(super) fn open(folder: &Path, fsync: Fsync, apply: impl FnMut(&Logged)) -> io::Result<(Self, Replayed)> {
         let failed = |what: &str, path: &Path, why: &io::Error| {
             io::Error::new(why.kind(), format!("cannot {what} {}: {why}", path.display()))
@@ -89,7 +89,7 @@ impl Log {
         Ok((log, replayed))
     }
 
-    /// Adds a command; the system has it after the next [`write`](Self::write), or with the `EXEC` of its transaction.
+    /// Buffers a command for the next [`write`](Self::write). A transaction's commands are held back until its `EXEC`.
     pub(super) fn append(&mut self, logged: Logged) {
         let is = |word: &str| logged.args.first().is_some_and(|name| name.as_ref() == word.as_bytes());
         let (begins, ends) = (is("MULTI"), is("EXEC"));
@@ -103,11 +103,11 @@ impl Log {
         }
     }
 
-    /// Hands what was added to the system, and with [`Fsync::Always`] to the disk.
+    /// Writes the buffered records to the file, and syncs it with [`Fsync::Always`].
     ///
     /// # Errors
     ///
-    /// The system's own. What was added may then be in the file in part; the log must not be written to any more.
+    /// On an I/O error. The file may then end in a partial record, so the log must not be written again.
     pub(super) fn write(&mut self) -> io::Result<()> {
         if self.pending.is_empty() {
             return Ok(());
@@ -118,7 +118,7 @@ impl Log {
         if self.fsync == Fsync::Always { self.sync() } else { Ok(()) }
     }
 
-    /// Waits until the disk has it.
+    /// Syncs the file to disk.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync_data().map_err(|why| self.failed(&why))
     }
@@ -168,7 +168,7 @@ impl Log {
     }
 }
 
-/// Why a log cannot be read on.
+/// An error from reading a log.
 #[derive(Debug)]
 enum Fault {
     Io(io::Error),
@@ -187,16 +187,16 @@ impl From<&str> for Fault {
     }
 }
 
-/// Reads records.
+/// A reader of log records.
 struct Records<R> {
     file: R,
-    /// How far it has read.
+    /// The number of bytes read so far.
     at: u64,
     length: u64,
 }
 
 impl<R: Read> Records<R> {
-    /// False when the file ends within it, as one whose broker died at its very start.
+    /// Checks the file header. Returns `false` if it is incomplete, as after a crash while the log was being created.
     fn magic(&mut self) -> Result<bool, Fault> {
         let there = usize::try_from(self.left()).unwrap_or(usize::MAX).min(MAGIC.len());
         let read = self.bytes(there)?;
@@ -206,7 +206,7 @@ impl<R: Read> Records<R> {
         Ok(read.len() == MAGIC.len())
     }
 
-    /// None at the end, and where the last record is not whole.
+    /// Reads the next record. Returns `None` at the end of the file or at an incomplete last record.
     fn next(&mut self) -> Result<Option<Vec<Logged>>, Fault> {
         if self.left() < HEADER as u64 {
             return Ok(None);
@@ -218,7 +218,7 @@ impl<R: Read> Records<R> {
             return Ok(None);
         };
         if crc32(&length.to_le_bytes()) != of_length {
-            // A file may have grown before its contents were there, when the machine died.
+            // A machine crash can leave a zero-filled tail: the file grew, but its data never reached the disk.
             let empty = header.iter().all(|byte| *byte == 0) && self.rest_is_zero()?;
             return if empty { Ok(None) } else { Err("a record's header has the wrong checksum".into()) };
         }
@@ -259,9 +259,9 @@ impl<R: Read> Records<R> {
     }
 }
 
-/// One record. All of it took effect at the same time.
+/// Encodes one record. All its commands have the same timestamp.
 fn encode(record: &[Logged], into: &mut Vec<u8>) {
-    // Clients cannot send words or commands near 4 GiB: the codec refuses them.
+    // Lengths fit in a `u32`: the request parser rejects arguments and commands that approach 4 GiB.
     let u32 = |n: usize| u32::try_from(n).unwrap_or(u32::MAX).to_le_bytes();
     let length = |logged: &Logged| 4 + logged.args.iter().map(|word| 4 + word.len()).sum::<usize>();
     let length = 8 + record.iter().map(length).sum::<usize>();
@@ -299,7 +299,7 @@ fn decode(payload: &[u8]) -> Option<Vec<Logged>> {
     Some(record)
 }
 
-/// Numbers and bytes, one after another.
+/// A cursor that reads little-endian numbers and byte strings.
 struct Words<'a>(&'a [u8]);
 
 impl<'a> Words<'a> {
@@ -318,7 +318,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// CRC-32 as zip has it, so that whoever wants to read a log has it at hand.
+/// The CRC-32 used by zip, chosen because other tools that read a log will already have it.
 fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
         let index = (crc as u8 ^ byte) as usize;

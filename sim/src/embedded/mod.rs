@@ -1,15 +1,17 @@
-//! Model brokers behind real sockets: a fleet for tests and for development, without a server to install.
+//! Embedded brokers: Redis-compatible servers that run inside your process, for tests and local development.
 //!
-//! An [`Embedded`] is one broker, on a thread of its own, at a TCP address of this machine. It speaks RESP2 and RESP3 and
-//! presents itself as Redis 7.0.15, with `flota_embedded:1` in `INFO server`; a stock client can talk to it. Its data is
-//! in memory; with a folder ([`Options::dir`]) each change is also in a [command log](FILE) before it is answered,
-//! and a broker that is started on the folder again has its data back.
+//! An [`Embedded`] broker runs on its own thread and listens on a TCP port. It speaks RESP2 and RESP3, so `redis-cli`
+//! and other Redis clients can connect. By default it identifies itself as Redis 7.0.15, with `flota_embedded:1` in
+//! `INFO server`.
 //!
-//! It is not a server for production: nothing is evicted, the log is never rewritten, and what it lacks of Redis is
-//! answered as an unknown command.
+//! Data is kept in memory. If [`Options::dir`] is set, each write is also appended to a [command log](FILE) before the
+//! reply is sent, and a broker that starts on the same directory restores its data from that log.
+//!
+//! Do not use it in production: it never evicts keys or compacts its log, and it answers the Redis commands that it
+//! does not implement with `unknown command`.
 #![cfg_attr(
     feature = "tokio",
-    doc = "\nWith the feature `tokio`, [`client`] is a fleet of one and its client, in one line."
+    doc = "\nIn a test, [`client`] starts one broker and connects to it, and [`Fleet`] starts several (feature `tokio`)."
 )]
 
 mod clock;
@@ -37,34 +39,36 @@ use crate::broker::Profile;
 use control::{Action, Control, Shutdown};
 use server::Server;
 
-/// How a broker is set up.
+/// The settings of an [`Embedded`] broker.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where it listens; port 0 is a free one.
+    /// The address to listen on. Port 0 selects a free port. Default `127.0.0.1:0`.
     pub address: SocketAddr,
-    /// Where its command log is; made if it is not there. Without one, data ends with the broker.
+    /// The directory of the command log, created if it does not exist. With `None`, the default, the data is lost when
+    /// the broker is dropped.
     pub dir: Option<PathBuf>,
-    /// When changes are on the disk.
+    /// When the command log is synced to disk. Default [`Fsync::No`].
     pub fsync: Fsync,
-    /// Which server it presents itself as.
+    /// The server version and configuration to imitate. Default [`Profile::redis_7_0`].
     pub profile: Profile,
-    /// A connection that does not read what it is sent is closed once this many bytes wait for it. One reply may be
-    /// larger.
+    /// The output buffer limit per connection, in bytes. A connection is closed if more than this is still unsent when
+    /// another reply is added, so a single reply may be larger. Default 32 MiB.
     pub output_max: usize,
 }
 
-/// When changes are on the disk. They are with the system, and so survive the end of the process, in either case.
+/// When the command log is synced to disk, like Redis's `appendfsync`. With either setting, a write reaches the
+/// operating system before its reply is sent, so it survives a crash of the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fsync {
-    /// When the system sees fit: a machine that dies may take the last seconds with it.
+    /// Leave syncing to the operating system. A machine crash may lose the last few seconds of writes.
     #[default]
     No,
-    /// Before they are answered.
+    /// Sync each write before sending its reply.
     Always,
 }
 
 impl Default for Options {
-    /// A free port on loopback, in memory.
+    /// An in-memory broker on a free loopback port.
     fn default() -> Self {
         Self {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
@@ -76,7 +80,7 @@ impl Default for Options {
     }
 }
 
-/// A running broker. Dropped, it stops.
+/// A handle to an embedded broker. Dropping it stops the broker.
 #[derive(Debug)]
 pub struct Embedded {
     address: SocketAddr,
@@ -87,7 +91,7 @@ pub struct Embedded {
     thread: Option<JoinHandle<io::Result<()>>>,
 }
 
-/// What the thread says once it listens.
+/// The broker thread's report to [`Embedded::start`] once it listens.
 struct Started {
     address: SocketAddr,
     replayed: u64,
@@ -96,20 +100,20 @@ struct Started {
 }
 
 impl Embedded {
-    /// Starts a broker; returns when it has its data and listens.
+    /// Starts a broker. Returns once it has replayed its command log, if it has one, and is listening.
     ///
     /// # Errors
     ///
-    /// The address cannot be had; the folder cannot be used or another broker uses it; the log is damaged. The error says
-    /// what to do.
+    /// If the address cannot be bound, the directory cannot be used or is locked by another broker, or the command log
+    /// is damaged.
     pub fn start(options: Options) -> io::Result<Self> {
         let (control, inbox) = control::channel();
         let (started, start) = mpsc::sync_channel(1);
-        // The broker is made where it stays: its scripts cannot be moved between threads.
+        // Create the broker on its own thread, because Lua state cannot move between threads.
         let thread = thread::Builder::new().name("flota-broker".to_string()).spawn(move || {
             match Server::open(options, inbox) {
                 Ok((server, news)) => {
-                    // Nobody waits for it only if `start` has panicked.
+                    // Sending fails only if `start` has panicked.
                     let _ = started.send(Ok(news));
                     server.run()
                 }
@@ -125,42 +129,47 @@ impl Embedded {
         Ok(Self { address, replayed, torn, control, waker, thread: Some(thread) })
     }
 
-    /// Where it listens.
+    /// The address that the broker listens on, with the actual port.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// How many commands it has read from its log at the start.
+    /// The number of commands replayed from the command log at startup.
     #[must_use]
     pub fn replayed(&self) -> u64 {
         self.replayed
     }
 
-    /// How many bytes at the end of its log were an unfinished record, which was cut off at the start. No answer had been
-    /// given to it.
+    /// The size in bytes of an incomplete last record that was truncated from the command log at startup, or 0. The
+    /// broker had not replied to the commands in that record.
     #[must_use]
     pub fn torn(&self) -> u64 {
         self.torn
     }
 
-    /// Whether it still runs. It ends by itself when its log cannot be written; [`stop`](Self::stop) then says why.
+    /// Whether the broker is serving clients.
+    ///
+    /// Returns `false` while its `Fleet` has it stopped, and after it has exited because its command log could not be
+    /// written. In the latter case, [`stop`](Self::stop) returns the error.
     #[must_use]
     pub fn is_running(&self) -> bool {
         !self.control.is_stopped() && self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
-    /// Ends it as a kill -9 would: connections break, and what was not sent or written never is.
+    /// Stops the broker as `kill -9` would: closes its connections, discards unsent replies and does not sync the
+    /// command log.
     pub fn kill(mut self) {
-        // It does not matter any more why it ended.
+        // An earlier failure of the broker is irrelevant to a kill.
         let _ = self.end(Shutdown::Kill);
     }
 
-    /// Ends it: what it was about to send is sent, and its log is on the disk.
+    /// Stops the broker cleanly: sends its pending replies, waiting at most 200 ms for clients to read them, and syncs
+    /// the command log to disk.
     ///
     /// # Errors
     ///
-    /// What had ended it before, or the log cannot be put on the disk.
+    /// If the broker had already exited with an error, or the command log cannot be synced.
     pub fn stop(mut self) -> io::Result<()> {
         self.end(Shutdown::Clean)
     }
@@ -183,7 +192,7 @@ impl Embedded {
 
 impl Drop for Embedded {
     fn drop(&mut self) {
-        // Whoever wants to know calls `stop`.
+        // Callers that need the error use `stop`.
         let _ = self.end(Shutdown::Clean);
     }
 }

@@ -1,7 +1,7 @@
-//! The thread of a broker: sockets on one side, the model on the other, the log between a change and its answer.
+//! The event loop of an embedded broker, which connects the sockets, the model broker and the command log.
 //!
-//! It works in turns. A turn takes what the sockets have, executes at most a few commands of each connection, hands the
-//! changes to the log, and only then sends the answers.
+//! Each turn reads from the sockets, executes a limited number of commands per connection, writes the changes to the
+//! log, and only then sends the replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,19 +20,19 @@ use super::log::Log;
 use super::{Fsync, Options, Started};
 use crate::broker::{Broker, ClientId, Out, Value};
 
-/// Commands of one connection in a turn: others are not kept waiting by a long pipeline.
+/// The most commands executed per connection and turn, so that a long pipeline does not starve other clients.
 const COMMANDS_A_TURN: usize = 128;
-/// A connection for which this much waits executes nothing before some of it has been sent.
+/// While a connection has more than this many bytes of unsent output, its commands are not executed.
 const OUTPUT_PAUSE: usize = 1 << 20;
-/// After the system refused to accept: it has no file descriptors left, which may pass.
+/// The delay before retrying a failed `accept`, for example when file descriptors have run out.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
-/// How long a broker that is stopped waits for clients to take their last answers.
+/// How long a clean shutdown waits for clients to read their remaining replies.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 
-/// A broker and its sockets.
+/// A model broker with its sockets and command log.
 pub(super) struct Server {
     broker: Broker,
     log: Option<Log>,
@@ -43,11 +43,11 @@ pub(super) struct Server {
     output_max: usize,
     connections: BTreeMap<ClientId, Connection>,
     next: u64,
-    /// Connections that may have something to execute.
+    /// Connections that may have commands to execute.
     ready: BTreeSet<ClientId>,
-    /// Whose commands are executed now.
+    /// The connection whose commands are being executed.
     serving: Option<ClientId>,
-    /// Connections for which something may have to be sent, or that may have to be closed.
+    /// Connections that may have output to send, or may need to be closed.
     touched: BTreeSet<ClientId>,
     out: Vec<Out>,
     scratch: Vec<u8>,
@@ -55,12 +55,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Reads the log and listens.
+    /// Binds the listener and replays the command log.
     pub(super) fn open(options: Options, inbox: Inbox) -> io::Result<(Self, Started)> {
         let Options { address, dir, fsync, mut profile, output_max } = options;
         let clock = Clock::new();
         let poll = Poll::new()?;
-        // First, so that two brokers that are given one address do not both read their logs for nothing.
+        // Bind first, so that an address conflict is reported before a long log replay.
         let mut listener = TcpListener::bind(address).map_err(|why| {
             let next = "is something else listening there?";
             io::Error::new(why.kind(), format!("cannot listen on {address}: {why}; {next}"))
@@ -99,11 +99,11 @@ impl Server {
         Ok((server, Started { address, replayed, torn, waker }))
     }
 
-    /// Runs until it is told to stop.
+    /// Runs the event loop until it receives [`Action::Exit`].
     ///
     /// # Errors
     ///
-    /// The log cannot be written: nothing is answered any more.
+    /// If the command log cannot be written or polling fails. The broker sends no further replies.
     pub(super) fn run(mut self) -> io::Result<()> {
         let mut events = Events::with_capacity(256);
         loop {
@@ -169,7 +169,7 @@ impl Server {
             return Some(Duration::ZERO);
         }
         let now = self.clock.now();
-        // Rounded up by the microsecond it has begun: a look that is too early would be followed by many.
+        // `now` is truncated to whole microseconds, which rounds the timeout up. Waking early would cause a busy loop.
         let tick = self.broker.next_tick().filter(|_| !self.inbox.is_stopped());
         let tick = tick.map(|at| Duration::from_micros(at.0.saturating_sub(now.0)));
         let again = self.accept.then_some(ACCEPT_AGAIN);
@@ -199,7 +199,7 @@ impl Server {
                 Ok(_) if self.inbox.is_stopped() => {}
                 Ok((stream, peer)) => self.welcome(stream, peer),
                 Err(why) if why.kind() == io::ErrorKind::WouldBlock => self.accept = false,
-                // The connection was gone before it was accepted.
+                // The client disconnected before the connection was accepted.
                 Err(why) if why.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(_) => return,
             }
@@ -211,11 +211,11 @@ impl Server {
         self.next += 1;
         let interest = Interest::READABLE | Interest::WRITABLE;
         let token = Token(usize::try_from(client.0).unwrap_or(0));
-        // A connection that cannot be watched is closed.
+        // Close a connection that cannot be registered with the poller.
         if self.poll.registry().register(&mut stream, token, interest).is_err() {
             return;
         }
-        // Without it answers are late, and still right.
+        // A failure to set `TCP_NODELAY` only delays replies.
         let _ = stream.set_nodelay(true);
         let mut connection = Connection::new(stream);
         if let Some(refusal) = self.broker.connect(self.clock.now(), client, &peer.to_string()) {
@@ -227,7 +227,7 @@ impl Server {
         self.ready.insert(client);
     }
 
-    /// Executes what there is, logs it, and then answers.
+    /// Executes the available commands, logs their changes, and then sends the replies.
     fn turn(&mut self) -> io::Result<()> {
         let at = self.clock.now();
         if self.broker.next_tick().is_some_and(|tick| tick <= at) {
@@ -239,7 +239,8 @@ impl Server {
             self.serve(client);
         }
         self.serving = None;
-        // Who asks for what is not there has been told so; kept, it would fill the memory.
+        // Clients already got an error for each unimplemented command. Discard the list, which would otherwise grow
+        // without bound.
         self.broker.take_gaps();
         if let Some(log) = &mut self.log {
             log.write()?;
@@ -250,7 +251,7 @@ impl Server {
         Ok(())
     }
 
-    /// Executes some commands of a connection.
+    /// Executes up to [`COMMANDS_A_TURN`] commands of one connection.
     fn serve(&mut self, client: ClientId) {
         for _ in 0..COMMANDS_A_TURN {
             let Some(connection) = self.connections.get_mut(&client) else { return };
@@ -258,7 +259,7 @@ impl Server {
                 return;
             }
             if self.broker.is_blocked(client) {
-                // Whoever waits and goes away must not be given anything.
+                // Detect a blocked client that has disconnected, so that no message is delivered to it.
                 while connection.read(&mut self.scratch) {}
                 if connection.has_ended() {
                     self.close(client);
@@ -266,7 +267,7 @@ impl Server {
                 return;
             }
             if connection.waiting() > OUTPUT_PAUSE {
-                // `flush` brings it back.
+                // `flush` marks the connection ready again once its output has drained.
                 return;
             }
             match connection.request() {
@@ -294,7 +295,7 @@ impl Server {
         self.ready.insert(client);
     }
 
-    /// Carries what the broker has said to the connections, and what it has changed to the log.
+    /// Moves the model broker's changes to the log, and its replies to the connections' output buffers.
     fn carry(&mut self) {
         for logged in self.broker.take_log() {
             if let Some(log) = &mut self.log {
@@ -306,14 +307,15 @@ impl Server {
                 Out::Reply(client, value) => {
                     let resp = self.broker.resp(client);
                     if let Some(connection) = self.connections.get_mut(&client) {
-                        // What piles up is not read; what is large is one reply.
+                        // Check the limit before adding the reply: a backlog means a slow reader, but one large reply
+                        // is allowed.
                         if connection.waiting() > self.output_max {
                             self.close(client);
                             continue;
                         }
                         connection.answer(&value, resp);
                         self.touched.insert(client);
-                        // It may have been waiting for this, with more commands behind.
+                        // This reply may have unblocked a client that has more commands queued.
                         if self.serving != Some(client) {
                             self.ready.insert(client);
                         }
@@ -349,7 +351,7 @@ impl Server {
         self.broker.disconnect(self.clock.now(), client);
     }
 
-    /// The last answers leave, and the log is on the disk.
+    /// Sends the remaining replies, waiting at most [`LAST_WORDS`], and syncs the log.
     fn finish(&mut self) -> io::Result<()> {
         self.touched.extend(self.connections.keys());
         self.flush();
@@ -371,7 +373,7 @@ impl Server {
     }
 }
 
-/// One per start, as `INFO` shows it: who comes back on an address is told from who was there before.
+/// Generates the `run_id` that `INFO` reports. It changes with each start, so clients can detect a restart.
 fn run_id() -> io::Result<String> {
     let mut bytes = [0; 20];
     getrandom::fill(&mut bytes).map_err(|why| io::Error::other(format!("cannot draw a run id: {why}")))?;

@@ -2,7 +2,7 @@ use std::fs;
 
 use super::*;
 
-/// A folder of a test's own, gone with it.
+/// A temporary directory for one test, removed on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -16,7 +16,7 @@ impl Folder {
         self.0.join(FILE)
     }
 
-    /// Opens the log and answers what is in it.
+    /// Opens the log and returns its contents.
     fn read(&self) -> io::Result<(Vec<Logged>, Replayed)> {
         let mut found = Vec::new();
         let (_, replayed) = Log::open(&self.0, Fsync::No, |logged| {

@@ -1,13 +1,13 @@
 //! A deterministic simulator for Flota.
 //!
-//! It tests Flota, and it tests what you build on Flota: [`Sim`] runs your handlers in a simulated fleet, kills what you
-//! want to have killed, and checks what you say must hold. The same seed is the same run.
+//! The simulator tests Flota itself and the handlers that you build on it. [`Sim`] runs your handlers in a simulated fleet,
+//! injects faults such as crashes and network partitions, and runs your checks. The same seed always produces the same run.
 //!
 //! ```
 //! use flota_sim::{Job, Sim, Verdict};
 //! use std::{collections::BTreeSet, time::Duration};
 //!
-//! // The state is what outlives processes: here, the orders that are paid.
+//! // The external state survives crashes, like a database. Here it is the set of paid orders.
 //! let run = Sim::new(7, BTreeSet::new())
 //!     .services(2, |service| {
 //!         service.consume("orders", "billing", |paid: &mut BTreeSet<String>, job: &Job| {
@@ -23,7 +23,19 @@
 //! assert_eq!(run.state.len(), 100);
 //! ```
 //!
-//! [`sim::search`] looks for a seed that fails. [`World`] and [`Plan`] are what is underneath.
+//! [`sim::search`] tries many seeds and returns the first failure. [`Plan`] and [`World`] are the lower-level API: a plan
+//! describes a run as data, and a world executes it.
+//!
+//! # Features
+//!
+//! | Feature | Default | Adds |
+//! |---|---|---|
+//! | `embedded` | no | The `embedded` module: Redis-compatible brokers that run inside your process and listen on real sockets |
+//! | `tokio` | no | `embedded::client` and `embedded::Fleet`, for testing a service with the real client and no installed server |
+//! | `cli` | yes | The `flota-sim` command |
+//! | `mutants` | yes | Deliberate bugs that can be enabled in the core, to show that each invariant check can fail |
+//!
+//! Use `default-features = false` when you add this crate to your dev-dependencies.
 
 pub mod broker;
 pub mod clock;

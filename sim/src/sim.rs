@@ -1,18 +1,19 @@
-//! Your own handlers in a simulated fleet: killed, cut off and delivered to twice, the same way for the same seed.
+//! Test your own message handlers in a simulated fleet, under crashes, network partitions and duplicate deliveries.
 //!
-//! [`Sim`] builds a fleet of brokers, puts your handlers into services, sends your messages, lets things go wrong, and
-//! checks what you say must hold; that Flota keeps its own promises is checked, too. [`search`] runs many seeds until
-//! one fails, and leaves out of it every fault that is not needed for that.
+//! [`Sim`] starts brokers, runs your handlers in simulated services, sends your messages, injects faults and runs your
+//! checks. It also checks Flota's own invariants. The same seed always produces the same run. [`search`] tries many
+//! seeds until one fails, and then removes the faults that the failure does not depend on.
 //!
-//! A handler has two kinds of memory, and mistakes are about taking one for the other:
+//! A handler has two kinds of state. Confusing them is a common cause of bugs:
 //!
-//! | What | Where | When a process dies |
+//! | State | Represents | After a crash |
 //! |---|---|---|
-//! | The state `S` of [`Sim::new`] | outside: your database, a payment provider | stays |
-//! | What a handler's closure owns | in the process | is gone: each start has a fresh clone |
+//! | The state `S` passed to [`Sim::new`] | External systems: your database, a payment provider | Kept |
+//! | Variables captured by the handler's closure | Process memory | Lost: each process starts with a fresh clone |
 //!
-//! A handler is called at a moment drawn between the start of its work and its verdict. A crash comes before that, and
-//! nothing was done; or after it, and all was done, but nobody was told.
+//! The simulator calls a handler at a random moment between the start of its simulated work and its verdict. A crash
+//! before the call leaves no effects. A crash after the call leaves all of the handler's effects, but the message is
+//! not acknowledged.
 
 mod application;
 mod notes;
@@ -40,16 +41,17 @@ use crate::trial::{Trial, text_of};
 use application::Hosted;
 use notes::Notes;
 
-/// Looks at the state outside, while the run goes on.
+/// A check of the external state that runs after each handler call.
 type Always<S> = Box<dyn Fn(&S) -> Result<(), String>>;
-/// Looks at the state outside, and at what became of each message, at the end.
+/// A check of the external state and the message outcomes that runs at the end.
 type Check<S> = Box<dyn FnOnce(&S, &[Message]) -> Result<(), String>>;
 
-/// A run to be, see the [module](self). `S` is what outlives processes.
+/// A builder for one simulation of your handlers; see the [module documentation](self). `S` is the external state,
+/// which survives crashes.
 ///
-/// Messages come from a service of their own, which is never killed. Times are of the simulated world: a run of
-/// [30 seconds](Sim::lasts) takes milliseconds. After it everything heals, and the run goes on until every message is
-/// handled or a dead letter; then everybody stops in order.
+/// Messages are sent by a separate producer service that is never killed. All times are simulated, so a run of [30
+/// seconds](Sim::lasts) takes milliseconds. After that time all faults end, and the run continues until every message
+/// is handled or dead-lettered. Then all services shut down gracefully.
 pub struct Sim<S> {
     seed: u64,
     state: S,
@@ -67,8 +69,8 @@ pub struct Sim<S> {
 }
 
 impl<S: 'static> Sim<S> {
-    /// A fleet of three brokers that keep what they have answered, without services. The same seed is the same run;
-    /// `state` is what outlives processes: your database.
+    /// Creates a simulation with three fully persistent brokers and no services. The same `seed` always produces the
+    /// same run. `state` is the external state that handlers share, such as a model of your database.
     #[must_use]
     pub fn new(seed: u64, state: S) -> Self {
         Self {
@@ -88,29 +90,30 @@ impl<S: 'static> Sim<S> {
         }
     }
 
-    // ---- who is there ----
+    // ---- brokers, services and messages ----
 
-    /// So many brokers; at least one.
+    /// Sets the number of brokers; at least 1. Default 3.
     #[must_use]
     pub fn brokers(mut self, brokers: u32) -> Self {
         self.brokers = brokers.max(1);
         self
     }
 
-    /// What brokers keep when they crash: [`Persistence::Always`] unless it is said. With less, stored messages get lost.
+    /// Sets how much data brokers keep when they crash. Default [`Persistence::Always`]; other settings can lose stored
+    /// messages.
     #[must_use]
     pub fn persistence(mut self, persistence: Persistence) -> Self {
         self.persistence = persistence;
         self
     }
 
-    /// One more service; the first is service 0.
+    /// Adds a service. Services are numbered from 0, in the order in which they are added.
     #[must_use]
     pub fn service(self, build: impl FnOnce(Service<S>) -> Service<S>) -> Self {
         self.services(1, build)
     }
 
-    /// So many more services, all alike: each is a process with handlers of its own.
+    /// Adds `services` identical services. Each is a separate process with its own clones of the handlers.
     #[must_use]
     pub fn services(mut self, services: u32, build: impl FnOnce(Service<S>) -> Service<S>) -> Self {
         let service = build(Service::default());
@@ -118,7 +121,8 @@ impl<S: 'static> Sim<S> {
         self
     }
 
-    /// Sends so many messages to a topic, spread over the run. `body` is called with 0, 1, 2, …
+    /// Sends `messages` messages to `topic`, at random times during the run. `body` is called with 0, 1, 2, … to create
+    /// each body.
     #[must_use]
     pub fn send<B: Into<Vec<u8>>>(mut self, topic: &str, messages: u32, body: impl FnMut(u32) -> B) -> Self {
         let bodies = (0..messages).map(body).map(|body| (topic.to_string(), Bytes::from(body.into())));
@@ -126,96 +130,100 @@ impl<S: 'static> Sim<S> {
         self
     }
 
-    /// For how long messages are sent and things go wrong: 30 s unless it is said.
+    /// Sets how long messages are sent and faults are injected, in simulated time. Default 30 s. The period is at least
+    /// 2 s, and is extended to cover every fault that you schedule.
     #[must_use]
     pub fn lasts(mut self, lasts: Duration) -> Self {
         self.lasts = lasts;
         self
     }
 
-    /// Changes how clients are configured: timeouts, retries, how often a message is delivered at most. They are shorter
-    /// than Flota's defaults, so that more of them happens within a run.
+    /// Changes client settings such as timeouts, retry delays and the delivery limit. The initial timeouts and delays
+    /// are shorter than Flota's defaults, so that they expire several times in a run, and the delivery limit is 10.
     #[must_use]
     pub fn knobs(mut self, change: impl FnOnce(&mut Knobs)) -> Self {
         change(&mut self.knobs);
         self
     }
 
-    // ---- what goes wrong ----
+    // ---- faults ----
 
-    /// Kills a service's process at that time, and starts it again so much later.
+    /// Kills a service's process at time `at`, and restarts it `off` later.
     #[must_use]
     pub fn kill_service(self, service: u32, at: Duration, off: Duration) -> Self {
         self.fault(at, off, Trouble::ServiceCrash { service, machine: false })
     }
 
-    /// Stops a service in order, with a second of grace, and starts it again so much later.
+    /// Shuts a service down at time `at`, with a grace period of 1 s, and restarts it `off` later.
     #[must_use]
     pub fn stop_service(self, service: u32, at: Duration, off: Duration) -> Self {
         self.fault(at, off, Trouble::ServiceStop { service, grace_ms: 1_000 })
     }
 
-    /// Lets a service's process stand still for so long; others may take its messages meanwhile.
+    /// Suspends a service's process at time `at` for the duration `off`. Other consumers may claim its messages
+    /// meanwhile.
     #[must_use]
     pub fn pause_service(self, service: u32, at: Duration, off: Duration) -> Self {
         self.fault(at, off, Trouble::ServicePause { service })
     }
 
-    /// Kills a broker's process at that time, and starts it again so much later.
+    /// Kills a broker's process at time `at`, and restarts it `off` later. Its machine stays up, so it loses data only
+    /// with [`Persistence::Never`].
     #[must_use]
     pub fn crash_broker(self, broker: u32, at: Duration, off: Duration) -> Self {
         self.fault(at, off, Trouble::BrokerCrash { broker, machine: false })
     }
 
-    /// Lets nothing pass between a service and a broker, for so long.
+    /// Blocks all traffic between a service and a broker at time `at`, for the duration `off`.
     #[must_use]
     pub fn cut(self, service: u32, broker: u32, at: Duration, off: Duration) -> Self {
         self.fault(at, off, Trouble::Partition { services: vec![service], brokers: vec![broker], way: Way::Both })
     }
 
-    /// Anything else that can go wrong, at that time and for so long.
+    /// Injects any [`Trouble`] at time `at`, for the duration `off`.
     #[must_use]
     pub fn fault(mut self, at: Duration, off: Duration, what: Trouble) -> Self {
         self.faults.push(Fault { at_ms: planning::ms(at), for_ms: planning::ms(off), what });
         self
     }
 
-    /// Draws faults from the seed, of any kind and number, and a network that misbehaves. Left out is what no client can
-    /// make up for: an operator who throws data away.
+    /// Adds random faults and an unreliable network, both generated from the seed. Faults that no client can recover
+    /// from, such as an operator deleting data, are excluded.
     #[must_use]
     pub fn chaos(mut self) -> Self {
         self.chaos = true;
         self
     }
 
-    /// These faults and no others, whatever else was asked for: to see which ones matter.
+    /// Replaces all faults, scheduled or random, with `faults`. Use it to find out which faults a failure depends on.
     #[must_use]
     pub fn only_faults(mut self, faults: Vec<Fault>) -> Self {
         self.only = Some(faults);
         self
     }
 
-    // ---- what must hold ----
+    // ---- checks ----
 
-    /// Must hold after each call of a handler; the run ends when it does not.
+    /// Adds a check that runs after each handler call. The run fails as soon as the check returns an error or panics.
     #[must_use]
     pub fn always(mut self, holds: impl Fn(&S) -> Result<(), String> + 'static) -> Self {
         self.always.push(Box::new(holds));
         self
     }
 
-    /// Must hold at the end, when everything has come right. It may panic, as `assert!` does; so may handlers.
+    /// Adds a check that runs at the end, with the final state and the outcome of every message. The run fails if the
+    /// check returns an error or panics, so it may use `assert!`. A panic in a handler also fails the run.
     #[must_use]
     pub fn check(mut self, holds: impl FnOnce(&S, &[Message]) -> Result<(), String> + 'static) -> Self {
         self.checks.push(Box::new(holds));
         self
     }
 
-    /// Runs it to its end, or until something does not hold: what you want, or what Flota promises.
+    /// Runs the simulation to its end, or until one of your checks or one of Flota's invariants fails.
     ///
     /// # Panics
     ///
-    /// When a fault names a service or a broker that is not there, or there are more than 256 topics or groups.
+    /// If a fault refers to a service or broker that does not exist, or there are more than 256 topics or groups.
     #[must_use]
     pub fn run(self) -> Run<S> {
         let (plan, bodies, topics) = planning::plan(&self);
@@ -245,7 +253,7 @@ impl<S: 'static> Sim<S> {
     }
 }
 
-/// What a check says; a panic is a no.
+/// Runs a check, treating a panic as a failure.
 fn outcome(check: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     catch_unwind(AssertUnwindSafe(check)).unwrap_or_else(|panic| Err(text_of(&*panic)))
 }

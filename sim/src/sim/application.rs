@@ -1,4 +1,4 @@
-//! The author's handlers in the place of the plan's.
+//! Runs the user's handlers instead of the plan's scripted ones.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,22 +11,22 @@ use super::{Always, outcome};
 use crate::seen::Item;
 use crate::world::app::{self, Application, Call, Deed};
 
-/// The state outside, and the processes that have it in their hands.
+/// The external state, and the simulated processes that use it.
 pub(super) struct Hosted<S> {
     state: S,
     services: Vec<Service<S>>,
     processes: Vec<Process<S>>,
-    /// By message, as they are stored.
+    /// The stored body of each message, including its tag.
     bodies: Vec<Bytes>,
     always: Vec<Always<S>>,
     complaint: Option<String>,
     notes: Rc<RefCell<Notes>>,
 }
 
-/// The memory of a process.
+/// The in-memory state of a service's current process.
 struct Process<S> {
     life: u32,
-    /// By consumer.
+    /// One handler per consumer.
     handlers: Vec<Handler<S>>,
 }
 
@@ -42,7 +42,7 @@ impl<S> Hosted<S> {
         Self { state, services, processes, bodies, always, complaint: None, notes }
     }
 
-    /// The state, and the bodies as they were stored.
+    /// Returns the external state and the stored bodies.
     pub(super) fn into_parts(self) -> (S, Vec<Bytes>) {
         (self.state, self.bodies)
     }
@@ -59,7 +59,7 @@ impl<S> Application for Hosted<S> {
             return Deed::Hang;
         };
         if process.life != call.life {
-            // What the dead process knew is gone.
+            // The service has a new process, which starts with fresh handler state.
             process.life = call.life;
             process.handlers = service.consumers.iter().map(|consumer| (consumer.fresh)()).collect();
         }

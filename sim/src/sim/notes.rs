@@ -1,4 +1,4 @@
-//! What is written down while a run goes on: its story, and what became of each message.
+//! Records the timeline of a run and the outcome of each message.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use crate::plan::{Plan, Trouble};
 use crate::seen::{Hand, Host, Item, Seen, What};
 use crate::world::app::{Call, TAG};
 
-/// A line of a story.
+/// One line of the timeline.
 #[derive(Clone, Debug)]
 pub(super) struct Line {
-    /// True time, in microseconds.
+    /// Simulated time, in microseconds.
     pub(super) at: u64,
-    /// Which message it is about; none if it is about everybody.
+    /// The message that the line is about; `None` for events of a host or a fault.
     pub(super) item: Option<Item>,
     pub(super) text: String,
 }
@@ -24,9 +24,9 @@ pub(super) struct Line {
 pub(super) struct Notes {
     ledger: Ledger,
     lines: Vec<Line>,
-    /// By message.
+    /// The handler call counts of each message.
     calls: Vec<Calls>,
-    /// By message, for people.
+    /// The display name of each message: its quoted body.
     names: Vec<String>,
     hands: BTreeMap<(u32, Hand), Item>,
     faults: Vec<Trouble>,
@@ -40,7 +40,7 @@ struct Calls {
 }
 
 impl Notes {
-    /// `bodies` are as they are stored.
+    /// `bodies` are the stored bodies, including their tags.
     pub(super) fn new(plan: &Plan, bodies: &[Bytes]) -> Self {
         Self {
             ledger: Ledger::new(plan),
@@ -53,7 +53,7 @@ impl Notes {
         }
     }
 
-    /// A handler was called.
+    /// Records a handler call.
     pub(super) fn called(&mut self, call: &Call, verdict: Verdict) {
         if let Some(calls) = self.calls.get_mut(call.item.0 as usize) {
             calls.all += 1;
@@ -138,7 +138,7 @@ impl Notes {
         self.names.get(item.0 as usize).map_or("?", String::as_str)
     }
 
-    /// What became of each message, and the story.
+    /// Returns the outcome of each message, and the timeline.
     pub(super) fn into_parts(self, plan: &Plan, topics: &[String], bodies: &[Bytes]) -> (Vec<Message>, Vec<Line>) {
         let outcomes = self.ledger.outcomes();
         let messages = bodies.iter().zip(&self.calls).zip(outcomes).zip(&self.ledger.items).zip(&plan.work);
@@ -156,12 +156,12 @@ impl Notes {
     }
 }
 
-/// The author's part of what is stored.
+/// Strips the simulator's tag from a stored body.
 fn own(body: &[u8]) -> &[u8] {
     body.get(TAG..).unwrap_or_default()
 }
 
-/// A body in a line: not more than a line takes.
+/// Quotes a body, truncated to fit on one line.
 fn shown(body: &[u8]) -> String {
     const MOST: usize = 60;
     let text = String::from_utf8_lossy(body);

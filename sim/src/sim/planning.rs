@@ -1,4 +1,4 @@
-//! From what an author wants to a plan.
+//! Converts a [`Sim`] into a [`Plan`].
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::scenario;
 use crate::seen::Item;
 use crate::world::app;
 
-/// Long enough for work, short enough that everything runs out several times in half a minute.
+/// The initial client settings: long enough for normal work, but short enough that each timeout can expire several
+/// times in 30 s.
 pub(super) fn knobs() -> Knobs {
     Knobs {
         block_ms: 1_000,
@@ -27,7 +28,7 @@ pub(super) fn knobs() -> Knobs {
     }
 }
 
-/// The plan, the body of each message as it is stored, and the names of the topics by number.
+/// Returns the plan, the stored body of each message, and the topic names indexed by topic number.
 pub(super) fn plan<S>(sim: &Sim<S>) -> (Plan, Vec<Bytes>, Vec<String>) {
     let (mut topics, mut groups) = (Names::default(), Names::default());
     let mut rng = Rng::new(sim.seed, "sim");
@@ -50,7 +51,7 @@ pub(super) fn plan<S>(sim: &Sim<S>) -> (Plan, Vec<Bytes>, Vec<String>) {
     (plan, bodies, topics.0)
 }
 
-/// Faults that are drawn begin after it.
+/// Random faults start after this time.
 const WARM_UP_MS: u64 = 1_000;
 
 pub(super) fn ms(duration: Duration) -> u64 {
@@ -77,11 +78,11 @@ fn consumers<S>(service: &super::Service<S>, topics: &mut Names, groups: &mut Na
     ServicePlan { consumes: consumes.collect(), ..ServicePlan::default() }
 }
 
-/// Spreads the messages over the run, and says what is stored of each.
+/// Schedules the messages at random times and returns their stored bodies.
 fn work<S>(sim: &Sim<S>, plan: &mut Plan, sender: u32, topics: &mut Names, rng: &mut Rng) -> Vec<Bytes> {
     let mut sends: Vec<(u64, u8, &Bytes)> = Vec::new();
     for (topic, body) in &sim.sends {
-        // Some time is left to handle the last ones while things still go wrong.
+        // Send nothing in the last eighth, so the last messages are also handled while faults are active.
         let at_ms = rng.between(200, plan.heal_at_ms - plan.heal_at_ms / 8);
         sends.push((at_ms, topics.number(topic), body));
     }
@@ -94,7 +95,7 @@ fn work<S>(sim: &Sim<S>, plan: &mut Plan, sender: u32, topics: &mut Names, rng: 
             service: sender,
             topic,
             bytes: u32::try_from(stored.len()).unwrap_or(u32::MAX),
-            // Any handler may hang or end its process: everything has more time to come right.
+            // Any user handler may hang or crash. `Slow` makes the liveness bound allow time for that.
             fate: Fate::Slow(1),
             ..Work::default()
         });
@@ -120,7 +121,7 @@ fn faults<S>(sim: &Sim<S>, plan: &mut Plan, sender: u32) {
     }
 }
 
-/// What would end the sender ends somebody else.
+/// Redirects crashes and stops of the producer to another service, or drops them if there is none.
 fn spare(faults: &mut Vec<Fault>, sender: u32) {
     let ends = |what: &Trouble| matches!(what, Trouble::ServiceCrash { .. } | Trouble::ServiceStop { .. });
     faults.retain(|fault| sender > 0 || !ends(&fault.what));
@@ -143,13 +144,13 @@ fn check(fault: &mut Fault, brokers: u32, sender: u32) {
         }
         _ => fault.what.service_mut().map(|service| *service).into_iter().collect(),
     };
-    // The sender has a number, too: drawn faults may cut it off.
+    // The producer's index is valid too, because random faults may partition it.
     assert!(services.iter().all(|service| *service <= sender), "no such service: {fault:?}; there are {sender}");
     let broker = fault.what.broker_mut().map(|broker| *broker);
     assert!(broker.is_none_or(|broker| broker < brokers), "no such broker: {fault:?}; there are {brokers}");
 }
 
-/// Names by number.
+/// Assigns consecutive numbers to names.
 #[derive(Default)]
 struct Names(Vec<String>);
 

@@ -1,4 +1,4 @@
-//! A run that is over, and its story.
+//! The result of a simulation, and its failure report.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,45 +11,47 @@ use crate::oracle::{Class, Violation};
 use crate::report::Report;
 use crate::seen::Item;
 
-/// A run that is over.
+/// The result of [`Sim::run`](super::Sim::run).
 #[derive(Debug)]
 pub struct Run<S> {
-    /// What outlived the processes.
+    /// The external state at the end of the run.
     pub state: S,
-    /// What became of each message, in the order of sending.
+    /// The outcome of each message, in send order.
     pub messages: Vec<Message>,
-    /// The simulator's own report, with the plan.
+    /// The simulator's full report, including the plan.
     pub report: Report,
     pub(super) story: Vec<Line>,
 }
 
-/// A message, and what became of it.
+/// A message and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Where to.
+    /// The topic that the message was sent to.
     pub topic: String,
-    /// What was sent.
+    /// The message body.
     pub body: Bytes,
-    /// What its sender was told; none if it was refused at once, or never told.
+    /// The result reported to the producer. `None` if the client rejected the send immediately or never reported a
+    /// result.
     pub sent: Option<Class>,
-    /// How often it was stored. A sender in doubt stores a message twice.
+    /// The number of times the message was stored. It can exceed 1, because a producer resends a message if it gets no
+    /// reply.
     pub stored: u32,
-    /// How often a handler was called with it.
+    /// The number of handler calls for the message.
     pub calls: u32,
-    /// How often a handler said [`Verdict::Done`](super::Verdict::Done).
+    /// The number of handler calls that returned [`Verdict::Done`](super::Verdict::Done).
     pub done: u32,
-    /// It has become a dead letter.
+    /// Whether the message was dead-lettered.
     pub dead: bool,
 }
 
 impl Message {
-    /// Its sender was told that it is stored.
+    /// Whether the producer received confirmation that the message was stored.
     #[must_use]
     pub fn is_stored(&self) -> bool {
         self.sent == Some(Class::Stored)
     }
 
-    /// What was sent, as text.
+    /// The message body as text. Invalid UTF-8 is replaced with U+FFFD.
     #[must_use]
     pub fn text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.body)
@@ -57,20 +59,21 @@ impl Message {
 }
 
 impl<S> Run<S> {
-    /// Whether everything held: what you wanted and what Flota promises.
+    /// Whether all your checks and all of Flota's invariants passed.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.report.is_ok()
     }
 
-    /// The first thing that did not hold. Your own checks are [`invariants::CHECK`], panics [`invariants::PANIC`].
+    /// The first failure, if any. Its invariant is [`invariants::CHECK`] for your own checks, and [`invariants::PANIC`]
+    /// for a panic in a handler or in Flota.
     #[must_use]
     pub fn failure(&self) -> Option<&Violation> {
         self.report.violations.first()
     }
 
-    /// What happened to the messages that a text names by their bodies, and to everybody meanwhile: a line each. To all
-    /// messages, if it names none.
+    /// Returns the timeline of the messages whose bodies appear in the text `of`, one line per event. It includes the
+    /// faults and host events that occurred meanwhile. If `of` contains no message body, it covers all messages.
     #[must_use]
     pub fn story(&self, of: &str) -> Vec<String> {
         let named: Vec<bool> = self.messages.iter().map(|message| names(of, &message.text())).collect();
@@ -82,11 +85,11 @@ impl<S> Run<S> {
         lines.map(|line| format!("{:>5}.{:06}  {}", line.at / 1_000_000, line.at % 1_000_000, line.text)).collect()
     }
 
-    /// The run itself, if everything held.
+    /// Asserts that the run passed, and returns it.
     ///
     /// # Panics
     ///
-    /// When something did not, with the seed and the story.
+    /// If the run failed. The panic message contains the seed, the faults and the timeline.
     #[track_caller]
     pub fn expect_ok(self) -> Self {
         assert!(self.is_ok(), "{self}");
@@ -94,13 +97,13 @@ impl<S> Run<S> {
     }
 }
 
-/// Whether a text has a name in it that does not go on there: `order 1` is not in `order 17`.
+/// Whether `text` contains `name` with no letter or digit directly after it: `order 17` does not match `order 1`.
 fn names(text: &str, name: &str) -> bool {
     let goes_on = |rest: &str| rest.chars().next().is_some_and(char::is_alphanumeric);
     !name.is_empty() && text.match_indices(name).any(|(at, _)| !goes_on(&text[at + name.len()..]))
 }
 
-/// The outcome; of a failure the seed, the faults and the last lines of its story, too.
+/// Shows the result. For a failure, also shows the faults and the end of the timeline.
 impl<S> fmt::Display for Run<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seed = self.report.seed;
@@ -128,5 +131,5 @@ impl<S> fmt::Display for Run<S> {
     }
 }
 
-/// A failure shows so many lines of each kind.
+/// The most faults, and the most timeline lines, that a failure report shows.
 const LINES: usize = 40;

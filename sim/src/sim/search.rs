@@ -1,25 +1,25 @@
-//! Many seeds until one fails, and what is needed for that.
+//! Searches for a failing seed and minimises its faults.
 
 use std::fmt;
 
 use super::{Run, Sim};
 use crate::plan::Fault;
 
-/// A run that failed.
+/// A failing run found by [`search`].
 #[derive(Debug)]
 pub struct Found<S> {
-    /// How many seeds were run until then, the failing one included.
+    /// The number of seeds tried, including the failing one.
     pub seeds: u64,
-    /// How many faults there were in that run.
+    /// The number of faults in the failing run before minimisation.
     pub faults: usize,
-    /// That run with as few of its faults as it fails with in the same way.
+    /// The minimised run. It violates the same invariant as the original run.
     pub run: Run<S>,
 }
 
-/// Runs seeds until one fails; none if none does. `build` is called for each run, with the seed.
+/// Runs `build(seed)` for each seed until a run fails. Returns `None` if all runs pass.
 ///
-/// Faults that the failure does not need are left out of the run that is returned. To run it by hand, pass
-/// `found.run.report.plan.faults` to [`Sim::only_faults`].
+/// Faults that the failure does not depend on are removed from the returned run, which calls `build` several more
+/// times. To reproduce that run, pass `found.run.report.plan.faults` to [`Sim::only_faults`].
 pub fn search<S: 'static>(seeds: impl IntoIterator<Item = u64>, build: impl Fn(u64) -> Sim<S>) -> Option<Found<S>> {
     seeds.into_iter().zip(1u64..).find_map(|(seed, seeds)| {
         let run = build(seed).run();
@@ -33,7 +33,8 @@ pub fn search<S: 'static>(seeds: impl IntoIterator<Item = u64>, build: impl Fn(u
     })
 }
 
-/// Leaves out runs of faults, all, halves, quarters, down to single ones, for as long as it fails.
+/// Tries to remove ranges of faults (all, then halves, quarters, and finally single faults), and keeps each removal
+/// after which the run still fails.
 fn fewest<S>(first: Run<S>, again: impl Fn(&[Fault]) -> Option<Run<S>>) -> Run<S> {
     let mut best = first;
     let mut size = best.report.plan.faults.len();

@@ -1,4 +1,4 @@
-//! A service as its author writes it: consumers, each with a handler.
+//! A simulated service: its consumers, and the jobs and verdicts of their handlers.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use crate::seen::Given;
 use crate::world::app::Deed;
 
-/// A handler of one process.
+/// A handler instance, owned by one process.
 pub(super) type Handler<S> = Box<dyn FnMut(&mut S, &Job) -> Verdict>;
 
-/// A process to be: what it consumes.
+/// A builder for a simulated service, which is one process with any number of consumers.
 pub struct Service<S> {
     pub(super) consumers: Vec<Consumer<S>>,
 }
@@ -22,15 +22,17 @@ pub(super) struct Consumer<S> {
     pub(super) group: Rc<str>,
     pub(super) in_flight: u32,
     pub(super) takes: Duration,
-    /// The handler of a process that starts.
+    /// Clones the handler for a new process.
     pub(super) fresh: Rc<dyn Fn() -> Handler<S>>,
 }
 
 impl<S: 'static> Service<S> {
-    /// Handles the messages of a topic for a group: each group has every message once, one of its services handles it.
+    /// Adds a consumer of `topic` in `group`. Each group receives every message, and one of the group's consumers
+    /// handles it.
     ///
-    /// What the closure owns is the memory of its process: each start of the process has a fresh clone of it. It must
-    /// depend on nothing but that, the state and the message; with clocks or randomness of its own a seed says nothing.
+    /// Variables captured by `handler` represent process memory: each restart uses a fresh clone of the closure. The
+    /// handler must depend only on those variables, the external state and the job. If it reads a real clock or uses
+    /// its own randomness, the seed no longer reproduces the run.
     #[must_use]
     pub fn consume<H>(mut self, topic: &str, group: &str, handler: H) -> Self
     where
@@ -42,7 +44,7 @@ impl<S: 'static> Service<S> {
         self
     }
 
-    /// How many messages the last consumer has in hand at most: 16 unless it is said.
+    /// Sets the maximum number of messages in flight for the consumer added last; at least 1. Default 16.
     #[must_use]
     pub fn in_flight(mut self, messages: u32) -> Self {
         if let Some(last) = self.consumers.last_mut() {
@@ -51,7 +53,7 @@ impl<S: 'static> Service<S> {
         self
     }
 
-    /// How long the last consumer's handler takes on average: 20 ms unless it is said.
+    /// Sets the average simulated duration of the handler of the consumer added last. Default 20 ms.
     #[must_use]
     pub fn takes(mut self, takes: Duration) -> Self {
         if let Some(last) = self.consumers.last_mut() {
@@ -85,7 +87,7 @@ impl<S> Clone for Consumer<S> {
     }
 }
 
-/// A message in a handler's hand.
+/// A message delivered to a simulated handler.
 #[derive(Clone, Debug)]
 pub struct Job {
     pub(super) body: Bytes,
@@ -97,62 +99,64 @@ pub struct Job {
 }
 
 impl Job {
-    /// What was sent.
+    /// The message body.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         &self.body
     }
 
-    /// What was sent, as text.
+    /// The message body as text. Invalid UTF-8 is replaced with U+FFFD.
     #[must_use]
     pub fn text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.body)
     }
 
-    /// Where to.
+    /// The topic that the message was sent to.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// How often it was delivered, this time included. More than once does not mean that it was handled, and once does
-    /// not mean that it was not: a sender in doubt stores a message twice.
+    /// The number of deliveries, including this one.
+    ///
+    /// Do not use it to detect duplicates. An earlier delivery may never have reached a handler, and a first delivery
+    /// may be a duplicate, because a producer resends a message if it gets no reply.
     #[must_use]
     pub fn deliveries(&self) -> u32 {
         self.deliveries
     }
 
-    /// The simulated time since the run began.
+    /// The simulated time since the start of the run.
     #[must_use]
     pub fn at(&self) -> Duration {
         self.at
     }
 
-    /// The service that handles it.
+    /// The index of the service that is handling the message.
     #[must_use]
     pub fn service(&self) -> u32 {
         self.service
     }
 
-    /// Which start of that service's process this is; the first is 1.
+    /// The incarnation of the service's process: 1 at first, plus 1 for each restart.
     #[must_use]
     pub fn life(&self) -> u32 {
         self.life
     }
 }
 
-/// What a handler says of its message.
+/// The result of a simulated handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Handled: it is acknowledged.
+    /// Acknowledge the message.
     Done,
-    /// Again, later.
+    /// Retry the message after a delay.
     Retry,
-    /// Never: it becomes a dead letter.
+    /// Dead-letter the message without a retry.
     Reject,
-    /// None: the process dies here. It is started again a moment later.
+    /// Crash the process without settling the message. The service restarts shortly afterwards.
     Crash,
-    /// None: the handler does not end. Its time runs out, and the message is tried again.
+    /// Never finish. The handler times out, and the message is retried.
     Hang,
 }
 

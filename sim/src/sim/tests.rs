@@ -140,7 +140,7 @@ fn a_fault_of_nobody_is_a_mistake() {
     let _ = sim.kill_service(2, seconds(1), seconds(1)).run();
 }
 
-/// Nothing that is stored gets lost, whatever goes wrong: or handlers could not be blamed for anything.
+/// Random faults must lose no stored message. Otherwise a failed check might not be the handler's fault.
 #[test]
 fn chaos_loses_nothing() {
     for seed in 0..12 {
@@ -153,7 +153,7 @@ fn chaos_loses_nothing() {
                 lost.map_or(Ok(()), |lost| Err(format!("{} was stored and never handled", lost.text())))
             })
             .run();
-        // What else Flota promises is for its own scenarios to judge.
+        // Flota's other invariants are covered by its own scenarios.
         assert!(run.failure().is_none_or(|failure| failure.invariant != CHECK), "{run}");
     }
 }

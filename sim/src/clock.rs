@@ -1,11 +1,11 @@
-//! The clocks of one host, as functions of true time.
+//! The clocks of a simulated host, derived from true time (the simulator's reference clock).
 
 use flota_core::time::{Mono, Now, Wall};
 
-/// What true time zero is on every wall clock: 2023-11-14 22:13:20 UTC.
+/// The wall-clock time at which every run starts, in Unix milliseconds: 2023-11-14 22:13:20 UTC.
 pub const EPOCH_MS: i64 = 1_700_000_000_000;
 
-/// A monotonic clock that runs a little fast or slow, and a wall clock that may be stepped.
+/// A host's two clocks: a monotonic clock that may drift, and a wall clock that may be offset and stepped.
 #[derive(Clone, Debug)]
 pub struct HostClock {
     /// How much faster than true time, in parts per million.
@@ -18,13 +18,14 @@ pub struct HostClock {
 }
 
 impl HostClock {
-    /// A clock that reads `origin_us` at true time zero.
+    /// Creates clocks for one host. The monotonic clock reads `origin_us` at true time zero and runs fast by `rate_ppm`
+    /// parts per million, clamped to ±10%. The wall clock is `offset_ms` ahead of true time.
     #[must_use]
     pub fn new(rate_ppm: i64, origin_us: u64, offset_ms: i64) -> Self {
         Self { rate_ppm: rate_ppm.clamp(-100_000, 100_000), since_us: 0, origin_us, offset_ms }
     }
 
-    /// Both clocks at a true time.
+    /// Reads both clocks at the true time `at_us`.
     #[must_use]
     pub fn now(&self, at_us: u64) -> Now {
         let passed = at_us.saturating_sub(self.since_us);
@@ -40,18 +41,18 @@ impl HostClock {
         }
     }
 
-    /// The first true time at which the monotonic clock has reached `mono`.
+    /// The earliest true time, in microseconds, at which the monotonic clock has reached `mono`.
     #[must_use]
     pub fn when(&self, mono: Mono) -> u64 {
         self.since_us.saturating_add(self.true_us(mono.0.saturating_sub(self.origin_us)))
     }
 
-    /// Steps the wall clock.
+    /// Steps the wall clock by `by_ms`; a negative value sets it back.
     pub fn step(&mut self, by_ms: i64) {
         self.offset_ms += by_ms;
     }
 
-    /// How many microseconds of true time pass while this clock counts `own_us`, rounded up.
+    /// The true time that passes while the monotonic clock advances by `own_us`, in microseconds, rounded up.
     #[must_use]
     pub fn true_us(&self, own_us: u64) -> u64 {
         let rate = u64::try_from(1_000_000 + self.rate_ppm).unwrap_or(1);

@@ -1,7 +1,11 @@
-//! The plan of a run: everything random about its shape, as data that can be printed, saved, edited and shrunk.
+//! The plan of a run: its hosts, workload and faults, as data that can be printed, saved, edited and shrunk.
 //!
-//! A plan is drawn from a seed before anything moves. What remains random while it runs — delays, cuts, losses — comes
-//! from generators seeded with [`Plan::seed`], so that a plan with one fault less meets nearly the same network.
+//! A scenario generates the plan from a seed before the run starts. Random choices during the run, such as delays,
+//! split writes and packet loss, come from generators seeded with [`Plan::seed`]. Removing one fault from a plan
+//! therefore leaves the network's behaviour almost unchanged.
+//!
+//! Points in time are in *true time*: the simulator's reference clock, which starts at zero. Each host's own clocks may
+//! differ from it.
 
 mod extended;
 mod fault;
@@ -19,35 +23,36 @@ pub use fault::{Fault, FloodKind, Trouble, Way};
 pub use liveness::CALM_MS;
 pub use service::{Calls, Chore, Consume, Errand, Exclusive, Listens, Order, Serves, ServicePlan, Takes};
 
-/// A whole run.
+/// The complete description of a run. The same plan always produces the same run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The scenario it was drawn for.
+    /// The name of the scenario that generated the plan.
     pub scenario: String,
-    /// Seeds the network's and the hosts' own generators.
+    /// The seed for the random choices of the network and the hosts during the run.
     pub seed: u64,
-    /// How the engines are configured.
+    /// The client settings, shared by all services.
     pub knobs: Knobs,
-    /// What the network does by itself.
+    /// The network's behaviour when no fault is active.
     pub network: Network,
-    /// Brokers; index is identity.
+    /// The brokers. Other parts of the plan refer to them by index.
     pub brokers: Vec<BrokerPlan>,
-    /// How many partitions each topic has, as everybody says.
+    /// The number of partitions per topic and broker, used by all services.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub partitions: u32,
-    /// Services; index is identity.
+    /// The services. Other parts of the plan refer to them by index.
     pub services: Vec<ServicePlan>,
-    /// Messages to send, each with its fate.
+    /// The messages to send, each with the behaviour of its handler.
     pub work: Vec<Work>,
-    /// What goes wrong, and when.
+    /// The faults to inject.
     pub faults: Vec<Fault>,
-    /// Faults begin after this, in milliseconds of true time: a failure before is the plainest kind.
+    /// The end of the warm-up, in milliseconds. No fault starts earlier, so a failure during the warm-up does not
+    /// depend on a fault.
     pub warm_up_ms: u64,
-    /// Faults end here, and the time for everything to come right begins.
+    /// The time at which all faults end and recovery begins, in milliseconds.
     pub heal_at_ms: u64,
-    /// Equal-time events are put into a drawn order.
+    /// Whether simultaneous events run in random order instead of the order in which they were scheduled.
     pub shuffled: bool,
-    /// How much of a service is real.
+    /// How much of the real client runs in each service.
     #[serde(default, skip_serializing_if = "Fidelity::is_fast")]
     pub fidelity: Fidelity,
 }
@@ -60,7 +65,7 @@ fn is_one(n: &u32) -> bool {
     *n == 1
 }
 
-/// Nobody is there, nothing happens, and it ends after a second.
+/// An empty plan: no hosts, messages or faults, and a duration of one second.
 impl Default for Plan {
     fn default() -> Self {
         Self {
@@ -81,13 +86,13 @@ impl Default for Plan {
     }
 }
 
-/// How much of a service is real.
+/// How much of the real client runs in a simulated service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fidelity {
-    /// Its engine, called by the world.
+    /// Only the engine runs; the simulator calls it directly.
     #[default]
     Fast,
-    /// Its client and driver, too, on sockets of the world, with every byte.
+    /// The client and driver run too, and exchange encoded bytes over simulated sockets.
     Full,
 }
 
@@ -97,56 +102,58 @@ impl Fidelity {
     }
 }
 
-/// Durations and limits of the engines; milliseconds where the name says so. What is not here keeps its default.
+/// The client settings that a plan can change. Fields that end in `_ms` are in milliseconds. All other client settings
+/// keep their defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knobs {
-    /// `Timing::block`.
+    /// The longest that a blocking read waits on a broker (`Timing::block`).
     pub block_ms: u64,
-    /// `Sub::claim_idle`.
+    /// How long a consumer must be silent before its messages are claimed (`Sub::claim_idle`).
     pub claim_idle_ms: u64,
-    /// `Sub::claim_period`.
+    /// The interval between claim scans (`Sub::claim_period`).
     pub claim_period_ms: u64,
-    /// `Sub::max_deliveries`.
+    /// The number of deliveries after which a message is dead-lettered (`Sub::max_deliveries`).
     pub max_deliveries: u32,
-    /// `Sub::handler_timeout`.
+    /// The time limit of a handler (`Sub::handler_timeout`).
     pub handler_timeout_ms: u64,
-    /// `Sub::retry_base`.
+    /// The delay before the first retry (`Sub::retry_base`).
     pub retry_base_ms: u64,
-    /// `Sub::retry_cap`.
+    /// The maximum retry delay (`Sub::retry_cap`).
     pub retry_cap_ms: u64,
-    /// `Timing::send_init`.
+    /// How long a send waits for a ready broker before it fails (`Timing::send_init`).
     pub send_init_ms: u64,
-    /// `Timing::backoff_cap`.
+    /// The maximum delay between reconnection attempts (`Timing::backoff_cap`).
     pub backoff_cap_ms: u64,
-    /// `Timing::response`.
+    /// The timeout for a broker's reply (`Timing::response`).
     pub response_ms: u64,
-    /// `Limits::pipeline`.
+    /// The maximum number of unanswered commands per connection (`Limits::pipeline`).
     pub pipeline: u32,
-    /// `Limits::brokers`.
+    /// The maximum number of brokers that a client tracks (`Limits::brokers`).
     pub fleet_max: u32,
-    /// `Limits::backlog_ops`.
+    /// The maximum number of operations that wait for a broker (`Limits::backlog_ops`).
     pub backlog_ops: u32,
-    /// `Config::placement` is strict: brokers are known by configuration alone.
+    /// Whether clients use `Placement::Strict`. Discovery is then off, and clients know only configured brokers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
-    /// `Sub::dedupe` is on, for as long as any run lasts.
+    /// Whether consumers deduplicate messages (`Sub::dedupe`), with a window longer than any run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dedupe: bool,
-    /// `Timing::lease_ttl`.
+    /// The duration of a partition lease (`Timing::lease_ttl`).
     #[serde(default = "usual_lease_ttl_ms", skip_serializing_if = "is_usual_lease_ttl")]
     pub lease_ttl_ms: u64,
-    /// Networks that announced addresses may lie in.
+    /// The networks, in CIDR notation, in which clients accept announced broker addresses.
     pub allow: Vec<String>,
-    /// The most messages that are kept on a partition of the topics with odd numbers; 0 for no such cap.
+    /// The maximum number of messages per partition of odd-numbered topics; 0 for no limit.
     #[serde(default, skip_serializing_if = "is_none")]
     pub cap: u64,
-    /// `Sub::per_key` of groups that share their partitions; 0 for none.
+    /// The maximum number of messages per key that a consumer handles at once (`Sub::per_key`), in groups without
+    /// exclusive partitions; 0 for no limit.
     #[serde(default, skip_serializing_if = "is_off")]
     pub per_key: u32,
-    /// How many messages of a channel each broker keeps.
+    /// The number of messages that each broker retains per broadcast channel.
     #[serde(default = "usual_keep", skip_serializing_if = "is_usual_keep")]
     pub keep: u32,
-    /// A planted fault of the core, by name: see `flota_core::mutant`.
+    /// The name of a mutant to enable: a deliberate bug listed in `flota_core::mutant`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
 }
@@ -204,44 +211,44 @@ fn is_off(per_key: &u32) -> bool {
 }
 
 impl Knobs {
-    /// The most messages that are kept on a partition of a topic.
+    /// The maximum number of messages per partition of the topic with this number, if it has a limit.
     #[must_use]
     pub fn cap_of(&self, topic: u8) -> Option<u64> {
         (self.cap > 0 && topic % 2 == 1).then_some(self.cap)
     }
 
-    /// The same by the name of the topic.
+    /// Like [`cap_of`](Self::cap_of), for a topic name such as `t1`.
     #[must_use]
     pub fn cap_of_named(&self, topic: &str) -> Option<u64> {
         self.cap_of(topic.strip_prefix('t')?.parse().ok()?)
     }
 }
 
-/// What the network does all the time. Chances are in parts per million.
+/// The network's behaviour throughout a run. Probabilities are in parts per million.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// One way, always, in microseconds.
+    /// The minimum one-way latency, in microseconds.
     pub latency_us: u64,
-    /// On top of it, exponentially distributed around this.
+    /// The mean of an exponentially distributed delay that is added to the latency, in microseconds.
     pub jitter_us: u64,
-    /// A segment takes `spike_us` more.
+    /// The probability that a segment is delayed by a latency spike.
     pub spike: u32,
-    /// See `spike`.
+    /// The additional delay of a latency spike, in microseconds.
     pub spike_us: u64,
-    /// What is written arrives in two pieces, cut anywhere.
+    /// The probability that a write arrives in two pieces, split at a random byte.
     pub cut: u32,
-    /// The send buffer of each connection, in bytes: writes beyond it are short.
+    /// The size of each connection's send buffer, in bytes. A write that does not fit is partial.
     pub send_buffer: u64,
-    /// A datagram is lost.
+    /// The probability that a datagram is lost.
     pub udp_loss: u32,
-    /// … arrives twice.
+    /// The probability that a datagram is duplicated.
     pub udp_twice: u32,
-    /// … has one bit turned over, or its end cut off.
+    /// The probability that a datagram is truncated or has one bit flipped.
     pub udp_damage: u32,
-    /// A service's turn takes in several inputs before it looks at what they led to.
+    /// The probability that a service takes further inputs before it processes its engine's outputs.
     pub batch: u32,
-    /// What a broker answers to the commands that it executes in a row leaves as one write, as servers do it, instead of
-    /// one for each: fewer events, and fewer orders in which things can happen.
+    /// Whether a broker sends the replies to consecutive commands in one write, as real servers do, instead of one
+    /// write per reply. This produces fewer events and fewer interleavings.
     #[serde(default)]
     pub at_once: bool,
 }
@@ -264,28 +271,29 @@ impl Default for Network {
     }
 }
 
-/// One broker.
+/// The configuration of one simulated broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerPlan {
-    /// When it starts, in milliseconds.
+    /// The start time, in milliseconds.
     pub from_ms: u64,
-    /// How often it is announced; 0 for a broker that services know by configuration.
+    /// The announcement interval, in milliseconds. With 0, the broker is not announced but listed in the services'
+    /// configuration.
     pub interval_ms: u64,
-    /// Its wall clock's distance from true time.
+    /// The offset of the broker's wall clock from true time, in milliseconds.
     pub offset_ms: i64,
-    /// Typical time of one command, in microseconds.
+    /// The mean execution time of a command, in microseconds.
     pub service_us: u64,
-    /// What a crash forgets.
+    /// How much data survives a crash.
     pub persistence: Persistence,
-    /// `maxmemory` in bytes; 0 for none.
+    /// The `maxmemory` setting, in bytes; 0 for no limit.
     #[serde(default)]
     pub memory_max: u64,
-    /// It tells whoever asks which keys have expired.
+    /// Whether the broker publishes keyspace notifications for expired keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub notifies: bool,
 }
 
-/// There from the beginning, announced each second, with an exact clock.
+/// A fully persistent broker that starts at time zero, is announced every second and has an exact clock.
 impl Default for BrokerPlan {
     fn default() -> Self {
         Self {
@@ -300,55 +308,56 @@ impl Default for BrokerPlan {
     }
 }
 
-/// What a broker keeps when its process dies.
+/// How much data a broker keeps when it crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Persistence {
-    /// Everything it answered.
+    /// Every confirmed write is kept, as with `appendfsync always`.
     Always,
-    /// Everything but a last part of at most two seconds: `appendfsync everysec` on a machine that dies.
+    /// A machine crash loses up to the last two seconds of writes, as with `appendfsync everysec`. A crash of the
+    /// process alone loses nothing.
     EverySecond,
-    /// Nothing.
+    /// A crash loses all data.
     Never,
 }
 
-/// One message.
+/// One message of the workload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Work {
-    /// When it is sent, in milliseconds.
+    /// The time at which the message is sent, in milliseconds.
     pub at_ms: u64,
-    /// By whom.
+    /// The index of the service that sends the message.
     pub service: u32,
-    /// To which topic, by number.
+    /// The number of the destination topic, list queue or channel.
     pub topic: u8,
-    /// It is pushed to the list queue of that number instead.
+    /// Whether the message is pushed to a list queue instead of a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub list: bool,
-    /// It is published to the channel of that number instead.
+    /// Whether the message is published to a broadcast channel instead of a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub broadcast: bool,
-    /// Its key, by number.
+    /// The number of the message's key, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<u8>,
-    /// How long its body is, at least 12 bytes.
+    /// The body length in bytes. Bodies have at least 12 bytes.
     pub bytes: u32,
-    /// It may be stored at most once.
+    /// Whether the message must be stored at most once, so it is not resent after an ambiguous result.
     #[serde(default)]
     pub at_most_once: bool,
-    /// The sender takes it back after so many microseconds.
+    /// If set, the producer cancels the send after this many microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancel_after_us: Option<u64>,
-    /// It is to be delivered so much later, in milliseconds.
+    /// The delivery delay, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
-    /// It is of no use so long after it was stored, in milliseconds.
+    /// If set, the message expires this many milliseconds after it is stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
-    /// What its handler does with it.
+    /// How handlers treat the message.
     #[serde(default)]
     pub fate: Fate,
 }
 
-/// A small one that the first service sends at once.
+/// A 64-byte message that service 0 sends to topic 0 at time zero.
 impl Default for Work {
     fn default() -> Self {
         Self {
@@ -368,37 +377,37 @@ impl Default for Work {
     }
 }
 
-/// How long [`Fate::Hold`] takes, in milliseconds.
+/// The duration of a handler with [`Fate::Hold`], in milliseconds.
 pub const HOLD_MS: u64 = 130_000;
 
-/// What a handler does with a message.
+/// The scripted behaviour of the handler for one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
-    /// Handles it.
+    /// Acknowledges the message.
     #[default]
     Done,
-    /// Asks for so many retries, then handles it.
+    /// Requests this many retries, then acknowledges the message.
     Retry(u8),
-    /// Refuses it for good.
+    /// Rejects the message, which dead-letters it.
     Reject,
-    /// Ends the process it runs in, the first so many times.
+    /// Crashes its process on this many attempts, then acknowledges the message.
     Crash(u8),
-    /// Does not end by itself.
+    /// Never finishes.
     Hang,
-    /// Takes so many times as long as usual.
+    /// Takes this many times its usual duration, then acknowledges the message.
     Slow(u8),
-    /// Settles twice.
+    /// Acknowledges the message twice.
     Twice,
-    /// Gives it back unhandled, once.
+    /// Releases the message unprocessed on the first attempt, then acknowledges it.
     Release,
-    /// Takes longer than a message of a list queue is safe from others at first.
+    /// Holds a list queue message for [`HOLD_MS`], which is longer than its initial reservation lasts.
     Hold,
-    /// Asks for a retry whenever it is of that group, and handles it in others.
+    /// Always requests a retry in the group with this number, and acknowledges the message in other groups.
     Fails(u8),
 }
 
 impl Plan {
-    /// How many items its lists hold: what shrinking reduces.
+    /// The total number of brokers, services, messages and faults. Shrinking reduces this number.
     #[must_use]
     pub fn items(&self) -> usize {
         self.brokers.len() + self.services.len() + self.work.len() + self.faults.len()
@@ -412,7 +421,7 @@ impl Plan {
         cap.map_or(Arc::clone(&topic), |cap| topic.retaining(Retention::acked().and_max_len(cap)))
     }
 
-    /// Whether a service listens to channels: it reads all of them on one connection per broker.
+    /// Whether a service subscribes to any broadcast channel. It reads all its channels on one connection per broker.
     #[must_use]
     pub fn listens(&self, service: u32) -> bool {
         self.services.get(service as usize).is_some_and(|plan| !plan.listens.is_empty())
@@ -429,31 +438,32 @@ impl Plan {
         channel.expect("a channel's name is a letter and a number")
     }
 
-    /// The name of a channel.
+    /// The name of the broadcast channel with this number.
     #[must_use]
     pub fn channel(number: u8) -> String {
         format!("c{number}")
     }
 
-    /// The name of a topic.
+    /// The name of the topic with this number.
     #[must_use]
     pub fn topic(number: u8) -> String {
         format!("t{number}")
     }
 
-    /// The name of a group.
+    /// The name of the consumer group with this number.
     #[must_use]
     pub fn group(number: u8) -> String {
         format!("g{number}")
     }
 
-    /// The list queue of that number, as services name it. One has a colon in its name.
+    /// The name of the list queue with this number. The name of queue 0 contains a colon, to test such names.
     #[must_use]
     pub fn list(number: u8) -> String {
         if number == 0 { "l0:client".to_string() } else { format!("l{number}") }
     }
 
-    /// How many connections of its own a service has to each broker for list queues, for what it serves, and for answers.
+    /// The number of dedicated connections that a service opens to each broker for list queues, for serving requests
+    /// and for receiving replies.
     #[must_use]
     pub fn takers(&self, service: u32) -> usize {
         self.services.get(service as usize).map_or(0, |service| {

@@ -1,13 +1,15 @@
-//! Seeded randomness for the world, one generator per purpose.
+//! Seeded random number generators for the simulator, one per purpose.
 //!
-//! Integers only: logarithms of the platform's library differ in the last bit, and a run must be the same everywhere.
+//! Only integer arithmetic is used: floating-point logarithms differ between platforms in the last bit, and a run must
+//! be identical on all of them.
 
-/// A small generator (SplitMix64, Steele, Lea and Flood 2014): one addition and two multiplications a number.
+/// A SplitMix64 generator (Steele, Lea and Flood, 2014). It is fast and not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The generator of this purpose. Purposes are independent: one more draw for the network moves no fault.
+    /// Creates the generator for `seed` and `purpose`. Each purpose has an independent sequence, so an extra random
+    /// number for the network does not change the faults.
     #[must_use]
     pub fn new(seed: u64, purpose: &str) -> Self {
         let mut mixed = Self(seed ^ flota_core::topic::fnv1a(purpose.as_bytes()));
@@ -15,7 +17,7 @@ impl Rng {
         mixed
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     #[allow(clippy::should_implement_trait, reason = "a generator of numbers, not an iterator: it never ends")]
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -25,32 +27,33 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `n`; 0 when `n` is 0.
+    /// Returns a number in `0..n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
     }
 
-    /// A number in `low..=high`.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
-    /// True in `parts` of a million.
+    /// Returns `true` with a probability of `parts` per million.
     pub fn chance(&mut self, parts: u32) -> bool {
         parts > 0 && self.below(1_000_000) < u64::from(parts)
     }
 
-    /// One of them; the slice must not be empty.
+    /// Returns a random element of `from`.
     ///
     /// # Panics
     ///
-    /// When it is.
+    /// If `from` is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         assert!(!from.is_empty(), "picked from nothing");
         &from[self.below(from.len() as u64) as usize]
     }
 
-    /// Exponentially distributed around `mean`, near enough: the logarithm is linear between powers of two.
+    /// Returns an approximately exponentially distributed number with the given `mean`. The logarithm is interpolated
+    /// linearly between powers of two.
     pub fn exponential(&mut self, mean: u64) -> u64 {
         let drawn = self.next() | 1;
         let whole = u64::from(drawn.leading_zeros());
@@ -60,7 +63,7 @@ impl Rng {
         u64::try_from((u128::from(mean) * u128::from(log2) * 45_426) >> 32).unwrap_or(u64::MAX)
     }
 
-    /// Puts a slice into a drawn order.
+    /// Shuffles `items` in place.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for i in (1..items.len()).rev() {
             items.swap(i, self.below(i as u64 + 1) as usize);

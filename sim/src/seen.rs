@@ -1,5 +1,6 @@
-//! What is seen of a run: one stream of observations, in true time, that the trace hash, the oracles, the last lines
-//! before a failure and the drawing all read.
+//! The observations of a run: one stream of events in true time, the simulator's reference clock.
+//!
+//! The trace hash, the oracles, the end of a failure report and the HTML drawing are all derived from this stream.
 
 mod hash;
 mod show;
@@ -16,21 +17,21 @@ use flota_core::time::{Mono, Now};
 
 use crate::broker::Change;
 
-/// One observation.
+/// One observed event.
 #[derive(Clone, Debug)]
 pub struct Seen {
     /// True time, in microseconds.
     pub at: u64,
-    /// Of whom.
+    /// The host on which the event occurred.
     pub host: Host,
-    /// What.
+    /// The event.
     pub what: What,
 }
 
-/// Somebody in the world; the numbers are indices into the plan.
+/// The source of an observation. The numbers are indices into the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Host {
-    /// The world itself.
+    /// The simulator itself.
     World,
     /// A service.
     Service(u32),
@@ -38,373 +39,378 @@ pub enum Host {
     Broker(u32),
 }
 
-/// The part of a run.
+/// A phase of a run, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// No faults yet.
+    /// The workload runs without faults.
     WarmUp,
-    /// Work and faults.
+    /// The workload runs while faults are injected.
     Safety,
-    /// Faults are over; everything must come right.
+    /// The faults have ended, and all outstanding work must finish within a time bound.
     Liveness,
-    /// Everybody stops in order.
+    /// All services shut down gracefully.
     Quiesce,
-    /// It is over; final accounts.
+    /// The run is over, and the oracles make their final checks.
     End,
 }
 
-/// A message of the plan, by its place in `Plan::work`.
+/// A message, identified by its index in `Plan::work`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Item(pub u32);
 
-/// A connection, numbered over the whole run.
+/// A TCP connection, identified by a number that is unique within the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Line(pub u32);
 
 impl Line {
-    /// Not one of a service: what an operator tells a broker.
+    /// Stands in for a connection when a simulated operator runs a command directly on a broker.
     pub const OPERATOR: Self = Self(u32::MAX);
 }
 
-/// A delivery: whose, and its number there. Unique over the run.
+/// Identifies one delivery to a service. It is unique for that service within the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hand {
-    /// The start of the service's process: counts up.
+    /// The incarnation of the service's process, which increases with each restart.
     pub life: u32,
-    /// The delivery's number in that life.
+    /// The number of the delivery within that incarnation.
     pub number: u64,
 }
 
-/// What is observed. In full fidelity the engine is inside of a driver: what only the engine's caller can see is marked
-/// *fast only*.
+/// An observed event.
+///
+/// Events marked *Fast only* or *Full only* occur only at that [`Fidelity`](crate::plan::Fidelity). At full fidelity
+/// the engine runs inside the driver, where the simulator cannot observe its inputs and outputs.
 #[derive(Clone, Debug)]
 pub enum What {
     // ---- the world ----
-    /// A new part of the run.
+    /// The run enters a new phase.
     Phase(Phase),
-    /// A fault begins; its place in the plan.
+    /// The fault with this index in `Plan::faults` starts.
     FaultBegins(u32),
-    /// A fault ends.
+    /// The fault with this index in `Plan::faults` ends.
     FaultEnds(u32),
 
-    // ---- a service's life ----
-    /// A process starts: its number among the service's starts.
+    // ---- a service's process ----
+    /// A service's process starts, with this incarnation number.
     Born(u32),
-    /// It is killed.
+    /// The process with this incarnation number is killed.
     Died(u32),
-    /// It begins to stop, with this grace.
+    /// The process begins a graceful shutdown.
     Stopping {
-        /// The grace, in microseconds.
+        /// The grace period, in microseconds.
         grace_us: u64,
     },
-    /// It says that it has stopped.
+    /// The client reports that its shutdown is complete.
     Stopped,
-    /// It stands still.
+    /// The process is suspended.
     Paused,
-    /// It goes on.
+    /// The process resumes.
     Resumed,
 
-    // ---- its application ----
-    /// A message is handed over, or refused at the door.
+    // ---- a service's application ----
+    /// The application submits a message to the client.
     Submitted {
-        /// Which.
+        /// The message.
         item: Item,
-        /// Whether it was accepted.
+        /// Whether the client accepted the message, or why it rejected it.
         accepted: Result<(), Reject>,
     },
-    /// The sender wants it back; whether that still named an operation.
+    /// The application cancels a send.
     Cancelled {
-        /// Which.
+        /// The message.
         item: Item,
-        /// It was still under way.
+        /// Whether the send was still in progress.
         live: bool,
     },
-    /// An accepted message is resolved.
+    /// An accepted send completes.
     Done {
-        /// Which.
+        /// The message.
         item: Item,
-        /// How.
+        /// Where the message was stored, or the error.
         result: Result<Place, OpError>,
     },
-    /// *Fast only.* An operation is resolved that is not under way.
+    /// *Fast only.* The engine completes an operation that is not in progress, which is a bug.
     Stray,
-    /// A consumer starts; its place in `ServicePlan::consumes`.
+    /// The consumer with this index in `ServicePlan::consumes` subscribes.
     Subscribed(u32),
-    /// A consumer was asked to end.
+    /// The consumer with this index is asked to unsubscribe.
     Unsubscribing(u32),
-    /// A consumer has ended.
+    /// The consumer with this index has unsubscribed.
     Unsubscribed(u32),
-    /// A message is handed to the application.
+    /// A topic message is delivered to the application.
     Delivered(Box<Delivered>),
-    /// A handler starts on it.
+    /// A handler starts to process a delivery.
     Started(Hand),
-    /// The application settles it; whether that still named a delivery.
+    /// The application settles a delivery.
     Settled {
-        /// Which.
+        /// The delivery.
         hand: Hand,
-        /// How.
+        /// The verdict.
         verdict: Given,
-        /// It still named a delivery.
+        /// Whether the delivery was still in flight.
         live: bool,
     },
-    /// What the broker made of it.
+    /// The client reports the result of a settlement.
     Answered {
-        /// Which.
+        /// The delivery.
         hand: Hand,
-        /// Its answer.
+        /// The result.
         result: Settled,
     },
-    /// The engine wants a handler ended.
+    /// The handler of a delivery times out.
     Overdue(Hand),
-    /// *Fast only.* The partition of a message in hand is not this member's any more.
+    /// *Fast only.* The consumer has lost the partition of a delivery that is in flight.
     Fenced(Hand),
-    /// A partition has come to a member of a group, or gone.
+    /// A group member acquires or loses a partition.
     Partition(Box<Owned>),
 
-    /// A message of a list queue is handed to the application.
+    /// A list queue message is delivered to the application.
     Mail(Box<Mail>),
-    /// The application says what became of one.
+    /// The application settles a list queue message.
     Parted {
-        /// Which.
+        /// The delivery.
         hand: Hand,
-        /// What.
+        /// The verdict.
         verdict: Given,
     },
-    /// A consumer of a list queue was asked to end; its place in `ServicePlan::takes`.
+    /// The list queue consumer with this index in `ServicePlan::takes` is asked to unsubscribe.
     Leaving(u32),
 
-    // ---- services ----
-    /// The application calls a service.
+    // ---- request/reply and broadcast ----
+    /// The application calls a request/reply service.
     Called {
-        /// Its number in this service.
+        /// The number of the call, unique for the calling service.
         number: u64,
-        /// It waits for as long as callers usually do.
+        /// Whether the call's timeout is at least [`Calls::PATIENCE_MS`](crate::plan::Calls::PATIENCE_MS).
         patient: bool,
-        /// Which service, by number.
+        /// The number of the request/reply service.
         to: u8,
     },
-    /// A call has ended.
+    /// A call completes.
     CallEnded {
-        /// Its number.
+        /// The number of the call.
         number: u64,
-        /// How.
+        /// The outcome.
         end: CallEnd,
     },
-    /// A request is handed to a server: of which service's process, and the number of the call.
+    /// A request is delivered to a server. Holds the caller's service index and call number, if the body can be parsed.
     Requested(Option<(u32, u64)>),
 
-    /// Whatever is published to a channel from now on reaches it; the channel's place in `ServicePlan::listens`.
+    /// The broadcast subscription with this index in `ServicePlan::listens` is established, and receives every message
+    /// published from now on.
     Listening(u32),
-    /// It does not listen any more.
+    /// The broadcast subscription with this index ends.
     Unlistening(u32),
-    /// A message of a channel is handed to the application.
+    /// A broadcast message is delivered to the application.
     Broadcast(Box<Broadcast>),
-    /// It is told that it has missed messages of a channel, or may have.
+    /// The client reports that a subscriber has missed broadcast messages, or may have.
     Missed(Box<Missed>),
 
     // ---- an operator ----
-    /// What an operator has brought about.
+    /// An administrative operation reaches a result.
     Operated(Operated),
 
-    // ---- its fleet ----
-    /// A datagram reaches its socket.
+    // ---- a service's view of the fleet ----
+    /// A datagram arrives at the service's discovery socket.
     Heard {
-        /// From.
+        /// The source address.
         from: std::net::SocketAddr,
-        /// What.
+        /// The payload.
         datagram: Bytes,
     },
-    /// *Fast only.* What its engine showed of a small fleet before a datagram and after it, hashed.
+    /// *Fast only.* Hashes of the engine's view of the fleet before and after a datagram. Recorded only for small
+    /// fleets.
     Looked {
-        /// Before.
+        /// The hash before the datagram.
         before: u64,
-        /// After.
+        /// The hash after the datagram.
         after: u64,
     },
-    /// Its fleet changed.
+    /// The state of a broker changes in the service's view of the fleet.
     Fleet {
-        /// Which member.
+        /// The client's id for the broker.
         id: BrokerId,
-        /// Its address.
+        /// The broker's address.
         address: Endpoint,
-        /// How.
+        /// The change.
         change: BrokerChange,
     },
-    /// Something it wants an operator to know.
+    /// The client emits a warning.
     Warned(Box<Warning>),
 
-    // ---- its connections ----
-    /// It dials.
+    // ---- a service's connections ----
+    /// The service starts to connect to a broker.
     Dialled {
-        /// Its name for the connection.
+        /// The engine's id for the connection.
         conn: ConnId,
-        /// The world's.
+        /// The simulator's id for the connection.
         line: Line,
-        /// Where to.
+        /// The destination address.
         to: Endpoint,
     },
-    /// The dial succeeded.
+    /// The connection is established.
     Connected(Line),
-    /// *Fast only.* It gives a command to the socket.
+    /// *Fast only.* The service writes a command to a socket.
     Wrote {
-        /// On which connection.
+        /// The connection.
         line: Line,
-        /// Which.
+        /// The kind of command.
         command: Word,
-        /// How long, encoded.
+        /// The encoded length, in bytes.
         bytes: u64,
     },
-    /// *Fast only.* The socket has taken so many more commands whole.
+    /// *Fast only.* The socket has accepted this many more complete commands.
     Sent(Line, u64),
-    /// *Fast only.* A reply is handed to the engine.
+    /// *Fast only.* A reply is passed to the engine.
     Replied(Line),
-    /// *Fast only.* A consumer of a list queue is told that a key has expired which says that a message is due.
+    /// *Fast only.* A list queue consumer receives the keyspace notification of an expired wake-up key, which means
+    /// that a delayed message is due.
     Rung(Line),
-    /// It hears that a connection is gone, or never came about.
+    /// The service learns that a connection has closed, or could not be established.
     Closed {
-        /// Which.
+        /// The connection.
         line: Line,
-        /// Why.
+        /// The reason.
         why: Closed,
     },
-    /// It closes one.
+    /// The service closes a connection.
     HungUp(Line),
-    /// *Full only.* Its system takes no more bytes for now, and there are more.
+    /// *Full only.* The socket's send buffer is full, and the driver has more to write.
     Stuck(Line),
 
-    // ---- its engine: fast only ----
-    /// A turn: inputs taken in, outputs drained, until when it waits now. In full fidelity it is a poll of the driver:
-    /// only whether time has passed is known.
+    // ---- a service's engine: fast only ----
+    /// The engine finishes a turn: it has received inputs, and its outputs have been drained. At full fidelity this is
+    /// one poll of the driver, and only `time_passed` is known.
     Turn {
-        /// The clocks of the last input.
+        /// The clock readings at the last input.
         now: Now,
-        /// Inputs since the last turn.
+        /// The number of inputs since the previous turn.
         inputs: u32,
-        /// One of the inputs was the passing of time.
+        /// Whether one of the inputs was a timeout.
         time_passed: bool,
-        /// Outputs.
+        /// The number of outputs.
         outputs: u32,
-        /// The deadline it names.
+        /// The engine's next deadline.
         wait: Option<Mono>,
     },
-    /// A call of `handle_timeout` before the deadline; how many outputs it gave.
+    /// The simulator calls `handle_timeout` before the engine's deadline, which must have no effect.
     Early {
-        /// The deadline before.
+        /// The deadline before the call.
         wait: Option<Mono>,
-        /// The deadline after.
+        /// The deadline after the call.
         after: Option<Mono>,
-        /// Outputs.
+        /// The number of outputs that the call produced.
         outputs: u32,
     },
-    /// The engine counted itself: nothing, or what does not add up.
+    /// The result of the engine's internal consistency check. An error describes the mismatch.
     Audited(Result<(), String>),
-    /// The recorded inputs were fed to a fresh engine: the place of the first different output, if any.
+    /// The recorded inputs were replayed into a new engine, to check that it is deterministic.
     Rerun {
-        /// How many inputs.
+        /// The number of inputs.
         inputs: u64,
-        /// The first input after which outputs differ, and how.
+        /// The index of the first input that produced different outputs, and the difference.
         differs: Option<(u64, String)>,
     },
 
     // ---- a broker ----
-    /// Its process runs: its number among the broker's starts.
+    /// The broker's process starts, with this incarnation number.
     Up(u32),
-    /// Its process is gone.
+    /// The broker's process stops or crashes.
     Down,
-    /// It forgot the last so many commands that changed something.
+    /// The broker loses this many of its latest writes; `u64::MAX` means all of its data.
     Forgot(u64),
-    /// It executes a command.
+    /// The broker executes a command.
     Executed {
-        /// For whom.
+        /// The connection that sent the command.
         line: Line,
-        /// Which.
+        /// The kind of command.
         command: Word,
-        /// The code of its refusal.
+        /// The error code, if the broker refused the command.
         refused: Option<String>,
     },
-    /// Something changed in one of its streams, by the command executed last.
+    /// The last command changed a stream, hash or list queue.
     Changed(Box<Change>),
-    /// The command executed last made a key that never expires.
+    /// The last command created this key without an expiry.
     Keeps(Bytes),
-    /// It accepts a connection.
+    /// The broker accepts a connection.
     Accepted(Line),
-    /// It has lost one.
+    /// The broker learns that a connection has closed.
     Dropped(Line),
-    /// A command that the model lacks.
+    /// The broker received a command that the model does not implement.
     Gap(String),
 }
 
-/// A command, as far as oracles tell them apart.
+/// The kind of a command, in as much detail as the oracles need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
-    /// `XADD` of a message of the plan.
+    /// `XADD`, with the plan's message if it carries one.
     Add(Option<Item>),
-    /// `XACK` of so many.
+    /// `XACK` of this many entries.
     Ack(u32),
     /// `XREADGROUP`.
     ReadGroup,
     /// `XREAD`.
     Read,
-    /// A script.
+    /// A call of one of Flota's Lua scripts.
     Script(Script),
-    /// A word of the handshake that carries credentials.
+    /// A handshake command that carries credentials.
     Auth,
-    /// Any other.
+    /// Any other command, by name.
     Other(&'static str),
 }
 
-/// Where a message is stored, as its sender was told.
+/// The location of a stored message, as reported to its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The broker's place in the plan, by the address the sender knows.
+    /// The broker's index in the plan, looked up by the address that the producer knows.
     pub broker: Option<u32>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The entry.
+    /// The stream entry id.
     pub entry: StreamId,
 }
 
-/// A message in the hands of an application.
+/// A topic message delivered to the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivered {
-    /// Its number.
+    /// The id of the delivery.
     pub hand: Hand,
-    /// The consumer's place in `ServicePlan::consumes`.
+    /// The consumer's index in `ServicePlan::consumes`.
     pub sub: u32,
-    /// Which message it is, by its body.
+    /// The message, identified by its body; `None` if the body has no valid tag.
     pub item: Option<Item>,
-    /// Its body is byte for byte what was submitted.
+    /// Whether the body is identical to the one submitted.
     pub intact: bool,
-    /// The broker's place in the plan.
+    /// The broker's index in the plan.
     pub broker: Option<u32>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// It lies in the group's retry stream of that partition.
+    /// Whether the entry is in the group's retry stream for that partition.
     pub retry: bool,
-    /// The entry.
+    /// The stream entry id.
     pub entry: StreamId,
-    /// How often the entry was delivered, this time included.
+    /// The delivery count of this stream entry, including this delivery.
     pub deliveries: u32,
-    /// How often the message was, as the engine says.
+    /// The attempt number that the engine reports, which also counts deliveries of the message's earlier entries.
     pub attempt: u32,
-    /// The fencing token, where partitions are exclusive.
+    /// The fencing token, if partitions are exclusive.
     pub token: Option<u64>,
 }
 
-/// How a call has ended.
+/// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallEnd {
-    /// With the answer to this call.
+    /// A reply arrived. Holds the caller's service index and call number, as echoed in the reply's body.
     Answered(Option<(u32, u64)>),
-    /// Its server says that it failed.
+    /// The server reported a failure, or its reply was unreadable.
     Failed,
-    /// Its broker is lost.
+    /// The connection to the broker was lost, so the request may have been handled.
     Ambiguous,
-    /// No answer came in time.
+    /// No reply arrived before the timeout.
     Timeout,
-    /// Nobody has seen it.
+    /// The request was not sent, or the broker refused it.
     NotSent,
-    /// Its caller was gone before.
+    /// The caller stopped before the call completed.
     Unknown,
 }
 
@@ -420,97 +426,97 @@ impl CallEnd {
     }
 }
 
-/// A message of a list queue in the hands of an application.
+/// A list queue message delivered to the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mail {
-    /// Its number.
+    /// The id of the delivery.
     pub hand: Hand,
-    /// The consumer's place in `ServicePlan::takes`.
+    /// The consumer's index in `ServicePlan::takes`.
     pub taker: u32,
-    /// Which message it is, by its body.
+    /// The message, identified by its body; `None` if the body has no valid tag.
     pub item: Option<Item>,
-    /// Its body is byte for byte what was submitted.
+    /// Whether the body is identical to the one submitted.
     pub intact: bool,
-    /// The broker's place in the plan.
+    /// The broker's index in the plan.
     pub broker: Option<u32>,
 }
 
-/// A message of a channel, as an application gets it.
+/// A broadcast message delivered to the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broadcast {
-    /// The channel's place in `ServicePlan::listens`.
+    /// The subscription's index in `ServicePlan::listens`.
     pub ear: u32,
-    /// Which message it is, by its body.
+    /// The message, identified by its body; `None` if the body has no valid tag.
     pub item: Option<Item>,
-    /// Its body is byte for byte what was submitted.
+    /// Whether the body is identical to the one submitted.
     pub intact: bool,
-    /// The broker's place in the plan.
+    /// The broker's index in the plan.
     pub broker: Option<u32>,
-    /// The entry.
+    /// The stream entry id.
     pub entry: StreamId,
 }
 
-/// What an operator has brought about.
+/// The result of an administrative operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operated {
-    /// A broker is said to be empty.
+    /// A drain reports that the broker with this index is empty.
     Emptied(u32),
-    /// A group of a topic is paused, by their numbers.
+    /// A group has been paused. Holds the topic number and the group number.
     Paused(u8, u8),
-    /// It is about to be resumed.
+    /// A group is about to be resumed. Holds the topic number and the group number.
     Resuming(u8, u8),
-    /// So many dead letters were replayed.
+    /// This many dead letters were replayed.
     Replayed(u64),
 }
 
-/// Messages of a channel that a listener will not get.
+/// A range of broadcast messages that a subscriber will not receive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missed {
-    /// The channel's place in `ServicePlan::listens`.
+    /// The subscription's index in `ServicePlan::listens`.
     pub ear: u32,
-    /// The broker's place in the plan.
+    /// The broker's index in the plan.
     pub broker: Option<u32>,
-    /// They came after this entry,
+    /// The last entry before the gap.
     pub after: StreamId,
-    /// and before this one.
+    /// The first entry after the gap, if there is one.
     pub before: Option<StreamId>,
-    /// How many.
+    /// The number of missed messages, if known.
     pub count: Option<u64>,
-    /// The broker has lost data.
+    /// Whether the broker has lost data, in which case it is unknown if any message was missed.
     pub forgotten: bool,
 }
 
-/// What a member says of an exclusive partition.
+/// A change in the ownership of an exclusive partition, as reported by a group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owned {
     /// The topic.
     pub topic: String,
     /// The group.
     pub group: String,
-    /// The broker's place in the plan.
+    /// The broker's index in the plan.
     pub broker: Option<u32>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The token.
+    /// The fencing token.
     pub token: u64,
-    /// It is this member's from now on; or it is not any more.
+    /// `true` if the member acquired the partition, `false` if it lost it.
     pub mine: bool,
 }
 
-/// A verdict, without its words.
+/// A verdict, without its reason text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Given {
-    /// Handled.
+    /// Acknowledge the message.
     Done,
-    /// Again, later.
+    /// Retry the message after a delay.
     Retry,
-    /// Never.
+    /// Dead-letter the message.
     Reject,
-    /// Given back.
+    /// Release the message unprocessed.
     Release,
 }
 
-/// A 64-bit hash over everything seen: two runs of one plan are the same run if theirs are equal.
+/// A 64-bit hash of all observations. Two runs of a plan behaved identically if their hashes are equal.
 #[derive(Clone, Copy, Debug)]
 pub struct TraceHash(u64);
 
@@ -521,13 +527,13 @@ impl Default for TraceHash {
 }
 
 impl TraceHash {
-    /// Takes one number in.
+    /// Adds a number to the hash.
     pub fn word(&mut self, word: u64) {
         let mixed = (self.0 ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.0 = mixed ^ (mixed >> 29);
     }
 
-    /// Takes bytes in.
+    /// Adds a byte string and its length to the hash.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
         let mut chunks = bytes.chunks_exact(8);
@@ -543,7 +549,7 @@ impl TraceHash {
         self.word(u64::from_le_bytes(rest));
     }
 
-    /// The hash so far.
+    /// The current value of the hash.
     #[must_use]
     pub fn value(self) -> u64 {
         self.0

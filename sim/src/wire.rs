@@ -1,6 +1,6 @@
-//! The server's side of RESP: requests in, replies out.
+//! The server side of RESP: a request parser and a reply encoder.
 //!
-//! Limits and refusals are those of the servers, so that what a peer does wrong ends as it would there.
+//! Limits and error messages follow Redis, so a misbehaving client gets the same result as from a real server.
 
 mod encode;
 mod inline;
@@ -27,7 +27,7 @@ const LINE_MAX: usize = 64 * 1024;
 /// Words for which room is made before they have arrived.
 const WORDS_EXPECTED: usize = 64;
 
-/// Reads commands from a connection, in whatever pieces their bytes arrive.
+/// An incremental parser for the commands of one connection. Input may be split at any byte.
 #[derive(Debug, Default)]
 pub struct Requests {
     buffer: BytesMut,
@@ -41,7 +41,7 @@ pub struct Requests {
     failed: Option<ProtocolError>,
 }
 
-/// Why a connection is closed: its bytes are not a command.
+/// An error for input that is not a valid command. The server replies with it and closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProtocolError(String);
 
@@ -51,7 +51,7 @@ impl ProtocolError {
     }
 }
 
-/// What the server answers before it closes the connection.
+/// Formats the error reply that the server sends before it closes the connection.
 impl From<ProtocolError> for String {
     fn from(error: ProtocolError) -> Self {
         format!("ERR {}", error.0)
@@ -67,22 +67,22 @@ impl fmt::Display for ProtocolError {
 impl std::error::Error for ProtocolError {}
 
 impl Requests {
-    /// For a new connection.
+    /// Creates a parser for a new connection.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes what has arrived.
+    /// Appends received bytes to the input buffer.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole command, never empty; none until more has arrived.
+    /// Returns the next complete command, which is never empty, or `None` if more input is needed.
     ///
     /// # Errors
     ///
-    /// When the bytes are not a command. The connection is of no use after that: the error is the same for ever.
+    /// If the input is not a valid command. The parser does not recover: every later call returns the same error.
     #[expect(clippy::should_implement_trait, reason = "it is a stream that goes on after none")]
     pub fn next(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         if let Some(error) = &self.failed {

@@ -11,7 +11,8 @@ use super::execute::Mode;
 use super::{Broker, ClientId, Out, ServerTime, Value};
 
 impl Broker {
-    /// Ends the waits whose time is over, and removes keys if somebody is told of that: others go when they are met.
+    /// Times out blocked commands. If a client receives expiry notifications, also removes expired keys; otherwise a
+    /// key is removed only when it is accessed.
     pub fn tick(&mut self, at: ServerTime, out: &mut Vec<Out>) {
         if self.tells_of_expiry() {
             self.db.purge(at);
@@ -27,8 +28,8 @@ impl Broker {
         }
     }
 
-    /// When [`Self::tick`] has something to do: the earliest end of a wait, rounded up to the server's own rhythm;
-    /// a time long past when it has something to say at once.
+    /// The time at which to call [`Self::tick`] next: the earliest timeout, rounded up to the server's tick interval. A
+    /// time in the past means that output is already waiting.
     #[must_use]
     pub fn next_tick(&self) -> Option<ServerTime> {
         if !self.pending.is_empty() {

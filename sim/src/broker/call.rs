@@ -1,53 +1,54 @@
-//! One command at work: what its handler may see and do, and how it can end without a reply.
+//! The context of a command handler, and the ways in which it can fail or block.
 
 use bytes::Bytes;
 
 use super::{ClientId, Db, Profile, ServerTime, Value};
 
-/// What a command's handler works with.
+/// The context in which one command is executed.
 pub struct Call<'a> {
-    /// The command's words, its name first.
+    /// The command name, followed by its arguments.
     pub args: &'a [Bytes],
-    /// The server's clock. Within a script it stands still.
+    /// The server time. It does not advance during a script.
     pub at: ServerTime,
-    /// The data.
+    /// The keyspace.
     pub db: &'a mut Db,
-    /// Which server this is.
+    /// The version and configuration of the modelled server.
     pub profile: &'a Profile,
-    /// Who asks.
+    /// The connection that sent the command.
     pub client: ClientId,
-    /// The protocol the reply is for: 2 or 3. Scripts see 2.
+    /// The RESP version of the reply, 2 or 3. Commands called by scripts use 2.
     pub resp: u8,
-    /// Whether the connection may be parked: not inside `MULTI`, where a blocking command answers at once as if its
-    /// time were over. Scripts refuse blocking forms before the handler runs, or in it where only an option blocks.
+    /// Whether the command may block. Inside `MULTI` it may not, and returns immediately as if it had timed out. In
+    /// scripts, blocking commands are refused before the handler runs, or by the handler if only an option makes them
+    /// block.
     pub may_block: bool,
-    /// Runs inside a script.
+    /// Whether a script called the command.
     pub in_script: bool,
-    /// Why a parked command is attempted again: this key became ready. It was created, added to, removed or replaced.
-    /// Before 7.2 a server then looks at this key only; from 7.2 it runs the whole command again.
+    /// If a blocked command is being retried, the key that became ready because it was created, extended, removed or
+    /// replaced. Before Redis 7.2 the server checks only this key; from 7.2 it runs the whole command again.
     pub ready: Option<&'a Bytes>,
-    /// What the log keeps instead of the command's own words, where these would not do the same to the same data
-    /// at once and for a connection that cannot wait. Only looked at when the command changed something.
+    /// The command to log instead of `args`, if replaying `args` would block or have a different effect. Used only if
+    /// the command changed data.
     pub log_as: Option<Vec<Bytes>>,
-    /// What a real server knows and the model does not: see [`Broker::gaps`](super::Broker::gaps).
+    /// The unimplemented commands and options received so far; see [`Broker::gaps`](super::Broker::gaps).
     pub gaps: &'a mut Vec<String>,
 }
 
 impl<'a> Call<'a> {
-    /// The word at this place.
+    /// Returns `args[place]`. Index 0 is the command name.
     ///
     /// # Errors
     ///
-    /// A syntax error when there is none.
+    /// A syntax error if there is no such argument.
     pub fn word(&self, place: usize) -> Result<&'a Bytes, Stop> {
         self.args.get(place).ok_or_else(|| SYNTAX.into())
     }
 
-    /// The whole number at this place.
+    /// Parses `args[place]` as an integer.
     ///
     /// # Errors
     ///
-    /// What a server says when it is not one.
+    /// The server's error reply if the argument is missing or is not a valid integer.
     pub fn int(&self, place: usize) -> Result<i64, Stop> {
         parse_int(self.word(place)?).ok_or_else(|| NOT_INT.into())
     }
@@ -86,31 +87,31 @@ pub(super) fn parse_float(text: &[u8]) -> Option<f64> {
     text.parse::<f64>().ok().filter(|number| !number.is_nan())
 }
 
-/// How a handler ends early.
+/// The reason why a command handler returned no value.
 #[derive(Debug)]
 pub enum Stop {
-    /// With a refusal: code, space, text.
+    /// The command failed with this error reply: the code, a space and the message.
     Error(String),
-    /// It has to wait; only where [`Call::may_block`].
+    /// The command must block. Allowed only if [`Call::may_block`] is set.
     Block(Block),
 }
 
-/// A connection that waits for keys.
+/// The state of a command that is blocked on keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Block {
-    /// Any of these. They may not exist yet.
+    /// The keys to wait for, any of which can unblock the command. They need not exist yet.
     pub keys: Vec<Bytes>,
-    /// How long, in milliseconds; zero is for ever.
+    /// The timeout in milliseconds; 0 waits indefinitely.
     pub timeout_ms: u64,
-    /// The command to attempt again for a key that became ready, with whatever a wait has to remember made explicit:
-    /// `$` of `XREAD` as the id it stood for.
+    /// The command to retry when a key becomes ready, with relative arguments resolved: for example, the `$` of `XREAD`
+    /// is replaced by the id that it stood for.
     pub args: Vec<Bytes>,
-    /// What is answered when the time is over.
+    /// The reply to send on timeout.
     pub otherwise: Value,
 }
 
-/// What a served attempt of a parked command came to: see [`Call`]. A handler that blocks is called again for each key
-/// that becomes ready, with the block's `args` and `may_block` set; it blocks again when there is nothing for it.
+/// The result of a command handler; see [`Call`]. A blocked command's handler is called again for each key that becomes
+/// ready, with [`Block::args`] and with `may_block` set. It blocks again if there is still no data for it.
 pub type Reaction = Result<Value, Stop>;
 
 impl From<String> for Stop {

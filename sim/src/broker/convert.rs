@@ -1,4 +1,4 @@
-//! Between the core and a broker without bytes on the way: its commands as words, the broker's replies as it reads them.
+//! Converts the core's commands and the model broker's replies directly, without encoding them as RESP.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,8 @@ use flota_core::reply::{ErrorReply, Reply, ReplyBuilder, StreamId};
 use super::Value;
 use crate::wire;
 
-/// What a client that speaks this protocol, 2 or 3, reads: the same as decoding what [`wire::encode`] writes.
+/// Converts a value to the reply that a client of RESP version `resp` (2 or 3) receives. The result is the same as
+/// decoding the output of [`wire::encode`].
 #[must_use]
 pub fn reply(value: &Value, resp: u8) -> Reply {
     match value {
@@ -74,13 +75,16 @@ fn line(text: &str) -> Cow<'_, str> {
     if text.contains(['\r', '\n']) { Cow::Owned(text.replace(['\r', '\n'], " ")) } else { Cow::Borrowed(text) }
 }
 
-/// How many bytes a reply takes in this protocol, 2 or 3.
+/// The encoded length of a reply in RESP version `resp` (2 or 3), in bytes.
 #[must_use]
 pub fn encoded_len_value(value: &Value, resp: u8) -> usize {
     wire::encoded_len(value, resp)
 }
 
-/// A command's words, its name first. A body is shared, not copied.
+/// Converts a command to its name and arguments. Message bodies are shared, not copied.
+///
+/// This uses the same visitor as the client's RESP encoder, so the model executes exactly what a real server would
+/// receive.
 #[must_use]
 pub fn words(command: &Command) -> Vec<Bytes> {
     if let Command::Raw(words) = command {

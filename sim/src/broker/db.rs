@@ -1,4 +1,4 @@
-//! The data: one ordered map of keys, and a journal of what changed.
+//! The keyspace: an ordered map of keys, and a journal of changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +10,7 @@ use super::call::Stop;
 use super::stream::Stream;
 use super::zset::Zset;
 
-/// All keys of a broker.
+/// The keyspace of a broker.
 #[derive(Clone, Debug, Default)]
 pub struct Db {
     pub(super) items: BTreeMap<Bytes, Item>,
@@ -44,11 +44,11 @@ pub(super) struct Watched {
 pub struct Item {
     /// The value.
     pub object: Object,
-    /// When it expires, in milliseconds of the server's clock.
+    /// The expiry time, in Unix milliseconds by the server's clock.
     pub expires_ms: Option<i64>,
 }
 
-/// A value.
+/// A value of one of the Redis data types.
 #[derive(Clone, Debug)]
 pub enum Object {
     /// A string.
@@ -65,120 +65,121 @@ pub enum Object {
     Stream(Stream),
 }
 
-/// What happened to a stream, one of its groups, or a hash: what an oracle needs to know and no reply tells.
+/// A change to a stream, consumer group, hash or list queue. Oracles use changes to see effects that replies do not
+/// show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// An entry was added.
     Added {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
-        /// Its id.
+        /// The entry id.
         id: StreamId,
-        /// Names and values in turn.
+        /// The entry's field names and values, alternating.
         fields: Vec<Bytes>,
     },
     /// An entry was removed.
     Removed {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
-        /// Its id.
+        /// The entry id.
         id: StreamId,
-        /// By what.
+        /// The cause of the removal.
         why: Why,
     },
-    /// An entry is pending under a consumer: delivered, or claimed.
+    /// An entry was delivered to or claimed by a consumer, and is now pending for it.
     Pending {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
-        /// Group.
+        /// The group name.
         group: Bytes,
-        /// Its id.
+        /// The entry id.
         id: StreamId,
-        /// Whose it is now.
+        /// The consumer that now owns the entry.
         consumer: Bytes,
-        /// Whose it was; none when it was delivered for the first time.
+        /// The previous owner; `None` for a first delivery.
         from: Option<Bytes>,
-        /// How long it had been idle, in milliseconds; zero at the first delivery.
+        /// The entry's idle time before this change, in milliseconds; 0 for a first delivery.
         idle_ms: i64,
-        /// Its delivery count from now on.
+        /// The new delivery count.
         deliveries: u64,
     },
     /// A pending entry was acknowledged.
     Acked {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
-        /// Group.
+        /// The group name.
         group: Bytes,
-        /// Its id.
+        /// The entry id.
         id: StreamId,
-        /// Whose it was.
+        /// The consumer that owned the entry.
         consumer: Bytes,
     },
-    /// An entry is pending no more because a claim found that it is not in the stream any more; from 7.0 on.
+    /// A claim removed a pending entry because it is no longer in the stream. Redis 7.0 and later do this.
     Dropped {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
-        /// Group.
+        /// The group name.
         group: Bytes,
-        /// Its id.
+        /// The entry id.
         id: StreamId,
-        /// Whose it was.
+        /// The consumer that owned the entry.
         consumer: Bytes,
     },
     /// A group was created, destroyed or set to another position.
     Group {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
-        /// Group.
+        /// The group name.
         group: Bytes,
-        /// Where it stands now; none when it is gone.
+        /// The group's new last-delivered id; `None` if the group was destroyed.
         at: Option<StreamId>,
     },
-    /// A consumer's name was removed.
+    /// A consumer was deleted from a group.
     ConsumerGone {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
-        /// Group.
+        /// The group name.
         group: Bytes,
-        /// The name.
+        /// The consumer name.
         consumer: Bytes,
-        /// Entries that were pending under it and are pending no more.
+        /// The number of pending entries that were deleted with the consumer.
         pending: u64,
     },
-    /// A field of a hash was set, or removed.
+    /// A hash field was set or removed.
     Field {
-        /// Hash.
+        /// The hash's key.
         key: Bytes,
-        /// Field.
+        /// The field name.
         field: Bytes,
-        /// Its value; none when it is gone.
+        /// The new value; `None` if the field was removed.
         value: Option<Bytes>,
     },
-    /// A hash is gone as a whole.
+    /// A whole hash was removed.
     HashGone {
-        /// Hash.
+        /// The hash's key.
         key: Bytes,
     },
-    /// What lies at a key of a list queue by now: a list, or a sorted set of what waits for its time.
+    /// A key of a list queue changed: a list, or a sorted set of delayed messages.
     Queue {
         /// The key.
         key: Bytes,
-        /// Its messages; none when it is gone.
+        /// All messages now stored at the key; empty if the key was removed.
         messages: Vec<Bytes>,
     },
-    /// A stream is gone as a whole: deleted, expired, flushed or overwritten.
+    /// A whole stream was deleted, expired, flushed or overwritten.
     StreamGone {
-        /// Stream.
+        /// The stream's key.
         key: Bytes,
     },
 }
 
-/// Why an entry was removed.
+/// The reason why a stream entry was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// `XDEL`.
+    /// Deleted by `XDEL`.
     Deleted,
-    /// `XTRIM`, or the limit of an `XADD`.
+    /// Trimmed by `XTRIM`, or by the `MAXLEN` or `MINID` option of `XADD`.
     Trimmed,
 }
 
@@ -186,7 +187,7 @@ pub enum Why {
 pub(super) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 impl Item {
-    /// Whether its time is over.
+    /// Whether the key has expired at the time `at`.
     #[must_use]
     pub fn is_expired(&self, at: ServerTime) -> bool {
         self.expires_ms.is_some_and(|expires_ms| expires_ms <= at.ms())
@@ -194,7 +195,7 @@ impl Item {
 }
 
 impl Object {
-    /// What `TYPE` says.
+    /// The type name that `TYPE` returns.
     #[must_use]
     pub fn type_name(&self) -> &'static str {
         match self {
@@ -209,12 +210,12 @@ impl Object {
 }
 
 impl Db {
-    /// Every key, expired or not.
+    /// All keys, including expired ones that have not been removed yet.
     pub fn items(&self) -> impl Iterator<Item = (&Bytes, &Item)> {
         self.items.iter()
     }
 
-    /// A key's value, unless it is absent or expired.
+    /// Looks up a key without side effects. Returns `None` if it is missing or has expired.
     #[must_use]
     pub fn peek(&self, key: &[u8], at: ServerTime) -> Option<&Item> {
         self.items.get(key).filter(|item| !item.is_expired(at))
@@ -332,7 +333,7 @@ impl Db {
         }
     }
 
-    /// What the data takes, in bytes: keys and values and a constant per entry.
+    /// The modelled memory use in bytes: keys and values, plus a constant per entry.
     #[must_use]
     pub fn memory(&self) -> u64 {
         self.items.iter().map(|(key, item)| bytes_of(key) + ENTRY + memory_of(&item.object)).sum()

@@ -26,9 +26,10 @@ const MISCONF: &str = "MISCONF Redis is configured to save RDB snapshots, but it
     about the RDB error.";
 
 impl Broker {
-    /// Executes one command of a connection. Replies are in the order in which the server would send them; a command
-    /// that waits has no reply yet. Nothing happens for a connection that is not there, and one that
-    /// [is blocked](Self::is_blocked) must not be given anything to execute.
+    /// Executes one command of a connection, and appends the resulting actions to `out` in the order in which a server
+    /// would perform them. A command that blocks gets no reply yet.
+    ///
+    /// Does nothing for an unknown connection. Do not call it for a connection that [is blocked](Self::is_blocked).
     pub fn execute(&mut self, at: ServerTime, client: ClientId, args: &[Bytes], out: &mut Vec<Out>) {
         self.started.get_or_insert(at);
         let Some(state) = self.clients.get_mut(&client) else { return };

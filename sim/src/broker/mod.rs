@@ -1,8 +1,10 @@
-//! The model broker: what a Redis or Valkey server does, as a pure function of its state, a time and a command.
+//! The model broker: a deterministic, in-memory model of a Redis or Valkey server.
 //!
-//! It has no clock, socket or thread. Whoever drives it says what time it is and carries replies; the same calls give
-//! the same replies and the same state. A command it lacks is answered as a real server would answer an unknown one and is
-//! also kept as a [gap](Broker::gaps): a simulation that meets one fails, because a silent answer proves nothing.
+//! The model has no clock, socket or thread. The caller supplies the time with each command and delivers the replies,
+//! so the same calls always produce the same replies and state.
+//!
+//! A command that the model does not implement gets an `unknown command` error, and is recorded as a
+//! [gap](Broker::gaps). A gap fails a simulation, because the run would no longer show how a real server behaves.
 
 mod blocking;
 mod call;
@@ -34,7 +36,7 @@ pub use profile::{Memory, Profile};
 pub use stream::{Consumer, Group, Pending, Stream};
 pub use value::Value;
 
-/// A connection, numbered by whoever drives the broker; never used twice.
+/// A connection id, chosen by the caller. An id must not be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
@@ -43,45 +45,45 @@ pub struct ClientId(pub u64);
 pub struct ServerTime(pub u64);
 
 impl ServerTime {
-    /// Whole milliseconds: what expiry, idle times and generated ids count in.
+    /// The time in whole milliseconds, the unit of expiries, idle times and generated stream ids.
     #[must_use]
     pub fn ms(self) -> i64 {
         i64::try_from(self.0 / 1000).unwrap_or(i64::MAX)
     }
 }
 
-/// What a broker wants done for a connection, in order.
+/// An action that the caller must carry out on a connection. Actions must be carried out in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Out {
-    /// Send this.
+    /// Send this reply.
     Reply(ClientId, Value),
-    /// Close it once everything before has been sent.
+    /// Close the connection once all earlier replies have been sent.
     Close(ClientId),
 }
 
-/// A command that changed data, and when: executed again in this order on an empty broker they give the same data.
+/// A write command and its time. Applying the logged commands in order to an empty broker restores the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logged {
-    /// The server's clock when it took effect.
+    /// The server time at which the command took effect.
     pub at: ServerTime,
-    /// The command; what was blocked appears in the form that does not block, when it was served.
+    /// The command and its arguments. A blocking command is logged when it is served, in its non-blocking form.
     pub args: Vec<Bytes>,
 }
 
-/// What is wrong with a server.
+/// The abnormal states of a server. The default is a healthy server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// It reads its data set: everything but a few commands is refused with `LOADING`.
+    /// The server is loading its data, and refuses most commands with `LOADING`.
     pub loading: bool,
-    /// It is a replica: `role:slave`, and writes are refused with `READONLY`.
+    /// The server is a replica: it reports `role:slave` and refuses writes with `READONLY`.
     pub read_only: bool,
-    /// It could not persist: writes are refused with `MISCONF`.
+    /// The server failed to save its data, and refuses writes with `MISCONF`.
     pub misconf: bool,
-    /// It has too few replicas: writes are refused with `NOREPLICAS`.
+    /// The server has too few replicas, and refuses writes with `NOREPLICAS`.
     pub no_replicas: bool,
 }
 
-/// A server.
+/// One modelled server: its data, connections and script cache.
 #[derive(Clone, Debug)]
 pub struct Broker {
     db: Db,
@@ -133,7 +135,7 @@ struct ScriptState {
 const INTERNAL: ClientId = ClientId(u64::MAX);
 
 impl Broker {
-    /// A new process without data. `run_id` is 40 hexadecimal digits.
+    /// Creates an empty server. `run_id` should be 40 hexadecimal digits.
     #[must_use]
     pub fn new(profile: Profile, run_id: &str) -> Self {
         Self {
@@ -162,8 +164,9 @@ impl Broker {
         }
     }
 
-    /// A connection was accepted. `address` is the peer's, as `127.0.0.1:50000`. Returns what is to be sent before the
-    /// connection is closed when there is no room for it.
+    /// Registers a new connection from the peer `address`, such as `127.0.0.1:50000`.
+    ///
+    /// If `maxclients` is reached, returns the error reply that the caller must send before it closes the connection.
     pub fn connect(&mut self, at: ServerTime, client: ClientId, address: &str) -> Option<Value> {
         self.started.get_or_insert(at);
         let limit = usize::try_from(self.profile.clients_max).unwrap_or(usize::MAX);
@@ -183,7 +186,8 @@ impl Broker {
         self.clients.len() - usize::from(self.clients.contains_key(&INTERNAL))
     }
 
-    /// A connection is gone. What it was doing is undone; what it did stays.
+    /// Removes a connection, and cancels its blocking command, transaction and subscriptions. Its completed writes
+    /// remain.
     pub fn disconnect(&mut self, _at: ServerTime, client: ClientId) {
         self.unpark(client);
         self.forget_watches(client);
@@ -191,8 +195,8 @@ impl Broker {
         self.clients.remove(&client);
     }
 
-    /// Whether the connection waits in a blocking command: what it has sent since is not looked at until it has been
-    /// answered, so keep it back.
+    /// Whether the connection is waiting in a blocking command. The caller must hold back its further commands until
+    /// the blocking command has received a reply.
     #[must_use]
     pub fn is_blocked(&self, client: ClientId) -> bool {
         self.clients.get(&client).is_some_and(|client| client.blocked.is_some())
@@ -217,48 +221,48 @@ impl Broker {
         self.clients.get(&client).map(|client| client.name.as_ref())
     }
 
-    /// The protocol a connection speaks, 2 or 3: how to write the next reply.
+    /// The connection's RESP version, 2 or 3, which determines how to encode its next reply.
     #[must_use]
     pub fn resp(&self, client: ClientId) -> u8 {
         self.clients.get(&client).map_or(2, |client| client.resp)
     }
 
-    /// Commands and options met so far that a real server may know and the model does not.
+    /// The commands and options received so far that the model does not implement, but a real server may.
     #[must_use]
     pub fn gaps(&self) -> &[String] {
         &self.gaps
     }
 
-    /// The same, forgotten here: for whoever runs for long.
+    /// Returns the [gaps](Self::gaps) and clears the list. A long-running server must call this to bound its memory.
     pub fn take_gaps(&mut self) -> Vec<String> {
         std::mem::take(&mut self.gaps)
     }
 
-    /// The data.
+    /// The keyspace.
     #[must_use]
     pub fn db(&self) -> &Db {
         &self.db
     }
 
-    /// Which server this is.
+    /// The version and configuration of the modelled server.
     #[must_use]
     pub fn profile(&self) -> &Profile {
         &self.profile
     }
 
-    /// `run_id` as `INFO` shows it.
+    /// The `run_id` that `INFO` reports.
     #[must_use]
     pub fn run_id(&self) -> &str {
         &self.run_id
     }
 
-    /// `CONFIG SET maxmemory`; zero is no limit. The data is counted, a real server's own needs are not.
+    /// Sets `maxmemory` in bytes; 0 means no limit. Only the data counts, not a real server's own overhead.
     pub fn set_memory_max(&mut self, bytes: u64) {
         self.profile.memory.max = bytes;
     }
 
-    /// What is wrong with it from now on. Becoming a replica ends all waits and closes their connections: with the next
-    /// [`tick`](Self::tick).
+    /// Sets the server's abnormal states. Becoming a replica unblocks all blocked clients and closes their connections;
+    /// the next [`tick`](Self::tick) emits those actions.
     pub fn set_condition(&mut self, condition: Condition) {
         let demoted = condition.read_only && !self.condition.read_only;
         self.condition = condition;
@@ -273,7 +277,8 @@ impl Broker {
         }
     }
 
-    /// Removes a key as a server does that needs its memory; returns whether it was there. Logged as `DEL`.
+    /// Evicts a key, as a server does under memory pressure, and returns whether it existed. The eviction is logged as
+    /// `DEL`.
     pub fn evict(&mut self, at: ServerTime, key: &Bytes, out: &mut Vec<Out>) -> bool {
         self.db.expire(key, at);
         let evicted = self.db.remove(key).is_some();
@@ -286,13 +291,14 @@ impl Broker {
         evicted
     }
 
-    /// What is wrong with it now.
+    /// The server's current abnormal states.
     #[must_use]
     pub fn condition(&self) -> Condition {
         self.condition
     }
 
-    /// A new process over the same data: connections, what they waited for or had begun, and scripts are gone.
+    /// Restarts the server with its data and a new `run_id`. All connections, including their blocking commands and
+    /// transactions, and the script cache are lost.
     pub fn restart(&mut self, run_id: &str) {
         let mut fresh = Self::new(self.profile.clone(), run_id);
         std::mem::swap(&mut fresh.db, &mut self.db);
@@ -304,35 +310,36 @@ impl Broker {
         *self = fresh;
     }
 
-    /// Starts to record what happens to streams, and which keys are made.
+    /// Starts recording changes for [`take_changes`](Self::take_changes) and new keys for
+    /// [`take_lasting`](Self::take_lasting).
     pub fn watch_changes(&mut self) {
         self.db.changes.get_or_insert_default();
     }
 
-    /// What happened to streams since the last time.
+    /// Returns the changes to streams, hashes and list queues that were recorded since the last call.
     pub fn take_changes(&mut self) -> Vec<Change> {
         self.db.changes.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Keys that were made since the last time and have no time to live.
+    /// Returns the keys that were created since the last call and have no expiry.
     pub fn take_lasting(&mut self) -> Vec<Bytes> {
         let made = std::mem::take(&mut self.db.made);
         let lasts = |key: &Bytes| self.db.items.get(key).is_some_and(|item| item.expires_ms.is_none());
         made.into_iter().filter(lasts).collect()
     }
 
-    /// Starts or stops to keep the commands that change data.
+    /// Enables or disables the recording of write commands for [`take_log`](Self::take_log).
     pub fn keep_log(&mut self, keep: bool) {
         self.log = keep.then(|| self.log.take().unwrap_or_default());
     }
 
-    /// The commands that changed data since the last time. What a script or a transaction did stands between `MULTI`
-    /// and `EXEC`, so that a log that is cut anywhere is applied as a whole or not at all.
+    /// Returns the write commands recorded since the last call. The writes of a script or transaction are enclosed in
+    /// `MULTI` and `EXEC`, so a truncated log applies either all of them or none.
     pub fn take_log(&mut self) -> Vec<Logged> {
         self.log.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Does again what a log says. Conditions and limits do not apply, nobody is answered.
+    /// Replays a logged command. The server's condition and limits do not apply, and no reply is produced.
     pub fn apply(&mut self, logged: &Logged) {
         let internal = || Box::new(Client { internal: true, ..Client::new(logged.at, 0, "", true) });
         self.clients.entry(INTERNAL).or_insert_with(internal);

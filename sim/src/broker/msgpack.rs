@@ -1,8 +1,8 @@
-//! Arrays of texts in MessagePack, as scripts pack the fields of a message.
+//! Decodes MessagePack string arrays, the format in which Flota's scripts pack the fields of a message.
 
 use bytes::Bytes;
 
-/// The texts of one packed array; none if it is anything else.
+/// Decodes a MessagePack array of strings. Returns `None` for any other input.
 #[must_use]
 pub fn texts(packed: &Bytes) -> Option<Vec<Bytes>> {
     let (count, mut at) = match *packed.first()? {

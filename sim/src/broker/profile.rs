@@ -1,38 +1,39 @@
-//! Which server is modelled, and how it is set up.
+//! The version and configuration of a modelled server.
 
-/// What tells one server version or configuration from another.
+/// The version and configuration of the server that a model broker imitates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
-    /// `redis_version` as `INFO` shows it, three numbers.
+    /// The `redis_version` that `INFO` reports: major, minor and patch.
     pub version: [u32; 3],
-    /// A Valkey server: `INFO` says so; the behaviour is that of the Redis version it descends from, 7.2.
+    /// Whether the server identifies itself as Valkey. It then behaves like Redis 7.2, from which Valkey was forked.
     pub valkey: bool,
-    /// Where it listens, as `INFO` shows it.
+    /// The TCP port that `INFO` reports.
     pub port: u16,
-    /// Lives inside of a program: `INFO` says `flota_embedded:1`.
+    /// Whether this is an embedded broker, for which `INFO` reports `flota_embedded:1`.
     pub embedded: bool,
-    /// `requirepass`.
+    /// The password that clients must send (`requirepass`).
     pub password: Option<String>,
-    /// `maxmemory` and its policy.
+    /// The memory limit and eviction policy.
     pub memory: Memory,
-    /// `maxclients`.
+    /// The maximum number of connections (`maxclients`).
     pub clients_max: u32,
-    /// How often the server looks after timeouts of blocked connections, in microseconds: `1s / hz`.
+    /// The interval at which blocked commands are checked for timeouts, in microseconds: one second divided by `hz`.
     pub tick_us: u64,
-    /// `notify-keyspace-events Ex`: whoever listens is told which keys have expired.
+    /// Whether to publish keyspace notifications for expired keys (`notify-keyspace-events Ex`).
     pub notify: bool,
-    /// What `INFO persistence` and `CONFIG GET` say.
+    /// The `appendonly` setting that `INFO persistence` and `CONFIG GET` report.
     pub appendonly: bool,
-    /// `always`, `everysec` or `no`.
+    /// The reported `appendfsync` setting: `always`, `everysec` or `no`.
     pub appendfsync: &'static str,
 }
 
-/// Memory limit.
+/// A server's memory limit and eviction policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Memory {
-    /// Bytes; zero is no limit. The model counts the bytes of keys and values and a constant per entry.
+    /// The `maxmemory` setting, in bytes; 0 means no limit. The model counts the bytes of keys and values, plus a
+    /// constant per entry.
     pub max: u64,
-    /// `noeviction` or another policy's name; only `noeviction` is acted upon.
+    /// The reported `maxmemory-policy`. The model implements only `noeviction`.
     pub policy: &'static str,
 }
 
@@ -55,19 +56,19 @@ impl Profile {
         }
     }
 
-    /// Redis 6.2.
+    /// Redis 6.2.5, configured like [`redis_7_0`](Self::redis_7_0).
     #[must_use]
     pub fn redis_6_2() -> Self {
         Self { version: [6, 2, 5], ..Self::redis_7_0() }
     }
 
-    /// Valkey 8.1, which calls itself Redis 7.2.4 to its clients.
+    /// Valkey 8.1, which reports `redis_version` 7.2.4.
     #[must_use]
     pub fn valkey_8_1() -> Self {
         Self { version: [7, 2, 4], valkey: true, ..Self::redis_7_0() }
     }
 
-    /// Whether the behaviour is that of this Redis version or a later one.
+    /// Whether the server behaves like Redis `major.minor` or later.
     #[must_use]
     pub fn at_least(&self, major: u32, minor: u32) -> bool {
         (self.version[0], self.version[1]) >= (major, minor)

@@ -7,8 +7,8 @@ use super::db::{is_of_queue, messages_of};
 use super::{Broker, Change, Object};
 
 impl Broker {
-    /// Every stream, hash and list queue of the data set as changes: entries, groups, what is pending in them, fields, and
-    /// messages.
+    /// Describes the current streams, hashes and list queues as the changes that would create them, including consumer
+    /// groups and pending entries.
     #[must_use]
     pub fn retell(&self) -> Vec<Change> {
         let mut told = Vec::new();

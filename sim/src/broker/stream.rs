@@ -23,7 +23,7 @@ use node::Node;
 
 use super::Profile;
 
-/// A stream.
+/// A Redis stream with its consumer groups.
 #[derive(Clone, Debug, Default)]
 pub struct Stream {
     entries: BTreeMap<StreamId, Arc<[Bytes]>>,
@@ -59,19 +59,19 @@ pub(super) struct Trim {
 const ENTRY: u64 = 32;
 
 impl Stream {
-    /// How many entries there are.
+    /// The number of entries.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.entries.len() as u64
     }
 
-    /// Whether there is no entry.
+    /// Whether the stream has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The highest id there ever was.
+    /// The highest id that the stream has ever had (`last-generated-id`).
     #[must_use]
     pub fn last(&self) -> StreamId {
         self.last
@@ -83,7 +83,7 @@ impl Stream {
         self.deleted_max
     }
 
-    /// How many entries were ever added.
+    /// The number of entries ever added (`entries-added`).
     #[must_use]
     pub fn added(&self) -> u64 {
         self.added
@@ -95,19 +95,19 @@ impl Stream {
         self.entries.first_key_value().map_or(StreamId::MIN, |(id, _)| *id)
     }
 
-    /// The id of the last entry that is still there.
+    /// The id of the last entry that is still in the stream.
     #[must_use]
     pub fn last_present(&self) -> Option<StreamId> {
         self.entries.last_key_value().map(|(id, _)| *id)
     }
 
-    /// An entry's names and values in turn.
+    /// An entry's field names and values, alternating.
     #[must_use]
     pub fn entry(&self, id: StreamId) -> Option<&Arc<[Bytes]>> {
         self.entries.get(&id)
     }
 
-    /// Entries from `start` to `end`, both included.
+    /// The entries from `start` to `end`, inclusive.
     pub fn range(
         &self,
         start: StreamId,
@@ -124,7 +124,7 @@ impl Stream {
         &self.groups
     }
 
-    /// What it takes, in bytes: those of entries and names, and a constant for each entry and what is pending.
+    /// The modelled memory use in bytes: entries and names, plus a constant per entry and per pending entry.
     #[must_use]
     pub fn memory(&self) -> u64 {
         self.bytes + self.groups.iter().map(|(name, group)| name.len() as u64 + group.memory()).sum::<u64>()

@@ -1,54 +1,55 @@
-//! A reply as a value.
+//! Replies before they are encoded.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
-/// A reply, or a part of one. What RESP2 lacks is written there as the server writes it: a map as a flat array.
+/// A RESP reply, or an element of one. In RESP2, the RESP3 types are encoded as Redis encodes them: for example, a map
+/// becomes a flat array.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// No value (`$-1`).
+    /// A null bulk string (`$-1`).
     Nil,
-    /// No array (`*-1`); in RESP3 the same as [`Value::Nil`].
+    /// A null array (`*-1`). RESP3 encodes it like [`Value::Nil`].
     NilArray,
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// A status, as `OK`. A script may make up its own.
+    /// A simple string, such as `OK`. Scripts can return arbitrary ones.
     Status(Cow<'static, str>),
-    /// A refusal: its code, a space, the text.
+    /// An error: its code, a space and the message.
     Error(String),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Bytes),
-    /// A score, as servers of this version write it. RESP2 has it as bytes.
+    /// A double, formatted as this server version formats scores. RESP2 encodes it as a bulk string.
     Double(String),
-    /// Text that RESP3 marks as such and RESP2 sends as bytes: `INFO`, `CLIENT LIST`.
+    /// A verbatim string, as returned by `INFO` and `CLIENT LIST`. RESP2 encodes it as a bulk string.
     Verbatim(Bytes),
     /// An array.
     Array(Vec<Value>),
-    /// Pairs.
+    /// A map of keys to values.
     Map(Vec<(Value, Value)>),
     /// A set.
     Set(Vec<Value>),
-    /// Something that was not asked for: a published message.
+    /// An out-of-band push, such as a published message.
     Push(Vec<Value>),
 }
 
 impl Value {
-    /// The status that most writes answer.
+    /// The simple string `OK`.
     pub const OK: Self = Self::Status(Cow::Borrowed("OK"));
 
-    /// A status that is a constant.
+    /// Creates a simple string from a constant.
     #[must_use]
     pub const fn status(text: &'static str) -> Self {
         Self::Status(Cow::Borrowed(text))
     }
 
-    /// Bytes from anything.
+    /// Creates a bulk string.
     pub fn bulk(bytes: impl Into<Bytes>) -> Self {
         Self::Bulk(bytes.into())
     }
 
-    /// An error from its whole text, code first.
+    /// Creates an error from its full text, which starts with the error code.
     pub fn error(text: impl Into<String>) -> Self {
         Self::Error(text.into())
     }

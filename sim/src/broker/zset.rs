@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-/// Members in order of their scores, equal scores in order of their bytes.
+/// A sorted set. Members are ordered by score, and then lexicographically.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Zset {
     scores: BTreeMap<Bytes, Score>,
@@ -17,13 +17,13 @@ pub struct Zset {
 struct Score(f64);
 
 impl Zset {
-    /// How many members.
+    /// The number of members.
     #[must_use]
     pub fn len(&self) -> usize {
         self.scores.len()
     }
 
-    /// Whether it has no member.
+    /// Whether the set has no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.scores.is_empty()
@@ -35,7 +35,7 @@ impl Zset {
         self.scores.get(member).map(|score| score.0)
     }
 
-    /// Sets a member's score; returns what it was.
+    /// Sets a member's score, and returns its previous score.
     pub fn insert(&mut self, member: Bytes, score: f64) -> Option<f64> {
         let previous = self.scores.insert(member.clone(), Score(score));
         if let Some(previous) = previous {
@@ -45,7 +45,7 @@ impl Zset {
         previous.map(|score| score.0)
     }
 
-    /// Removes a member; returns whether it was there.
+    /// Removes a member, and returns whether it existed.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         let Some((member, score)) = self.scores.remove_entry(member) else { return false };
         self.order.remove(&(score, member))
@@ -56,7 +56,7 @@ impl Zset {
         self.order.iter().map(|(score, member)| (member, score.0))
     }
 
-    /// Members from this score on, in order.
+    /// The members with a score of at least `least`, in order.
     pub fn from(&self, least: f64) -> impl DoubleEndedIterator<Item = (&Bytes, f64)> + Clone {
         self.order.range((Score(least), Bytes::new())..).map(|(score, member)| (member, score.0))
     }

@@ -1,7 +1,8 @@
-//! The lease machine by itself: one to eight members of a group against one model broker, in virtual time.
+//! Simulates the partition lease protocol in isolation: one to eight group members and one model broker.
 //!
-//! The members are [`Lease`](flota_core::topic::lease::Lease)s, the broker executes the real script. A [`Schedule`] is
-//! drawn from a seed and is the whole of a run: the same one is the same run.
+//! Each member is a [`Lease`](flota_core::topic::lease::Lease), and the broker executes the real Lua script. A member
+//! calls that script periodically; one call is a *tick*. A [`Schedule`], generated from a seed, determines the whole
+//! run.
 
 mod member;
 mod oracle;
@@ -17,20 +18,21 @@ use std::collections::BTreeSet;
 
 use flota_core::mutant::Mutant;
 
-/// What came of looking for a planted fault.
+/// The result of [`hunt`].
 #[derive(Clone, Debug, Default)]
 pub struct Hunt {
-    /// Runs until the invariant that it proves did not hold, or in all.
+    /// The number of runs until the mutant was detected, or in total if it was not.
     pub runs: u64,
-    /// Where that was.
+    /// The family and seed of the run that detected the mutant.
     pub found: Option<(Family, u64)>,
-    /// What else did not hold.
+    /// The other invariants that were violated.
     pub others: BTreeSet<u8>,
-    /// True time in all runs, in microseconds.
+    /// The total simulated time of all runs, in microseconds.
     pub simulated_us: u64,
 }
 
-/// Runs schedules of so many seeds of each family, in turn, until the invariant that a planted fault proves does not hold.
+/// Runs up to `seeds` seeds of each [`Family`] with `mutant` enabled, until the invariant that the mutant targets is
+/// violated.
 #[must_use]
 pub fn hunt(mutant: Mutant, seeds: u64) -> Hunt {
     let only = mutant.invariants().first().copied();

@@ -7,14 +7,14 @@ use flota_core::topic::lease::Token;
 
 use crate::invariants::title;
 
-/// Something that did not hold.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// Its number.
+    /// The number of the invariant.
     pub invariant: u8,
     /// True time, in microseconds.
     pub at: u64,
-    /// How it did not hold.
+    /// A description of the violation.
     pub text: String,
 }
 

@@ -8,97 +8,100 @@ pub(super) const S: u64 = 1_000_000;
 /// Millisecond.
 pub(super) const MS: u64 = 1_000;
 
-/// What is done to members.
+/// The style of a generated schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
-    /// One thing at a time, and nothing else goes wrong: what is asked is how soon, and what moves.
+    /// One change at a time and no other faults. Checks how quickly partitions are rebalanced, and which ones move.
     Calm,
-    /// Everything at any time, then quiet: what is asked is that nobody is wrong, and that it comes right.
+    /// Overlapping faults, followed by a quiet period. Checks that ownership is always safe, and eventually balanced.
     Storm,
 }
 
-/// A run of some members against one broker.
+/// The description of one run of group members against one broker.
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    /// Its seed.
+    /// The seed of the schedule and of the network's behaviour.
     pub seed: u64,
-    /// Its family.
+    /// The style of the schedule.
     pub family: Family,
-    /// Time to live, in milliseconds.
+    /// The lease duration, in milliseconds.
     pub ttl_ms: u64,
-    /// Partitions at first.
+    /// The initial number of partitions.
     pub partitions: u32,
-    /// How long partitions may drain, in microseconds.
+    /// How long a member may drain a partition before releasing it, in microseconds.
     pub drain_us: u64,
     /// How much faster than true time the server's clock runs, in parts per million.
     pub server_ppm: i64,
-    /// A log that is written all the time, of which little can be missing; otherwise snapshots of any age.
+    /// Whether the server has an append-only file, and so loses only recent writes. Otherwise it restarts from a
+    /// snapshot of any age.
     pub log: bool,
-    /// How many members' clocks there are, and how fast they run.
+    /// One item per member: how much faster than true time its clock runs, in parts per million.
     pub members: Vec<i64>,
-    /// What happens, in order.
+    /// The events in chronological order, each with its time in microseconds.
     pub faults: Vec<(u64, Fault)>,
-    /// From here on nothing goes wrong any more.
+    /// The time after which no more faults occur, in microseconds.
     pub quiet_us: u64,
-    /// The end.
+    /// The end of the run, in microseconds.
     pub end_us: u64,
 }
 
-/// Something that happens. Members are named by their place.
+/// A scheduled event: a fault, a membership change or a check. Members are identified by their index in
+/// [`Schedule::members`], and times are in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A process starts, under a name of its own.
+    /// The member starts as a new process, with a new name.
     Start(usize),
-    /// It dies.
+    /// The member crashes.
     Crash(usize),
-    /// It stops in order.
+    /// The member shuts down gracefully.
     Stop(usize),
-    /// It does nothing until then; its clock runs on.
+    /// The member is suspended until the given time. Its clock keeps running.
     Suspend(usize, u64),
-    /// None of its reads ends until then.
+    /// The member's stream reads do not complete until the given time.
     Deafen(usize, u64),
-    /// Its connection is lost.
+    /// The member's connection is lost.
     Cut(usize),
-    /// A copy of the server's data is made.
+    /// A snapshot of the server's data is taken.
     Copy,
-    /// The server dies, and is back after so long with the last copy, or with all its data.
+    /// The server crashes and restarts.
     Restart {
-        /// With the copy.
+        /// Whether the server restarts from the last snapshot instead of keeping all its data.
         copy: bool,
-        /// How long it is away.
+        /// The downtime, in microseconds.
         down_us: u64,
-        /// It is another process that has been running for long.
+        /// Whether the replacement server reports a long uptime, as after a failover.
         failover: bool,
     },
-    /// `FLUSHALL`.
+    /// The server's data is deleted with `FLUSHALL`.
     Flush,
-    /// One of the five keys is deleted.
+    /// One of the lease script's five keys is deleted, by index.
     Delete(usize),
-    /// The server's clock is set, by milliseconds.
+    /// The server's clock is stepped by this many milliseconds.
     Step(i64),
-    /// The topic has so many partitions from now on; mostly that is more.
+    /// The topic's partition count is set to this number, usually a higher one.
     Grow(u32),
-    /// Whoever is there has what it should have, and nothing else has moved since the last time.
+    /// Checks that every live member has its share of the partitions, and that only the allowed ones have moved since
+    /// the last check.
     Check(Moved),
-    /// … at some time until then.
+    /// Checks that every live member gets its share of the partitions by the given time.
     Settle(u64),
 }
 
-/// What may have moved since the last check.
+/// The partition moves that are allowed since the last check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moved {
-    /// Anything: the first check.
+    /// Any move. Used for the first check.
     Any,
-    /// To this member.
+    /// Only moves to this member.
     To(usize),
-    /// From this member.
+    /// Only moves from this member.
     From(usize),
-    /// Nothing, not even under another token.
+    /// No moves, and no new fencing tokens.
     None,
 }
 
 impl Schedule {
-    /// The schedule of a seed.
+    /// Generates the schedule for a family and a seed.
     #[must_use]
     pub fn draw(family: Family, seed: u64) -> Self {
         let mut rng = Rng::new(seed, "leases");
@@ -127,7 +130,7 @@ impl Schedule {
         schedule
     }
 
-    /// A schedule of which everything that happens is given: of members with good clocks, on a server with a good clock.
+    /// Creates a schedule with exactly these events, a lease duration of 15 s and no clock drift.
     #[must_use]
     pub fn scripted(members: usize, partitions: u32, faults: Vec<(u64, Fault)>, end_us: u64) -> Self {
         Self {

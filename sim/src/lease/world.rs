@@ -17,39 +17,41 @@ use super::server::Server;
 use crate::broker::convert;
 use crate::rng::Rng;
 
-/// What came of a run.
+/// The result of running a schedule.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// The first thing that did not hold.
+    /// The first violation, if any.
     pub broken: Option<Broken>,
-    /// What else did not hold, where only one thing was asked for.
+    /// The other invariants that were violated, if [`Ask::only`] was set.
     pub others: BTreeSet<u8>,
-    /// Ticks executed.
+    /// The number of ticks that the server executed.
     pub ticks: u64,
-    /// Partitions granted.
+    /// The number of partition grants.
     pub grants: u64,
-    /// Partitions that two believed in, when the server could not know better.
+    /// The number of times two members held a lease on the same partition without it being a violation, because the
+    /// server had lost data or its clock had jumped.
     pub excused: u64,
-    /// Partitions that were lost by members that live.
+    /// The number of partitions lost by members that were still running.
     pub lost: u64,
-    /// Ticks that came after a later one.
+    /// The number of ticks rejected because a newer tick had arrived first.
     pub stale: u64,
-    /// Members that the server knows at the end, and those whose sequence numbers it keeps.
+    /// At the end of the run: the number of members that the server lists, and the number whose sequence numbers it
+    /// stores.
     pub known: (usize, usize),
-    /// True time at the end, in microseconds.
+    /// The simulated duration, in microseconds.
     pub simulated_us: u64,
-    /// What happened, a line each, if it was asked for.
+    /// The timeline, one line per event, if [`Ask::tell`] was set.
     pub story: Vec<String>,
 }
 
-/// How a schedule is run.
+/// The options for [`run`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ask {
-    /// With this fault.
+    /// The mutant (deliberate bug) to enable.
     pub mutant: Option<Mutant>,
-    /// Until this does not hold; otherwise until anything does not.
+    /// Stop only when this invariant is violated. With `None`, any violation stops the run.
     pub only: Option<u8>,
-    /// With its story.
+    /// Whether to record the timeline in [`Outcome::story`].
     pub tell: bool,
 }
 
@@ -57,7 +59,8 @@ pub struct Ask {
 ///
 /// # Panics
 ///
-/// When the machine says something that makes no sense to a consumer, or the model broker lacks a command.
+/// If the lease state machine produces output that a consumer could not act on, or the script uses a command that the
+/// model broker does not implement.
 #[must_use]
 pub fn run(schedule: &Schedule, ask: Ask) -> Outcome {
     let mut world = World::new(schedule, ask);

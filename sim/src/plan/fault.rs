@@ -1,88 +1,91 @@
-//! What goes wrong in a run, and when.
+//! The faults that a plan can inject.
 
 use serde::{Deserialize, Serialize};
 
-/// Something that goes wrong for a while.
+/// A fault with its start time and duration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// When it begins, in milliseconds.
+    /// The start time, in milliseconds.
     pub at_ms: u64,
-    /// How long it lasts; what is over at once takes this long to come back.
+    /// The duration, in milliseconds. For a crash or a stop, this is the time until the restart.
     pub for_ms: u64,
-    /// What.
+    /// The kind of fault and its target.
     pub what: Trouble,
 }
 
-/// What can go wrong. `service` and `broker` are indices into the plan; what ends in `ms` is in milliseconds.
+/// A kind of fault. `service` and `broker` are indices into the plan, and fields that end in `_ms` are in milliseconds.
 #[allow(missing_docs, reason = "the fields say what they are")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trouble {
-    /// A service's process is killed; started again when it is over.
+    /// Kills a service's process, and restarts it when the fault ends. With `machine`, the whole machine crashes, so
+    /// brokers do not see its connections close.
     ServiceCrash { service: u32, machine: bool },
-    /// A service stops in order; started again when it is over.
+    /// Shuts a service down with a grace period of `grace_ms`, and restarts it when the fault ends.
     ServiceStop { service: u32, grace_ms: u64 },
-    /// A service's process stands still; its clock goes on.
+    /// Suspends a service's process. Its clocks keep running.
     ServicePause { service: u32 },
-    /// A service's wall clock is stepped.
+    /// Steps a service's wall clock by `by_ms`.
     ServiceStep { service: u32, by_ms: i64 },
-    /// A broker's process is killed, with its machine or alone; started again, with what it kept, when it is over.
+    /// Kills a broker's process, and restarts it with its persisted data when the fault ends. With `machine`, the whole
+    /// machine crashes, so connections time out instead of being closed.
     BrokerCrash { broker: u32, machine: bool },
-    /// A broker stops in order, saying goodbye; started again when it is over.
+    /// Shuts a broker down cleanly, with a `down` announcement, and restarts it when the fault ends. It keeps all its
+    /// data.
     BrokerStop { broker: u32 },
-    /// A broker stands still.
+    /// Suspends a broker's process.
     BrokerPause { broker: u32 },
-    /// A broker takes so many times as long for each command.
+    /// Multiplies the execution time of a broker's commands by `times`.
     BrokerSlow { broker: u32, times: u32 },
-    /// A broker restarts and loads its data meanwhile.
+    /// Crashes and restarts a broker, which replies `LOADING` until the fault ends.
     BrokerLoading { broker: u32 },
-    /// A broker's memory is full.
+    /// Puts a broker over its `maxmemory` limit, so it refuses writes with `OOM`.
     BrokerFull { broker: u32 },
-    /// A broker has become a replica.
+    /// Demotes a broker to a replica, so it refuses writes with `READONLY`.
     BrokerReplica { broker: u32 },
-    /// A broker refuses writes for a failing snapshot.
+    /// Makes a broker refuse writes with `MISCONF`, as after a failed snapshot.
     BrokerMisconf { broker: u32 },
-    /// A broker takes no further connections.
+    /// Makes a broker refuse new connections, as at `maxclients`.
     BrokerCrowded { broker: u32 },
-    /// A broker is emptied for good, and then it is not: `flota drain`, and with `--cancel`.
+    /// Marks a broker as draining, like `flota drain`, and cancels the drain when the fault ends.
     BrokerDrain { broker: u32 },
-    /// A broker's clock is stepped.
+    /// Steps a broker's clock by `by_ms`.
     BrokerStep { broker: u32, by_ms: i64 },
-    /// `SCRIPT FLUSH`.
+    /// Clears a broker's script cache with `SCRIPT FLUSH`.
     ScriptFlush { broker: u32 },
-    /// `FLUSHALL`.
+    /// Deletes all of a broker's data with `FLUSHALL`.
     FlushAll { broker: u32 },
-    /// An operator trims every stream of messages to its newest entries, whoever has not handled the others.
+    /// Trims every message stream on a broker to its newest `keep` entries, even if the others are unprocessed.
     Trim { broker: u32, keep: u32 },
-    /// `CLIENT KILL` of every connection.
+    /// Closes all of a broker's connections, like `CLIENT KILL`.
     KillClients { broker: u32 },
-    /// Nothing passes between them, in both directions or in one.
+    /// Blocks traffic between these services and these brokers, in one or both directions.
     Partition { services: Vec<u32>, brokers: Vec<u32>, way: Way },
-    /// Connections between them are reset.
+    /// Resets all connections between a service and a broker.
     Reset { service: u32, broker: u32 },
-    /// One connection between them is reset: the `nth` of those that are open, counted round.
+    /// Resets one connection between a service and a broker: the `nth`, modulo the number of open connections.
     ResetOne { service: u32, broker: u32, nth: u32 },
-    /// The announcer falls silent; the broker lives.
+    /// Stops a broker's announcements. The broker keeps running.
     AnnouncerSilent { broker: u32 },
-    /// The announcer says goodbye and comes back; the broker lives.
+    /// Announces a broker as `down` and pauses its announcements until the fault ends. The broker keeps running.
     AnnouncerDown { broker: u32 },
-    /// The announcer is replaced by one with another GUID, both speak for a while.
+    /// Runs a second announcer for a broker, with a different GUID.
     AnnouncerTwo { broker: u32 },
-    /// The announcer promises another interval.
+    /// Changes a broker's announcement interval to `interval_ms`.
     AnnouncerInterval { broker: u32, interval_ms: u64 },
-    /// A forged `down` for it.
+    /// Sends a forged `down` announcement for a broker.
     ForgedDown { broker: u32 },
-    /// The broker is announced at a second address, by the same GUID.
+    /// Announces a broker at its second address, with the same GUID.
     Readdressed { broker: u32 },
-    /// Strangers send datagrams, so many a second.
+    /// Sends `per_second` hostile datagrams per second to every service.
     Flood { per_second: u32, kind: FloodKind },
-    /// Datagrams are lost more often, in parts per million.
+    /// Raises the probability of datagram loss by `parts` per million.
     UdpLoss { parts: u32 },
 }
 
-/// Which way is cut.
+/// The direction of the traffic that a network partition blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Way {
-    /// Both.
+    /// Both directions.
     Both,
     /// From services to brokers.
     ToBrokers,
@@ -90,18 +93,18 @@ pub enum Way {
     ToServices,
 }
 
-/// What strangers send.
+/// The content of the datagrams in a [`Trouble::Flood`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FloodKind {
-    /// Any bytes.
+    /// Random bytes.
     Noise,
-    /// Announcements that are nearly right.
+    /// Announcements with one malformed or unexpected field.
     NearlyRight,
-    /// Newcomers inside of the allowed networks, where nobody listens.
+    /// Announcements of nonexistent brokers inside the allowed networks.
     Newcomers,
-    /// Newcomers outside of them.
+    /// Announcements of brokers outside the allowed networks.
     Outside,
-    /// `up`s for real addresses with GUIDs of their own.
+    /// `up` announcements for the addresses of real brokers, with different GUIDs.
     Aliases,
 }
 
@@ -109,7 +112,7 @@ impl Fault {
     /// The duration that marks a permanent fault in a report.
     pub(crate) const PERMANENT_MS: u64 = 1 << 50;
 
-    /// When it is over, in milliseconds.
+    /// The end time, in milliseconds.
     #[must_use]
     pub fn until_ms(&self) -> u64 {
         self.at_ms.saturating_add(self.for_ms)
@@ -117,7 +120,7 @@ impl Fault {
 }
 
 impl Trouble {
-    /// The one broker it happens to, if it is one.
+    /// The index of the affected broker, if the fault has a `broker` field.
     pub fn broker_mut(&mut self) -> Option<&mut u32> {
         match self {
             Self::BrokerCrash { broker, .. }
@@ -147,7 +150,7 @@ impl Trouble {
         }
     }
 
-    /// The one service it happens to, if it is one.
+    /// The index of the affected service, if the fault has a `service` field.
     pub fn service_mut(&mut self) -> Option<&mut u32> {
         match self {
             Self::ServiceCrash { service, .. }

@@ -1,16 +1,16 @@
-//! How long everything may take to come right once nothing goes wrong any more.
+//! Time bounds for recovery after all faults have ended.
 
 use super::{Calls, Chore, Consume, Errand, Exclusive, Fate, Fault, HOLD_MS, Plan, Trouble, Work};
 
-/// After everything is healed, from when on every call must be answered, in milliseconds: evicted brokers are announced and
-/// dialled, and what the dead held is given back.
+/// The time after [`Plan::heal_at_ms`] from which every call must get a reply, in milliseconds. It allows for evicted
+/// brokers to be announced and reconnected, and for the requests held by dead servers to be released.
 pub const CALM_MS: u64 = 40_000;
 /// So long calls go on after that: all differences between the minutes of two clocks come about.
 const CALLS_MS: u64 = 75_000;
 
 impl Plan {
-    /// How long, after everything is healed, everything may take to come right, in milliseconds: the longest of what can
-    /// still be running then, one after the other.
+    /// The time allowed for recovery after all faults have ended, in milliseconds. It is the sum of the worst-case
+    /// timeouts, backoffs, retries and handler times that may still be outstanding.
     #[must_use]
     pub fn liveness_ms(&self) -> u64 {
         let knobs = &self.knobs;
@@ -52,13 +52,13 @@ impl Plan {
         if calls { CALM_MS + CALLS_MS + 2 * Calls::PATIENCE_MS } else { 0 }
     }
 
-    /// Whether callers go on at that time, in microseconds.
+    /// Whether the true time `us`, in microseconds, is within the period in which callers make calls.
     #[must_use]
     pub fn is_calling_at(&self, us: u64) -> bool {
         us < (self.heal_at_ms + CALM_MS + CALLS_MS) * 1_000
     }
 
-    /// Whether anybody calls at that time, in microseconds.
+    /// Whether the plan has callers that are still making calls at the true time `us`, in microseconds.
     #[must_use]
     pub fn has_calls_at(&self, us: u64) -> bool {
         self.is_calling_at(us) && self.services.iter().any(|service| !service.calls.is_empty())

@@ -1,164 +1,165 @@
-//! What the processes of a run do.
+//! The workload of each simulated service.
 
 use serde::{Deserialize, Serialize};
 
-/// One service. By default it is there from the beginning, with exact clocks, and does nothing.
+/// The configuration of one simulated service. By default it starts at time zero, has exact clocks and does nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServicePlan {
-    /// When it starts, in milliseconds.
+    /// The start time, in milliseconds.
     pub from_ms: u64,
-    /// How much faster than true time its monotonic clock runs, in parts per million.
+    /// How much faster than true time the service's monotonic clock runs, in parts per million.
     pub rate_ppm: i64,
-    /// Its wall clock's distance from true time.
+    /// The offset of the service's wall clock from true time, in milliseconds.
     pub offset_ms: i64,
-    /// What it consumes.
+    /// The service's topic consumers.
     pub consumes: Vec<Consume>,
-    /// When it subscribes, in milliseconds after its start, and ends: in a loop if it ends before the run does.
+    /// If not 0, the service repeatedly unsubscribes and resubscribes, at this interval in milliseconds.
     #[serde(default)]
     pub subscribe_loop_ms: u64,
-    /// List queues that it takes from, each at most once.
+    /// The service's list queue consumers, at most one per queue.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub takes: Vec<Takes>,
-    /// Services that it serves.
+    /// The request/reply services that it serves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub serves: Vec<Serves>,
-    /// Services that it calls.
+    /// The request/reply services that it calls.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<Calls>,
-    /// Channels it listens to, each at most once.
+    /// The service's broadcast subscriptions, at most one per channel.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub listens: Vec<Listens>,
-    /// What an operator does from this process, one after the other; again from the first when it was started again.
+    /// Administrative operations that the service runs in sequence. After a restart, it begins again with the first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errands: Vec<Errand>,
 }
 
-/// Something that an operator does with the administrative calls of a client.
+/// A scheduled administrative operation, run through a client's admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Errand {
-    /// Not before this, in milliseconds.
+    /// The earliest start time, in milliseconds.
     pub from_ms: u64,
-    /// What.
+    /// The operation.
     pub what: Chore,
 }
 
-/// What operators do.
+/// An administrative operation.
 #[allow(missing_docs, reason = "the fields say what they are")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Chore {
-    /// `flota drain --move`: a broker is taken out for good.
+    /// Drains a broker permanently and moves its messages, like `flota drain --move`.
     Empty { broker: u32 },
-    /// `flota groups pause`, and `resume` after so long.
+    /// Pauses a group and resumes it after `for_ms`, like `flota groups pause` and `flota groups resume`.
     Pause { topic: u8, group: u8, for_ms: u64 },
-    /// `flota dlq replay --all`.
+    /// Replays all dead letters of a topic, like `flota dlq replay --all`.
     Replay { topic: u8 },
 }
 
-/// One service that is served.
+/// A server of one request/reply service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serves {
-    /// Which, by number.
+    /// The number of the request/reply service.
     pub service: u8,
-    /// `Serve::in_flight`.
+    /// The maximum number of requests in flight (`Serve::in_flight`).
     pub in_flight: u32,
-    /// How long a handler typically takes, in microseconds.
+    /// The typical duration of a handler, in microseconds.
     pub handler_us: u64,
 }
 
-/// Calls of one service, again and again.
+/// A caller that repeatedly calls one request/reply service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Calls {
-    /// Which, by number.
+    /// The number of the request/reply service.
     pub service: u8,
-    /// How often, in milliseconds.
+    /// The interval between calls, in milliseconds.
     pub every_ms: u64,
-    /// How long each waits for its answer, in milliseconds.
+    /// The timeout of each call, in milliseconds.
     pub timeout_ms: u64,
-    /// `Ask::own_channel`.
+    /// Whether each call has its own reply list (`Ask::own_channel`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_channels: bool,
 }
 
 impl Calls {
-    /// As long as callers usually wait, in milliseconds.
+    /// The usual call timeout, in milliseconds.
     pub const PATIENCE_MS: u64 = 10_000;
 
-    /// Whether they wait that long.
+    /// Whether the timeout is at least [`PATIENCE_MS`](Self::PATIENCE_MS).
     #[must_use]
     pub fn is_patient(&self) -> bool {
         self.timeout_ms >= Self::PATIENCE_MS
     }
 }
 
-/// One consumer of a list queue.
+/// A consumer of a list queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takes {
-    /// Of which queue, by number.
+    /// The number of the list queue.
     pub list: u8,
-    /// `ListSub::in_flight`.
+    /// The maximum number of messages in flight (`ListSub::in_flight`).
     pub in_flight: u32,
-    /// How long a handler typically takes, in microseconds.
+    /// The typical duration of a handler, in microseconds.
     pub handler_us: u64,
-    /// `ListSub::safe` is off. The same for all who take from it.
+    /// Whether messages are removed from the broker on delivery (`ListSub::safe` is off). All consumers of a queue must
+    /// use the same value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_once: bool,
 }
 
-/// One subscription to a channel.
+/// A subscription to a broadcast channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listens {
-    /// To which, by number.
+    /// The number of the channel.
     pub channel: u8,
-    /// `Listen::most`.
+    /// The maximum number of messages buffered for the application (`Listen::most`).
     pub most: u32,
-    /// How long the application typically needs for a message, in microseconds.
+    /// The typical processing time per message, in microseconds.
     pub takes_us: u64,
 }
 
-/// One subscription.
+/// A consumer of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consume {
-    /// Of which topic, by number.
+    /// The number of the topic.
     pub topic: u8,
-    /// In which group, by number.
+    /// The number of the consumer group.
     pub group: u8,
-    /// `Sub::in_flight`.
+    /// The maximum number of messages in flight (`Sub::in_flight`).
     pub in_flight: u32,
-    /// How long a handler typically takes, in microseconds.
+    /// The typical duration of a handler, in microseconds.
     pub handler_us: u64,
-    /// Partitions are exclusive: each belongs to one member of the group. The same for all members.
+    /// If set, each partition is owned by one member of the group at a time. All members must use the same value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusive: Option<Exclusive>,
 }
 
-/// What goes with exclusive partitions.
+/// The settings of a consumer with exclusive partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exclusive {
-    /// `Sub::order`.
+    /// The ordering guarantee (`Sub::order`).
     #[serde(default)]
     pub order: Order,
-    /// `Sub::retry`: a retry blocks what is behind it.
+    /// Whether a message that is being retried blocks later messages of its key or partition (`Sub::retry`).
     #[serde(default)]
     pub block: bool,
-    /// `Sub::per_key`.
+    /// The maximum number of messages per key that are handled at once (`Sub::per_key`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_key: Option<u32>,
 }
 
-/// What is handled in the order in which it was stored.
+/// Which messages are handled in the order in which they were stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Nothing.
+    /// No ordering.
     #[default]
     None,
-    /// Messages of one key.
+    /// Messages with the same key.
     Key,
     /// All messages of a partition.
     Partition,
 }
 
 impl Exclusive {
-    /// Whether messages wait for others before they are handed out.
+    /// Whether ordering or a per-key limit can make a message wait for other messages before it is delivered.
     #[must_use]
     pub fn has_lines(&self) -> bool {
         self.order != Order::None || self.per_key.is_some()

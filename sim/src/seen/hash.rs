@@ -1,4 +1,4 @@
-//! The canonical form of an observation, for the hash.
+//! The canonical encoding of an observation for the trace hash.
 
 use flota_core::config::Endpoint;
 use flota_core::id::Id;
@@ -9,7 +9,7 @@ use super::{Hand, Host, Seen, TraceHash, What, Word};
 use crate::broker::{Change, Why};
 
 impl TraceHash {
-    /// Takes an observation in: its time, its host, its kind, its ids and a hash of what it carries.
+    /// Adds an observation to the hash: its time, host, kind, ids and contents.
     pub fn seen(&mut self, seen: &Seen) {
         self.word(seen.at);
         self.word(match seen.host {

@@ -1,11 +1,12 @@
-//! Observations as lines for people.
+//! Formats observations as lines of a trace.
 
 use std::fmt;
 
 use super::{Host, Item, Seen, What};
 
 impl Seen {
-    /// Whether it says something a reader of the last lines wants to know: not every turn and byte.
+    /// Whether the observation is shown in traces and failure reports. Routine events, such as engine turns and socket
+    /// writes, are left out.
     #[must_use]
     pub fn is_transition(&self) -> bool {
         !matches!(

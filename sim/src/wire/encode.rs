@@ -2,12 +2,12 @@
 
 use crate::broker::Value;
 
-/// Appends a reply as a connection with that protocol, 2 or 3, receives it.
+/// Appends the encoding of `value` to `into`. `resp` is the protocol version, 2 or 3.
 pub fn encode(value: &Value, resp: u8, into: &mut Vec<u8>) {
     write(value, resp >= 3, into);
 }
 
-/// How many bytes [`encode`] appends.
+/// The number of bytes that [`encode`] appends for `value`.
 #[must_use]
 pub fn encoded_len(value: &Value, resp: u8) -> usize {
     let mut length = Length(0);

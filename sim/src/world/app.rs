@@ -10,7 +10,7 @@ use super::net::broker_at;
 use crate::plan::{Fate, HOLD_MS, Plan, Work};
 use crate::seen::{Given, Item, Missed, Owned};
 
-/// The body of a message: its number, and bytes that follow from it.
+/// Generates the body of a message: a tag with its number, followed by filler bytes derived from that number.
 #[must_use]
 pub fn body(item: Item, work: &Work) -> Bytes {
     let mut body = tag(item);
@@ -26,7 +26,7 @@ pub fn body(item: Item, work: &Work) -> Bytes {
     body.into()
 }
 
-/// The message a body names.
+/// Identifies a message by the tag at the start of its body. Returns `None` if there is no valid tag.
 #[must_use]
 pub fn item_of(body: &[u8]) -> Option<Item> {
     let digits = body.strip_prefix(b"m")?.get(..10)?;
@@ -75,7 +75,7 @@ pub(crate) fn mail_us(fate: Fate, usual_us: u64) -> u64 {
     if fate == Fate::Hold { HOLD_MS * 1_000 } else { usual_us }
 }
 
-/// The message that an `XADD`, or the fields of an entry, carries.
+/// Identifies the message in the `payload` field of `XADD` arguments or of a stream entry.
 #[must_use]
 pub fn item_in(words: &[Bytes]) -> Option<Item> {
     let at = words.iter().position(|word| word.as_ref() == b"payload")?;

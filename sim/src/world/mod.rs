@@ -1,6 +1,6 @@
-//! The world: hosts, a network and time, moved by one queue of events.
+//! The simulation itself: hosts, a network and time, driven by one event queue.
 //!
-//! Read [`World::run`] first. Hosts know the kernel and nothing of each other: whatever passes between them is an event.
+//! Start with [`World::run`]. Hosts never call each other; all their communication passes through events.
 
 pub(crate) mod app;
 mod broker;
@@ -35,7 +35,7 @@ use service::ServiceHost;
 
 type Watcher = dyn FnMut(&Seen);
 
-/// A run in progress.
+/// The state of a simulation that executes one [`Plan`].
 pub struct World {
     k: Kernel,
     pub(crate) brokers: Vec<BrokerHost>,
@@ -53,7 +53,7 @@ pub struct World {
 }
 
 impl World {
-    /// A world before its first moment.
+    /// Creates the simulation of `plan`, at time zero.
     #[must_use]
     pub fn new(plan: Plan) -> Self {
         let brokers = plan.brokers.iter().zip(0u32..).map(|(broker, index)| BrokerHost::new(index, broker)).collect();
@@ -76,7 +76,7 @@ impl World {
         world
     }
 
-    /// Lets somebody see everything that is seen: for drawing.
+    /// Calls `watcher` with every observation, for example to draw the run. Replaces any earlier watcher.
     pub fn watch(&mut self, watcher: impl FnMut(&Seen) + 'static) {
         self.watcher = Some(Box::new(watcher));
     }
@@ -86,17 +86,17 @@ impl World {
         self.k.application = Some(application);
     }
 
-    /// Goes on to the end even when an invariant is violated.
+    /// Makes the run continue to its end after an invariant is violated.
     pub fn exhaust(&mut self) {
         self.exhaustive = true;
     }
 
-    /// Ends the run after so many events, wherever it is then: a planted fault may spin.
+    /// Ends the run after `events` events, even if it is unfinished. This stops a mutant that loops forever.
     pub fn limit_events(&mut self, events: u64) {
         self.most_events = events;
     }
 
-    /// Runs to the end, or to the first violated invariant.
+    /// Runs the simulation to its end or to the first violated invariant, and returns the report.
     #[must_use]
     pub fn run(mut self) -> Report {
         self.drive();

@@ -222,21 +222,22 @@ impl Conn {
     }
 }
 
-/// A broker's address; its second one, where it has moved.
+/// The simulated address of the broker with this index. With `moved`, returns the second address that it has during
+/// [`Trouble::Readdressed`](crate::plan::Trouble::Readdressed).
 #[must_use]
 pub fn broker_address(broker: u32, moved: bool) -> SocketAddr {
     let [_, _, high, low] = broker.to_be_bytes();
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(10, if moved { 2 } else { 1 }, high, low), 6379))
 }
 
-/// A service's address: where its datagrams come from.
+/// The simulated address of the service with this index, which is the source address of its datagrams.
 #[must_use]
 pub fn service_address(service: u32) -> SocketAddr {
     let [_, _, high, low] = service.to_be_bytes();
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(10, 0, high, low), 40_000))
 }
 
-/// The broker at an address, where the plan may have one.
+/// The index of the broker at `address`, if the address belongs to one of the plan's `brokers` brokers.
 #[must_use]
 pub fn broker_at(address: &Endpoint, brokers: usize) -> Option<u32> {
     let Endpoint::Ip(SocketAddr::V4(v4)) = address else { return None };

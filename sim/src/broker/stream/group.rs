@@ -16,23 +16,23 @@ pub struct Group {
     consumers: BTreeMap<Bytes, Consumer>,
 }
 
-/// A delivery that was not acknowledged.
+/// A pending entry: one that was delivered but not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// Whose it is.
+    /// The consumer that owns the entry.
     pub consumer: Bytes,
-    /// When it was delivered, or what a claim said, in milliseconds of the server's clock.
+    /// The time of the last delivery, or the time set by a claim, in Unix milliseconds by the server's clock.
     pub delivered_ms: i64,
-    /// How often it was delivered.
+    /// The delivery count.
     pub deliveries: u64,
 }
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumer {
-    /// When it last asked for something, in milliseconds of the server's clock.
+    /// The time of the consumer's last attempt to read or claim, in Unix milliseconds by the server's clock.
     pub seen_ms: i64,
-    /// When it last got something to acknowledge.
+    /// The time at which the consumer last received an entry to acknowledge, in Unix milliseconds.
     pub active_ms: Option<i64>,
     pending: BTreeSet<StreamId>,
 }
@@ -41,7 +41,7 @@ pub struct Consumer {
 const RECORD: u64 = 64;
 
 impl Consumer {
-    /// What is pending under it, in order.
+    /// The ids of the consumer's pending entries, in order.
     #[must_use]
     pub fn pending(&self) -> &BTreeSet<StreamId> {
         &self.pending
@@ -54,25 +54,25 @@ impl Group {
         Self { last, read, ..Self::default() }
     }
 
-    /// The last entry that was delivered.
+    /// The id of the last entry delivered to the group (`last-delivered-id`).
     #[must_use]
     pub fn last(&self) -> StreamId {
         self.last
     }
 
-    /// How many entries of the stream's life it has read, if that is known.
+    /// The number of entries that the group has read since the stream was created (`entries-read`), if known.
     #[must_use]
     pub fn read(&self) -> Option<u64> {
         self.read
     }
 
-    /// What is pending, by id.
+    /// The group's pending entries, by id.
     #[must_use]
     pub fn pending(&self) -> &BTreeMap<StreamId, Pending> {
         &self.pending
     }
 
-    /// Its consumers by name.
+    /// The group's consumers, by name.
     #[must_use]
     pub fn consumers(&self) -> &BTreeMap<Bytes, Consumer> {
         &self.consumers

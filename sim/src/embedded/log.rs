@@ -76,12 +76,12 @@ impl Log {
         let failed = |what: &str, path: &Path, why: &io::Error| {
             io::Error::new(why.kind(), format!("cannot {what} {}: {why}", path.display()))
         };
-        std::fs::create_dir_all(folder).map_err(|why| failed("make the folder", folder, &why))?;
+        std::fs::create_dir_all(folder).map_err(|why| failed("create the directory", folder, &why))?;
         let path = folder.join(FILE);
         let file = File::options().read(true).append(true).create(true).open(&path);
         let file = file.map_err(|why| failed("open the command log", &path, &why))?;
         flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|why| {
-            let next = "is another broker running on this folder? Stop it, or name another folder";
+            let next = "if another broker is using this directory, stop it or choose a different directory";
             io::Error::new(io::ErrorKind::ResourceBusy, format!("cannot lock {}: {why}; {next}", path.display()))
         })?;
         let mut log = Self { file, path, fsync, pending: Vec::new(), open: None };
@@ -124,7 +124,7 @@ impl Log {
     }
 
     fn failed(&self, why: &io::Error) -> io::Error {
-        let next = "see to the disk and start the broker again: nothing was answered that is not in the log";
+        let next = "check the disk and restart the broker; every confirmed write is in the log";
         io::Error::new(why.kind(), format!("cannot write {}: {why}; {next}", self.path.display()))
     }
 
@@ -159,8 +159,8 @@ impl Log {
             Fault::Damaged(why) => {
                 let path = self.path.display();
                 let next = format!(
-                    "nothing was changed. Move the file away to start empty, or keep what comes before it: \
-                     `truncate -s {at} {path}`, which loses every later change"
+                    "the file was not modified. Move it away to start empty, or run `truncate -s {at} {path}` \
+                     to keep the records before the damage and lose all later ones"
                 );
                 io::Error::new(io::ErrorKind::InvalidData, format!("{path} is damaged at byte {at}: {why}; {next}"))
             }
@@ -201,7 +201,7 @@ impl<R: Read> Records<R> {
         let there = usize::try_from(self.left()).unwrap_or(usize::MAX).min(MAGIC.len());
         let read = self.bytes(there)?;
         if !MAGIC.starts_with(&read) {
-            return Err("it does not begin as a command log of this version".into());
+            return Err("the file header is not that of a supported command log".into());
         }
         Ok(read.len() == MAGIC.len())
     }
@@ -224,7 +224,7 @@ impl<R: Read> Records<R> {
         }
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > PAYLOAD_MAX {
-            return Err("a record is longer than any can be".into());
+            return Err("a record exceeds the maximum length of 1 GiB".into());
         }
         if self.left() < length as u64 {
             return Ok(None);
@@ -233,7 +233,7 @@ impl<R: Read> Records<R> {
         if crc32(&payload) != of_payload {
             return if self.left() == 0 { Ok(None) } else { Err("a record has the wrong checksum".into()) };
         }
-        decode(&payload).map(Some).ok_or_else(|| "a record has a right checksum and no meaning".into())
+        decode(&payload).map(Some).ok_or_else(|| "a record has a valid checksum but cannot be decoded".into())
     }
 
     fn rest_is_zero(&mut self) -> Result<bool, Fault> {

@@ -124,7 +124,7 @@ impl Embedded {
             }
         })?;
         let news =
-            start.recv().unwrap_or_else(|_| Err(io::Error::other("the broker's thread has ended at its start")))?;
+            start.recv().unwrap_or_else(|_| Err(io::Error::other("the broker's thread exited during startup")))?;
         let Started { address, replayed, torn, waker } = news;
         Ok(Self { address, replayed, torn, control, waker, thread: Some(thread) })
     }
@@ -186,7 +186,9 @@ impl Embedded {
         let Some(thread) = self.thread.take() else { return Ok(()) };
         self.control.send(Action::Exit(shutdown));
         self.waker.wake()?;
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("the broker's thread has panicked: please report it")))
+        thread
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("the broker's thread panicked; please report this as a bug")))
     }
 }
 

@@ -376,6 +376,6 @@ impl Server {
 /// Generates the `run_id` that `INFO` reports. It changes with each start, so clients can detect a restart.
 fn run_id() -> io::Result<String> {
     let mut bytes = [0; 20];
-    getrandom::fill(&mut bytes).map_err(|why| io::Error::other(format!("cannot draw a run id: {why}")))?;
+    getrandom::fill(&mut bytes).map_err(|why| io::Error::other(format!("cannot generate a run id: {why}")))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -48,7 +48,7 @@ impl Rng {
     ///
     /// If `from` is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        assert!(!from.is_empty(), "picked from nothing");
+        assert!(!from.is_empty(), "cannot pick from an empty slice");
         &from[self.below(from.len() as u64) as usize]
     }
 

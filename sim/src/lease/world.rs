@@ -465,7 +465,7 @@ impl<'a> World<'a> {
                 }
                 Some(Want::HangUp) => {
                     member.connected = false;
-                    self.say(|| format!("{who:?} hangs up"));
+                    self.say(|| format!("{who:?} disconnects"));
                     self.reconnect(who);
                 }
                 None => break,
@@ -516,7 +516,7 @@ impl<'a> World<'a> {
             member.hands.iter().find(|(partition, token)| member_holds.believed(Mono(0), **partition) != Some(**token));
         if let Some((partition, _)) = gone {
             let (partition, text) =
-                (*partition, format!("{who:?} gave up partition {partition} with messages in hand"));
+                (*partition, format!("{who:?} released partition {partition} with messages in flight"));
             member.hands.remove(&partition);
             self.judge(Broken { invariant: 51, at, text })?;
         }
@@ -547,7 +547,8 @@ impl<'a> World<'a> {
         let limit = execution.at + self.server.true_us(self.schedule.ttl_us()).saturating_sub(MS);
         match until.filter(|until| *until > limit) {
             Some(until) => {
-                let text = format!("{who:?} believes until {until} us, the server until {limit} us");
+                let text =
+                    format!("{who:?} considers its lease valid until {until} us, but the server only until {limit} us");
                 self.judge(Broken { invariant: 24, at: self.at, text })
             }
             None => Ok(()),
@@ -580,7 +581,8 @@ impl<'a> World<'a> {
                 let told = since.is_some_and(|tick| !self.ledger.forgot(granted, tick));
                 let key = (partition, token.min(others), token.max(others));
                 if told || !self.ledger.excuses(rests, granted, self.schedule.ttl_us()) {
-                    let text = format!("both {who:?} and that of slot {slot} believe in partition {partition}");
+                    let text =
+                        format!("both {who:?} and the member in slot {slot} hold a lease on partition {partition}");
                     return Some(Broken { invariant: 23, at, text });
                 }
                 self.outcome.excused += u64::from(self.judged.insert(key));
@@ -603,7 +605,7 @@ impl<'a> World<'a> {
         Err(Broken {
             invariant: 49,
             at,
-            text: format!("{restless} members have not what they should have, or a grace"),
+            text: format!("{restless} members do not have their share, or the server is in its grace period"),
         })
     }
 
@@ -622,7 +624,7 @@ impl<'a> World<'a> {
             for (partition, token) in member.lease.readable(now) {
                 *shares.entry(who).or_default() += 1;
                 if owners.insert(partition, (who, token)).is_some() {
-                    return broken(23, format!("partition {partition} has two members"));
+                    return broken(23, format!("partition {partition} has two owners"));
                 }
             }
         }
@@ -631,11 +633,11 @@ impl<'a> World<'a> {
             return Ok(());
         }
         if let Some(free) = (0..partitions).find(|partition| !owners.contains_key(partition)) {
-            return broken(49, format!("nobody has partition {free} of {partitions}; {shares:?}"));
+            return broken(49, format!("partition {free} of {partitions} has no owner; shares: {shares:?}"));
         }
         let (least, most) = (shares.values().min().copied(), shares.values().max().copied());
         if most.unwrap_or(0) > least.unwrap_or(0) + 1 || owners.len() as u32 != partitions {
-            return broken(49, format!("shares of {partitions} partitions: {shares:?}"));
+            return broken(49, format!("unbalanced shares of {partitions} partitions: {shares:?}"));
         }
         if let Some(before) = &self.shares {
             for (partition, (who, token)) in before {

@@ -66,21 +66,21 @@ impl fmt::Display for What {
             Self::Submitted { item, accepted: Ok(()) } => write!(f, "send {item}"),
             Self::Submitted { item, accepted: Err(why) } => write!(f, "send {item} refused: {why}"),
             Self::Delivered(given) => {
-                let item = given.item.map_or_else(|| "a body nobody sent".to_string(), |item| item.to_string());
+                let item = given.item.map_or_else(|| "an unknown message".to_string(), |item| item.to_string());
                 write!(f, "delivered {item} ({} of broker ", given.entry)?;
                 match given.broker {
                     Some(broker) => write!(f, "{broker}")?,
                     None => f.write_str("?")?,
                 }
-                write!(f, ", delivery {}) as hand {}.{}", given.deliveries, given.hand.life, given.hand.number)
+                write!(f, ", delivery count {}) as job {}.{}", given.deliveries, given.hand.life, given.hand.number)
             }
             Self::Settled { hand, verdict, live } => {
-                let stale = if *live { "" } else { " (names nothing any more)" };
-                write!(f, "settle hand {}.{}: {verdict:?}{stale}", hand.life, hand.number)
+                let stale = if *live { "" } else { " (no longer in flight)" };
+                write!(f, "settle job {}.{}: {verdict:?}{stale}", hand.life, hand.number)
             }
-            Self::Answered { hand, result } => write!(f, "hand {}.{}: {result:?}", hand.life, hand.number),
-            Self::Started(hand) => write!(f, "handler of hand {}.{}", hand.life, hand.number),
-            Self::Fenced(hand) => write!(f, "hand {}.{} is fenced", hand.life, hand.number),
+            Self::Answered { hand, result } => write!(f, "job {}.{} settlement: {result:?}", hand.life, hand.number),
+            Self::Started(hand) => write!(f, "handler starts for job {}.{}", hand.life, hand.number),
+            Self::Fenced(hand) => write!(f, "job {}.{} is fenced", hand.life, hand.number),
             Self::Partition(owned) => {
                 let (topic, group, partition, token) = (&owned.topic, &owned.group, owned.partition, owned.token);
                 let change = if owned.mine { "acquired" } else { "lost" };
@@ -91,17 +91,17 @@ impl fmt::Display for What {
                 }
             }
             Self::Broadcast(heard) => {
-                let item = heard.item.map_or_else(|| "a body nobody sent".to_string(), |item| item.to_string());
-                write!(f, "listener {} hears {item} ({} of broker {:?})", heard.ear, heard.entry, heard.broker)
+                let item = heard.item.map_or_else(|| "an unknown message".to_string(), |item| item.to_string());
+                write!(f, "subscriber {} receives {item} ({} of broker {:?})", heard.ear, heard.entry, heard.broker)
             }
             Self::Fleet { id, address, change } => write!(f, "{id:?} at {address}: {change:?}"),
-            Self::Dialled { line, to, .. } => write!(f, "dial {to} as line {}", line.0),
-            Self::Connected(line) => write!(f, "line {} connected", line.0),
-            Self::Closed { line, why } => write!(f, "line {} closed: {:?}, {}", line.0, why.reason, why.detail),
-            Self::HungUp(line) => write!(f, "hang up line {}", line.0),
-            Self::Executed { line, command, refused: None } => write!(f, "line {}: {command:?}", line.0),
+            Self::Dialled { line, to, .. } => write!(f, "open connection {} to {to}", line.0),
+            Self::Connected(line) => write!(f, "connection {} established", line.0),
+            Self::Closed { line, why } => write!(f, "connection {} closed: {:?}, {}", line.0, why.reason, why.detail),
+            Self::HungUp(line) => write!(f, "close connection {}", line.0),
+            Self::Executed { line, command, refused: None } => write!(f, "connection {}: {command:?}", line.0),
             Self::Executed { line, command, refused: Some(code) } => {
-                write!(f, "line {}: {command:?} refused: {code}", line.0)
+                write!(f, "connection {}: {command:?} refused: {code}", line.0)
             }
             Self::Changed(change) => write!(f, "  {change:?}"),
             other => write!(f, "{other:?}"),

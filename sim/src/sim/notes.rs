@@ -60,7 +60,7 @@ impl Notes {
             calls.done += u32::from(verdict == Verdict::Done);
         }
         let text = format!(
-            "service {} (process {}): the handler is called with {}, delivery {}, and says {verdict:?}",
+            "service {} (process {}): the handler is called with {}, delivery {}, and returns {verdict:?}",
             call.service,
             call.life,
             self.name(call.item),
@@ -78,8 +78,9 @@ impl Notes {
             Host::Broker(broker) => match &seen.what {
                 What::Up(_) => Some((None, format!("broker {broker} is up"))),
                 What::Down => Some((None, format!("broker {broker} is down"))),
+                What::Forgot(u64::MAX) => Some((None, format!("broker {broker} loses all its data"))),
                 What::Forgot(commands) if *commands > 0 => {
-                    Some((None, format!("broker {broker} has forgotten {commands} changes")))
+                    Some((None, format!("broker {broker} loses its last {commands} writes")))
                 }
                 _ => None,
             },
@@ -92,43 +93,43 @@ impl Notes {
     fn tell_world(&self, what: &What) -> Option<(Option<Item>, String)> {
         let fault = |index: &u32| self.faults.get(*index as usize);
         match what {
-            What::FaultBegins(index) => Some((None, format!("begins: {:?}", fault(index)?))),
-            What::FaultEnds(index) => Some((None, format!("is over: {:?}", fault(index)?))),
+            What::FaultBegins(index) => Some((None, format!("fault starts: {:?}", fault(index)?))),
+            What::FaultEnds(index) => Some((None, format!("fault ends: {:?}", fault(index)?))),
             _ => None,
         }
     }
 
     fn tell_service(&mut self, service: u32, what: &What) -> Option<(Option<Item>, String)> {
-        let who = if service == self.sender { "the sender".to_string() } else { format!("service {service}") };
+        let who = if service == self.sender { "the producer".to_string() } else { format!("service {service}") };
         Some(match what {
             What::Born(life) if service != self.sender => (None, format!("{who} starts (process {life})")),
             What::Died(life) => (None, format!("{who} dies (process {life})")),
-            What::Paused => (None, format!("{who} stands still")),
-            What::Resumed => (None, format!("{who} goes on")),
+            What::Paused => (None, format!("{who} is suspended")),
+            What::Resumed => (None, format!("{who} resumes")),
             What::Submitted { item, accepted: Ok(()) } => (Some(*item), format!("{who} sends {}", self.name(*item))),
             What::Submitted { item, accepted: Err(why) } => {
-                (Some(*item), format!("{who} is refused {}: {why}", self.name(*item)))
+                (Some(*item), format!("{who} cannot send {}: {why}", self.name(*item)))
             }
             What::Done { item, result: Ok(place) } => {
                 let broker = place.broker.map_or_else(|| "?".to_string(), |broker| broker.to_string());
-                (Some(*item), format!("{who} hears that {} is stored on broker {broker}", self.name(*item)))
+                (Some(*item), format!("{who} gets confirmation that {} is stored on broker {broker}", self.name(*item)))
             }
             What::Done { item, result: Err(error) } => {
-                (Some(*item), format!("{who} hears of {}: {error}", self.name(*item)))
+                (Some(*item), format!("{who} gets an error for {}: {error}", self.name(*item)))
             }
             What::Delivered(given) => {
                 let item = given.item?;
                 self.hands.insert((service, given.hand), item);
                 let broker = given.broker.map_or_else(|| "?".to_string(), |broker| broker.to_string());
-                (Some(item), format!("{who} is given {} by broker {broker}", self.name(item)))
+                (Some(item), format!("{who} receives {} from broker {broker}", self.name(item)))
             }
             What::Answered { hand, result } => {
                 let item = self.hands.remove(&(service, *hand))?;
-                (Some(item), format!("{who} hears what became of its verdict on {}: {result:?}", self.name(item)))
+                (Some(item), format!("{who} gets the settlement result for {}: {result:?}", self.name(item)))
             }
             What::Overdue(hand) => {
                 let item = self.hands.get(&(service, *hand)).copied()?;
-                (Some(item), format!("{who}: the time of the handler of {} is over", self.name(item)))
+                (Some(item), format!("{who}: the handler of {} times out", self.name(item)))
             }
             _ => return None,
         })

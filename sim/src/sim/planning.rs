@@ -139,15 +139,24 @@ fn spare(faults: &mut Vec<Fault>, sender: u32) {
 fn check(fault: &mut Fault, brokers: u32, sender: u32) {
     let services = match &fault.what {
         Trouble::Partition { services, brokers: cut, .. } => {
-            assert!(cut.iter().all(|broker| *broker < brokers), "no such broker: {fault:?}; there are {brokers}");
+            assert!(
+                cut.iter().all(|broker| *broker < brokers),
+                "no such broker: {fault:?}; the number of brokers is {brokers}"
+            );
             services.clone()
         }
         _ => fault.what.service_mut().map(|service| *service).into_iter().collect(),
     };
     // The producer's index is valid too, because random faults may partition it.
-    assert!(services.iter().all(|service| *service <= sender), "no such service: {fault:?}; there are {sender}");
+    assert!(
+        services.iter().all(|service| *service <= sender),
+        "no such service: {fault:?}; the number of services is {sender}"
+    );
     let broker = fault.what.broker_mut().map(|broker| *broker);
-    assert!(broker.is_none_or(|broker| broker < brokers), "no such broker: {fault:?}; there are {brokers}");
+    assert!(
+        broker.is_none_or(|broker| broker < brokers),
+        "no such broker: {fault:?}; the number of brokers is {brokers}"
+    );
 }
 
 /// Assigns consecutive numbers to names.
@@ -161,6 +170,6 @@ impl Names {
             self.0.push(name.to_string());
             self.0.len() - 1
         });
-        u8::try_from(number).expect("at most 256 topics and 256 groups")
+        u8::try_from(number).expect("a simulation supports at most 256 topics and 256 groups")
     }
 }

@@ -108,26 +108,26 @@ impl<S> fmt::Display for Run<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seed = self.report.seed;
         let Some(failure) = self.failure() else {
-            return write!(f, "seed {seed}: everything held for {} messages", self.messages.len());
+            return write!(f, "seed {seed}: all checks passed for {} messages", self.messages.len());
         };
         writeln!(f, "seed {seed}: {}: {}", invariants::title(failure.invariant), failure.text)?;
         match self.report.plan.faults.len() {
-            0 => writeln!(f, "nothing went wrong around it")?,
-            faults => writeln!(f, "what went wrong around it ({faults}), in milliseconds:")?,
+            0 => writeln!(f, "no faults were injected")?,
+            faults => writeln!(f, "injected faults ({faults}), times in milliseconds:")?,
         }
         for fault in self.report.plan.faults.iter().take(LINES) {
             writeln!(f, "  {}..{}  {:?}", fault.at_ms, fault.until_ms(), fault.what)?;
         }
-        writeln!(f, "what happened, in seconds:")?;
+        writeln!(f, "timeline, in seconds:")?;
         let story = self.story(&failure.text);
         let skipped = story.len().saturating_sub(LINES);
         if skipped > 0 {
-            writeln!(f, "  … {skipped} lines before")?;
+            writeln!(f, "  … {skipped} earlier lines omitted")?;
         }
         for line in story.iter().skip(skipped) {
             writeln!(f, "  {line}")?;
         }
-        write!(f, "the same run again: the same `Sim` with seed {seed}")
+        write!(f, "to reproduce, run the same `Sim` with seed {seed}")
     }
 }
 

@@ -57,7 +57,7 @@ fn fewest<S>(first: Run<S>, again: impl Fn(&[Fault]) -> Option<Run<S>>) -> Run<S
 impl<S> fmt::Display for Found<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let left = self.run.report.plan.faults.len();
-        writeln!(f, "found after {} seeds; {left} of {} faults are needed", self.seeds, self.faults)?;
+        writeln!(f, "failure found after {} seeds; it needs {left} of the {} faults", self.seeds, self.faults)?;
         self.run.fmt(f)
     }
 }

@@ -38,7 +38,7 @@ pub const MAGIC: &[u8] = b"flota commands 1\n";
 
 /// The size of a record header, in bytes.
 const HEADER: usize = 12;
-/// Larger than any command that a client may send, so a longer record means that the log is damaged.
+/// Twice the largest argument that a client may send. A longer record is treated as damage.
 const PAYLOAD_MAX: usize = 1 << 30;
 /// The capacity that the write buffer is shrunk to after a write, in bytes. Records may be larger.
 const KEEP: usize = 1 << 20;
@@ -261,7 +261,7 @@ impl<R: Read> Records<R> {
 
 /// Encodes one record. All its commands have the same timestamp.
 fn encode(record: &[Logged], into: &mut Vec<u8>) {
-    // Lengths fit in a `u32`: the request parser rejects arguments and commands that approach 4 GiB.
+    // An argument's length fits in a `u32`, because the request parser limits it to 512 MiB.
     let u32 = |n: usize| u32::try_from(n).unwrap_or(u32::MAX).to_le_bytes();
     let length = |logged: &Logged| 4 + logged.args.iter().map(|word| 4 + word.len()).sum::<usize>();
     let length = 8 + record.iter().map(length).sum::<usize>();

@@ -19,6 +19,7 @@ mod net;
 
 use flota_core::driver::{Alarm, Driver};
 
+#[doc(inline)]
 pub use flota_core::driver::app::*;
 
 pub use net::AsyncIo;

@@ -18,6 +18,7 @@ mod net;
 
 use flota_core::driver::Alarm;
 
+#[doc(inline)]
 pub use flota_core::driver::app::*;
 
 pub use net::Tokio;

@@ -38,8 +38,8 @@ pub use client::run::{Batch, Batches, Each, Run, Spawned, Stopper};
 pub use client::service::{Answering, IntoAnswer, Request, Service};
 pub use client::topic::Topic;
 #[cfg(feature = "serde")]
-pub use client::typed::Typed;
-pub use client::verdict::{IntoVerdict, Reject};
+pub use client::typed::{AnsweringJson, CallJsonError, Typed};
+pub use client::verdict::{HandlerResult, IntoVerdict, Reject};
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};
 pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};
 pub use connection::Connection;
@@ -53,24 +53,30 @@ pub use crate::position::{Moment, Position};
 
 /// What applications name, whatever runtime they are on: each runtime hands all of it on.
 pub mod app {
-    #[cfg(feature = "serde")]
-    pub use super::Typed;
     pub use super::{
         Admin, Answering, Batch, Batches, Broadcast, BrokerInfo, Client, CloseReport, ConnectError, ConsumerStatus,
         Coverage, DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents,
-        Group, GroupChange, GroupReport, GroupState, GroupStatus, Grown, InUse, Inspection, IntoAnswer, IntoVerdict,
-        Job, Left, LeftKind, Letters, Listener, Moment, Overflow, PartitionReport, Position, Published, Receipt,
-        Reject, Request, Retained, Run, Seen, Service, SocketInfo, Spawned, Stopped, Stopper, Subscription, Sweep,
-        Swept, Tail, Topic, TopicOnBroker, TopicReport,
+        Group, GroupChange, GroupReport, GroupState, GroupStatus, Grown, HandlerResult, InUse, Inspection, IntoAnswer,
+        IntoVerdict, Job, Left, LeftKind, Letters, Listener, Moment, Overflow, PartitionReport, Position, Published,
+        Receipt, Reject, Request, Retained, Run, Seen, Service, SocketInfo, Spawned, Stopped, Stopper, Subscription,
+        Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
     };
+    #[cfg(feature = "serde")]
+    pub use super::{AnsweringJson, CallJsonError, Typed};
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
     pub use crate::call::{Answer, CallError, Content};
-    pub use crate::config::Config;
+    pub use crate::command::Command;
+    pub use crate::config::{Config, Endpoint};
     pub use crate::diagnostic::Diagnostic;
+    pub use crate::id::BrokerId;
+    pub use crate::op::{Order, Policy, Retention, Retry, Settled, Start, Stored, Verdict};
     pub use crate::options::Options;
+    pub use crate::reply::StreamId;
+    pub use crate::stats::Stats;
     pub use crate::tls::Tls;
-    pub use crate::topic::Message;
+    #[doc(inline)]
+    pub use crate::topic::{Fence, Message, MessageId, Trace, When};
     pub use crate::url::BrokerUrl;
     pub use crate::{call, config, diagnostic, list, op, output, reply, topic};
 }

@@ -19,6 +19,8 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use self::expires::Expires;
+#[doc(inline)]
+pub use self::lease::{Fence, Scope, Token};
 use self::retention::Retention;
 pub use self::trace::{BadTraceparent, TRACEPARENT, TRACESTATE, Trace};
 use crate::key::{self, Key};
@@ -174,10 +176,26 @@ pub enum When {
 }
 
 impl Message {
-    /// A message with this body.
+    /// Creates a message that takes ownership of `body`: a `String`, `Vec<u8>`, `Bytes` or string literal.
+    ///
+    /// For a borrowed `&str`, use [`text`](Self::text). For a borrowed `&[u8]`, pass `body.to_vec()`.
     #[must_use]
     pub fn new(body: impl Into<Bytes>) -> Self {
         Self { body: body.into(), ..Self::default() }
+    }
+
+    /// Creates a message whose body is a copy of `body`.
+    ///
+    /// ```
+    /// # use flota_core::topic::Message;
+    /// fn order(customer: &str, item: &str, source: &str) -> Message {
+    ///     Message::text(item).key_str(customer).header_str("source", source)
+    /// }
+    /// assert_eq!(order("customer-42", "4 apples", "shop").body, "4 apples");
+    /// ```
+    #[must_use]
+    pub fn text(body: &str) -> Self {
+        Self::new(String::from(body))
     }
 
     fn with(mut self, change: impl FnOnce(&mut Attributes)) -> Self {
@@ -185,16 +203,32 @@ impl Message {
         self
     }
 
-    /// Sets the key.
+    /// Sets the key. Messages with the same key go to the same partition of the same broker while the fleet is stable.
+    ///
+    /// This takes an owned value or a string literal. For a borrowed `&str`, use [`key_str`](Self::key_str).
     #[must_use]
     pub fn key(self, key: impl Into<Bytes>) -> Self {
         self.with(|attributes| attributes.key = Some(key.into()))
     }
 
-    /// Adds a header.
+    /// Sets the [key](Self::key) to a copy of `key`.
+    #[must_use]
+    pub fn key_str(self, key: &str) -> Self {
+        self.key(String::from(key))
+    }
+
+    /// Adds a header. Headers keep their order, and a name may repeat.
+    ///
+    /// `value` is an owned value or a string literal. For a borrowed `&str`, use [`header_str`](Self::header_str).
     #[must_use]
     pub fn header(self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.with(|attributes| attributes.headers.push((name.into(), value.into())))
+    }
+
+    /// Adds a [header](Self::header) whose value is a copy of `value`.
+    #[must_use]
+    pub fn header_str(self, name: impl Into<String>, value: &str) -> Self {
+        self.header(name, String::from(value))
     }
 
     /// Delivers it so long after it was sent. Until then it waits on its broker, and can be cancelled by its id. Sent

@@ -13,7 +13,9 @@ use futures_core::Stream;
 
 use self::queue::Batch;
 pub(crate) use self::queue::Heard;
+use super::job::body_text;
 use super::topic::Topic;
+use super::verdict::Reject;
 use super::{Client, Error};
 use crate::driver::message::{Completion, Message as Order};
 use crate::id::BrokerId;
@@ -138,6 +140,8 @@ impl Broadcast {
     /// Stores a message on one broker, from where everybody who listens gets it, and says where. Messages with one key go to
     /// one broker, and are heard in their order while the fleet is steady.
     ///
+    /// `message` is a [`Message`] or an owned body. For a borrowed `&str`, use [`publish_text`](Self::publish_text).
+    ///
     /// It waits for a broker and for room as [`Topic::send`] does, and is placed again in the same way when an answer is
     /// lost; listeners get it once nevertheless.
     ///
@@ -146,6 +150,15 @@ impl Broadcast {
     /// Why it is not known to be stored. A message with a delay or an expiry is refused.
     pub async fn publish(&self, message: impl Into<Message>) -> Result<Stored, Error> {
         self.topic.send(message).await
+    }
+
+    /// Publishes a copy of `body`. To add a key or headers, pass [`Message::text`] to [`publish`](Self::publish).
+    ///
+    /// # Errors
+    ///
+    /// As for [`publish`](Self::publish).
+    pub async fn publish_text(&self, body: &str) -> Result<Stored, Error> {
+        self.topic.send_text(body).await
     }
 
     /// Publishes many messages, in order, and says of each, in order, what came of it (see [`Topic::send_all`]).
@@ -280,6 +293,15 @@ impl Published {
         self.of.batch.body(self.index, Writer::Sender)
     }
 
+    /// Returns the body as a string.
+    ///
+    /// # Errors
+    ///
+    /// A [`Reject`] if the body is not UTF-8. Here it is an ordinary error: channels have no dead letters.
+    pub fn text(&self) -> Result<&str, Reject> {
+        body_text(self.body())
+    }
+
     /// The body as a buffer that can be kept. It keeps the whole batch in memory.
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
@@ -304,6 +326,12 @@ impl Published {
         self.field(b"key")
     }
 
+    /// Returns the message key as a string, or `None` if there is no key or it is not UTF-8.
+    #[must_use]
+    pub fn key_str(&self) -> Option<&str> {
+        self.key().and_then(|key| core::str::from_utf8(key).ok())
+    }
+
     /// Names and values of the headers, in the order they were published. Those whose name is not UTF-8 are left out.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.of.batch.headers(self.index)
@@ -313,6 +341,12 @@ impl Published {
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers().find(|(is, _)| *is == name).map(|(_, value)| value)
+    }
+
+    /// Returns the value of the first header with this name, or `None` if there is none or it is not UTF-8.
+    #[must_use]
+    pub fn header_str(&self, name: &str) -> Option<&str> {
+        self.header(name).and_then(|value| core::str::from_utf8(value).ok())
     }
 
     /// The channel it was published to.

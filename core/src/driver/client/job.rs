@@ -1,5 +1,6 @@
 //! A message in the hands of the application, and what it says about it.
 
+use alloc::format;
 use core::fmt;
 use core::future::Future;
 use core::mem;
@@ -10,7 +11,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Stopped;
-use super::verdict::retry;
+use super::verdict::{Reject, retry};
 use crate::driver::inbox;
 use crate::driver::message::{Completion, Mailbox, Message};
 use crate::id::BrokerId;
@@ -69,6 +70,15 @@ impl Job {
         self.delivery.body()
     }
 
+    /// Returns the body as a string.
+    ///
+    /// # Errors
+    ///
+    /// A [`Reject`] if the body is not UTF-8. A handler that returns it with `?` dead-letters the message.
+    pub fn text(&self) -> Result<&str, Reject> {
+        body_text(self.body())
+    }
+
     /// The body as a buffer that can be kept. It keeps the whole batch in memory.
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
@@ -103,6 +113,12 @@ impl Job {
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
         self.delivery.key()
+    }
+
+    /// Returns the message key as a string, or `None` if there is no key or it is not UTF-8.
+    #[must_use]
+    pub fn key_str(&self) -> Option<&str> {
+        self.key().and_then(|key| core::str::from_utf8(key).ok())
     }
 
     /// Names and values of the headers, in the order they were sent. Those whose name is not UTF-8 are left out.
@@ -258,6 +274,10 @@ impl Job {
     fn index(&self) -> usize {
         self.delivery.index as usize
     }
+}
+
+pub(super) fn body_text(body: &[u8]) -> Result<&str, Reject> {
+    core::str::from_utf8(body).map_err(|error| Reject(format!("the body is not UTF-8: {error}")))
 }
 
 impl Drop for Job {

@@ -158,17 +158,20 @@ impl Service {
         H: FnMut(Request) -> F,
         F: Future<Output: IntoAnswer>,
     {
+        Run::new(self.plan(), Each(move |job: Job| Answering(Box::pin(handler(Request::new(job))))))
+    }
+
+    pub(super) fn plan(&self) -> Plan {
         let bounds = self.capacity.of_run();
         let serve = |service| Serve { service, in_flight: bounds.in_flight, handler_timeout: self.handler_timeout };
         let (inbox, topic) = (Arc::clone(self.client.inbox()), Arc::clone(&self.name));
-        let plan = Plan {
+        Plan {
             client: self.client.clone(),
             source: self.spec.clone().map(serve).map(Source::Service).map_err(Error::ServiceName),
             bounds,
             grace: self.grace,
             origin: Arc::new(Origin { inbox, topic, group: "".into() }),
-        };
-        Run::new(plan, Each(move |job: Job| Answering(Box::pin(handler(Request(job))))))
+        }
     }
 }
 
@@ -214,6 +217,10 @@ impl<F: Future<Output: IntoAnswer>> Future for Answering<F> {
 pub struct Request(Job);
 
 impl Request {
+    pub(super) fn new(job: Job) -> Self {
+        Self(job)
+    }
+
     /// The service's name.
     #[must_use]
     pub fn service(&self) -> &str {

@@ -136,6 +136,9 @@ impl Topic {
 
     /// Stores a message on one broker and says where, once the broker has answered.
     ///
+    /// `message` is a [`Message`] or an owned body: a `String`, `Vec<u8>`, `Bytes` or string literal. For a borrowed `&str`,
+    /// use [`send_text`](Self::send_text).
+    ///
     /// Waits while too much is under way already (`limits.backlog_ops`, `limits.backlog_bytes`). Dropped before that is
     /// over, nothing was sent; dropped later, the message takes its course.
     ///
@@ -144,6 +147,15 @@ impl Topic {
     /// Why it is not known to be stored.
     pub async fn send(&self, message: impl Into<Message>) -> Result<Stored, Error> {
         stored(self.client.submit(Op::Send(self.request(message.into())?)).await.ok())
+    }
+
+    /// Sends a copy of `body`. To add a key or headers, pass [`Message::text`] to [`send`](Self::send).
+    ///
+    /// # Errors
+    ///
+    /// As for [`send`](Self::send).
+    pub async fn send_text(&self, body: &str) -> Result<Stored, Error> {
+        self.send(Message::text(body)).await
     }
 
     /// Stores many messages, in order, and says of each, in order, what came of it.

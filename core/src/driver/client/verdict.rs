@@ -10,22 +10,42 @@ use core::time::Duration;
 
 use crate::op::Verdict;
 
-/// The error of a handler that wants its message among the dead letters at once: no retry would help.
+/// A return type for handlers that use `?` with several error types. `anyhow::Result` works as well.
 ///
-/// It is recognised as the error type itself and inside of a boxed [`Error`], so that `?` and a rejection go together:
+/// `Ok` acknowledges the message, a [`Reject`] dead-letters it, and any other error retries it.
 ///
 /// ```
-/// use flota_core::driver::Reject;
-///
-/// fn parse(body: &[u8]) -> Result<u32, Box<dyn std::error::Error + Send + Sync>> {
-///     let text = std::str::from_utf8(body)?; // a retry
-///     text.parse().map_err(|_| Reject::new(format!("{text:?} is not a number")).into()) // a dead letter
+/// # use flota_core::driver::{HandlerResult, Job};
+/// async fn archive(job: Job) -> HandlerResult {
+///     let line = job.text()?; // not UTF-8: dead-lettered
+///     std::fs::write("last-order.txt", line)?; // I/O error: retried
+///     Ok(())
 /// }
-/// # assert!(parse(b"x").unwrap_err().is::<Reject>());
+/// ```
+pub type HandlerResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// A handler error that dead-letters the message immediately, because a retry cannot succeed.
+///
+/// Return it directly, in a `Box<dyn Error>` such as [`HandlerResult`], or in an `anyhow::Error`. Inside those two it is
+/// found anywhere in the chain of causes, so `.context(...)` keeps it. The whole chain becomes the dead letter's reason.
+///
+/// ```
+/// # use flota_core::driver::{Job, Reject};
+/// use anyhow::{Context, bail};
+///
+/// # async fn reserve(_: &str) -> std::io::Result<()> { Ok(()) }
+/// async fn handle(job: Job) -> anyhow::Result<()> {
+///     let item = job.text().context("reading the order")?; // dead-lettered
+///     if item.is_empty() {
+///         bail!(Reject::new("the order is empty")); // dead-lettered
+///     }
+///     reserve(item).await.context("reserving stock")?; // retried
+///     Ok(())
+/// }
 /// ```
 ///
-/// Inside of anything else, as another crate's error type, it cannot be seen and means a retry like every error: use
-/// [`Job::reject`](crate::driver::Job::reject) there.
+/// Flota cannot look inside other error types, such as your own enum or `eyre::Report`, so they cause a retry. Box such an
+/// error to expose its [`source`](Error::source) chain, or call [`Job::reject`](crate::driver::Job::reject).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reject(pub String);
 
@@ -79,20 +99,15 @@ impl<E: Display + 'static> IntoVerdict for Result<(), E> {
 
 /// The verdict on a message whose handler returned this error.
 pub(crate) fn failed<E: Display + 'static>(error: &E) -> Verdict {
-    match rejection(error) {
-        Some(Reject(why)) => Verdict::Reject { reason: why.as_str().into() },
-        None => retry(&describe(error)),
-    }
+    let reason = describe(error).into();
+    if is_rejection(error) { Verdict::Reject { reason } } else { Verdict::Retry { reason, after: None } }
 }
 
 /// The error and its causes, outermost first, separated by `: `.
 fn describe<E: Display + 'static>(error: &E) -> String {
-    /// Ends a cyclic chain.
-    const DEPTH: usize = 32;
     // The alternate form of `anyhow` and `eyre` errors includes their causes.
     let mut text = format!("{error:#}");
-    let causes = core::iter::successors(as_error(error).and_then(Error::source), |cause| (*cause).source());
-    for cause in causes.take(DEPTH).map(ToString::to_string) {
+    for cause in chain(error).skip(1).map(ToString::to_string) {
         // Many errors repeat their source in their own text.
         let part = format!(": {cause}");
         if text != cause && !text.ends_with(&part) && !text.contains(&format!("{part}: ")) {
@@ -107,14 +122,32 @@ fn as_error(error: &dyn Any) -> Option<&(dyn Error + 'static)> {
     None.or_else(|| error.downcast_ref::<Box<dyn Error + Send + Sync>>().map(|error| &**error as _))
         .or_else(|| error.downcast_ref::<Box<dyn Error + Send>>().map(|error| &**error as _))
         .or_else(|| error.downcast_ref::<Box<dyn Error>>().map(|error| &**error))
-        .or_else(|| error.downcast_ref::<alloc::sync::Arc<dyn Error + Send + Sync>>().map(|error| error as _))
+        .or_else(|| error.downcast_ref::<alloc::sync::Arc<dyn Error + Send + Sync>>().map(|error| &**error as _))
+        .or_else(|| error.downcast_ref::<anyhow::Error>().map(|error| &**error as _))
         .or_else(|| error.downcast_ref::<std::io::Error>().map(|error| error as _))
 }
 
-fn rejection(error: &dyn Any) -> Option<&Reject> {
-    let boxed = error.downcast_ref::<Box<dyn Error + Send + Sync>>().and_then(|error| error.downcast_ref());
-    let local = error.downcast_ref::<Box<dyn Error>>().and_then(|error| error.downcast_ref());
-    error.downcast_ref().or(boxed).or(local)
+fn is_rejection(error: &dyn Any) -> bool {
+    // The downcast of `anyhow` also finds a `Reject` that was attached with `.context(...)`, which is not in the chain.
+    error.is::<Reject>()
+        || error.downcast_ref::<anyhow::Error>().is_some_and(anyhow::Error::is::<Reject>)
+        || chain(error).any(is_reject)
+}
+
+/// Whether this link of a chain is a [`Reject`], or a wrapper that stands in for one and omits it from the chain.
+fn is_reject(error: &(dyn Error + 'static)) -> bool {
+    let error = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref).map_or(error, |inner| inner);
+    // `?` between `anyhow::Error` and `Box<dyn Error>` wraps the error in a private type of `anyhow`. That type cannot be
+    // downcast, but it forwards `Display` and the alternate `Debug` form, which includes the name of the type.
+    let prints_as_reject = || format!("{error:#?}") == format!("{:#?}", Reject(error.to_string()));
+    error.is::<Reject>() || (error.source().is_none() && prints_as_reject())
+}
+
+/// The error followed by its causes. Empty if [`as_error`] does not know the type.
+fn chain(error: &dyn Any) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    /// Ends a cyclic chain.
+    const MAX_DEPTH: usize = 32;
+    core::iter::successors(as_error(error), |error| (*error).source()).take(MAX_DEPTH)
 }
 
 pub(crate) fn retry(reason: &str) -> Verdict {
@@ -164,6 +197,51 @@ mod tests {
         assert_eq!(reason(local.into_verdict()), "reject bad");
         let other: Result<(), Box<dyn Error>> = Err("later".into());
         assert_eq!(reason(other.into_verdict()), "retry later");
+    }
+
+    fn verdict_of<E: Display + 'static>(error: E) -> String {
+        reason(Err::<(), E>(error).into_verdict())
+    }
+
+    #[test]
+    fn a_rejection_is_found_through_anyhow() {
+        let bad = || anyhow::Error::from(Reject::new("bad"));
+        assert_eq!(verdict_of(bad()), "reject bad");
+        assert_eq!(verdict_of(bad().context("parse").context("order 7")), "reject order 7: parse: bad");
+        assert_eq!(verdict_of(anyhow::anyhow!("no such user").context(Reject::new("bad"))), "reject bad: no such user");
+        assert_eq!(verdict_of(anyhow::anyhow!("bad").context("parse")), "retry parse: bad");
+    }
+
+    #[test]
+    fn a_rejection_survives_conversion_between_anyhow_and_a_box() {
+        type Boxed = Box<dyn Error + Send + Sync>;
+        let bad = || anyhow::Error::from(Reject::new("bad"));
+        assert_eq!(verdict_of(Boxed::from(bad())), "reject bad");
+        assert_eq!(verdict_of(Boxed::from(bad().context("parse"))), "reject parse: bad");
+        assert_eq!(verdict_of(anyhow::Error::from_boxed(Reject::new("bad").into())), "reject bad");
+        // Printing a rejection's text does not make an error one.
+        assert_eq!(verdict_of(Boxed::from(anyhow::anyhow!("{}", Reject::new("bad")))), "retry bad");
+        assert_eq!(verdict_of(Boxed::from(format!("{:#?}", Reject::new("bad"))))[..5], *"retry");
+    }
+
+    #[test]
+    fn a_rejection_is_found_among_the_sources() {
+        #[derive(Debug)]
+        struct Invalid(Reject);
+        impl Display for Invalid {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("invalid order")
+            }
+        }
+        impl Error for Invalid {
+            fn source(&self) -> Option<&(dyn Error + 'static)> {
+                Some(&self.0)
+            }
+        }
+        let invalid = || Invalid(Reject::new("bad"));
+        assert_eq!(verdict_of(Box::<dyn Error>::from(invalid())), "reject invalid order: bad");
+        assert_eq!(verdict_of(anyhow::Error::from(invalid())), "reject invalid order: bad");
+        assert_eq!(verdict_of(std::io::Error::other(Reject::new("bad"))), "reject bad");
     }
 
     #[derive(Debug)]

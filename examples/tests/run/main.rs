@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod api;
+#[cfg(unix)]
+mod orders;
 
 use std::io::{BufRead, BufReader};
 use std::net::UdpSocket;

@@ -1,19 +1,52 @@
-//! Flota on async-std, and on whatever else polls `async-io`: smol, for one.
+//! Work queues, broadcast and request/reply on one or more plain Redis or Valkey servers, for async-std and smol.
 //!
-//! [`connect`] starts a driver as a task of async-std and returns the [`Client`]. [`start`] gives the driver to whoever has
-//! an executor of their own. What is here is sockets and timers; everything else is the same in every runtime and comes
-//! from `flota_core`.
+//! Flota treats independent servers (*brokers*) as one *fleet*. The API is the same as in `flota-tokio`.
+//! [`connect_with`] runs the client's I/O as an async-std task; with smol or any other executor, use [`start_with`] and
+//! spawn the driver yourself.
+//!
+//! # Example
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let fleet = flota_async_std::connect_with(flota_async_std::Options::from_env()?).await?;
-//! fleet.topic("orders").send("4 apples").await?;
-//! # Ok(())
-//! # }
+//! use flota_async_std::{HandlerResult, Job, Options};
+//!
+//! async fn bill(job: Job) -> HandlerResult {
+//!     println!("billing {}", job.text()?);
+//!     Ok(()) // acknowledges the message; an error retries it
+//! }
+//!
+//! fn main() -> HandlerResult {
+//!     async_std::task::block_on(async {
+//!         // Reads FLOTA_BROKERS and the other FLOTA_* variables.
+//!         let client = flota_async_std::connect_with(Options::from_env()?).await?;
+//!         let orders = client.topic("orders");
+//!
+//!         orders.send("4 apples").await?;
+//!         orders.group("billing").run(bill).await?; // runs until it is stopped
+//!         Ok(())
+//!     })
+//! }
 //! ```
 //!
-//! Features: `serde` for bodies as JSON, `lists` for queues shared with `@imqueue/core`, `tls` for TLS with the ring
-//! crypto provider, `tls-no-provider` for TLS with the rustls provider that the application installs.
+//! # Messaging patterns
+//!
+//! | Pattern | Each message goes to | Start with |
+//! | --- | --- | --- |
+//! | Work queue | one consumer in each group, at least once | [`Topic`], [`Group`], [`Job`] |
+//! | Ordered work queue | one consumer in each group, in order per key | [`Message::key`], [`Group::order`], [`Fence`] |
+//! | Broadcast | every current subscriber | [`Broadcast`], [`Listener`] |
+//! | Request/reply | one server, which replies | [`Service`], [`Request`] |
+//! | List queue | one consumer, in Rust or `@imqueue/core` | `List` (feature `lists`) |
+//!
+//! # Features
+//!
+//! No feature is enabled by default.
+//!
+//! | Feature | Adds |
+//! | --- | --- |
+//! | `serde` | JSON helpers, such as `send_json`, `run_json`, `publish_json`, `call_json` and `serve_json` |
+//! | `lists` | List queues that interoperate with `@imqueue/core`; implies `serde` |
+//! | `tls` | TLS with rustls and the ring crypto provider; needs a C compiler |
+//! | `tls-no-provider` | TLS with the crypto provider that your application installs as the rustls default |
 
 mod net;
 
@@ -24,13 +57,16 @@ pub use flota_core::driver::app::*;
 
 pub use net::AsyncIo;
 
-/// Checks the configuration, binds the announcement socket and starts the driver as a task of async-std.
+/// Validates `config`, starts the driver as an async-std task, and returns the client. With discovery enabled, it also
+/// binds the UDP socket for announcements.
 ///
-/// Returns before any broker is there: [`Client::ready`] waits for the first, and sends wait by themselves.
+/// This does not wait for a broker. Sends and consumers wait for one themselves, or you can await [`Client::ready`].
+/// For TLS, namespaces and the other [`Options`], use [`connect_with`].
 ///
 /// # Errors
 ///
-/// [`ConnectError`], which says what was attempted, what came of it, and what to do.
+/// [`ConnectError`] if the configuration is invalid or a local resource, such as the UDP socket, is unavailable. An
+/// unreachable broker is not an error: the client keeps trying in the background.
 pub async fn connect(config: Config) -> Result<Client, ConnectError> {
     connect_with(config).await
 }
@@ -58,12 +94,13 @@ pub async fn connect_url(urls: &str) -> Result<Client, ConnectError> {
 /// As for [`connect`].
 pub async fn connect_with(options: impl Into<Options>) -> Result<Client, ConnectError> {
     let (driver, client) = start_with(options)?;
-    // Its client is told when it ends, also by a panic.
+    // The handle is not needed: the client notices when the driver ends, even by a panic.
     drop(async_std::task::spawn(driver));
     Ok(client)
 }
 
-/// The same without a task: spawn the driver where you like, or poll it yourself.
+/// Like [`connect`], but returns the driver future instead of spawning it. The client works only while you poll the
+/// driver, on any executor.
 ///
 /// ```no_run
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -76,7 +113,7 @@ pub async fn connect_with(options: impl Into<Options>) -> Result<Client, Connect
 ///
 /// # Errors
 ///
-/// As [`connect`].
+/// As for [`connect`].
 pub fn start(config: Config) -> Result<(Driver<AsyncIo>, Client), ConnectError> {
     start_with(config)
 }

@@ -1,4 +1,4 @@
-//! The sockets and timers of `async-io`, on which async-std and smol run, as the driver wants them.
+//! Adapts the sockets and timers of `async-io`, on which async-std and smol run, to the driver's traits.
 
 use std::future::Future;
 use std::io::{self, Read, Write};
@@ -15,7 +15,7 @@ use flota_core::driver::sockets::{Clock, SockRef, configure_stream};
 use flota_core::driver::{self, Alarm, first_to_answer, net};
 use flota_core::time::Now;
 
-/// The runtime as a [`Net`](net::Net).
+/// The [`Net`](net::Net) implementation for `async-io`. [`connect`](crate::connect) creates it for you.
 #[derive(Debug)]
 pub struct AsyncIo {
     clock: Clock,
@@ -58,12 +58,12 @@ impl net::Net for AsyncIo {
     }
 }
 
-/// A plain connection.
+/// A TCP connection. The driver adds TLS on top.
 #[derive(Debug)]
 pub struct Tcp(Async<TcpStream>);
 
-/// What one system call reads at most. A buffer that is not yet filled cannot be given to the system without unsafe
-/// code, so bytes go through one on the stack.
+/// The most bytes that one system call reads. Reading into uninitialised memory needs unsafe code, so reads go through
+/// a stack buffer of this size.
 const CHUNK: usize = 8 << 10;
 
 impl net::Stream for Tcp {
@@ -83,7 +83,7 @@ impl net::Stream for Tcp {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // What was read counts; the error comes again.
+                // Return the bytes already read. The next call gets the error again.
                 Err(_) if total > 0 => break,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready!(self.0.poll_readable(cx))?,
                 Err(error) => return Poll::Ready(Err(error)),
@@ -103,7 +103,7 @@ impl net::Stream for Tcp {
     }
 }
 
-/// The announcement socket.
+/// The UDP socket for broker announcements.
 #[derive(Debug)]
 pub struct Udp(Async<UdpSocket>);
 
@@ -133,7 +133,7 @@ impl net::Socket for Udp {
     }
 }
 
-/// The timer of `async-io`.
+/// A resettable `async-io` timer.
 #[derive(Debug, Default)]
 pub struct Timer(Option<async_io::Timer>);
 

@@ -1,4 +1,4 @@
-//! tokio's sockets and timers as the driver wants them.
+//! Adapts tokio's sockets and timers to the driver's traits.
 
 use std::future::Future;
 use std::io;
@@ -17,7 +17,7 @@ use tokio::net::{TcpStream, UdpSocket, lookup_host};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The runtime as a [`Net`](net::Net).
+/// The [`Net`](net::Net) implementation for tokio. [`connect`](crate::connect) creates it for you.
 #[derive(Debug)]
 pub struct Tokio {
     clock: Clock,
@@ -29,7 +29,7 @@ impl Tokio {
     }
 }
 
-/// For wrapping in a [`Net`](net::Net) of your own, for example one with another resolver.
+/// Lets you wrap it in your own [`Net`](net::Net), for example to use another resolver.
 impl Default for Tokio {
     fn default() -> Self {
         Self::new()
@@ -66,12 +66,12 @@ impl net::Net for Tokio {
     }
 
     fn let_others_run(&mut self, cx: &mut Context<'_>) {
-        // Its first poll is never ready.
+        // The first poll of `yield_now` is always pending, and schedules the wake-up.
         let _ = pin!(yield_now()).poll(cx);
     }
 }
 
-/// A plain connection.
+/// A TCP connection. The driver adds TLS on top.
 #[derive(Debug)]
 pub struct Tcp(TcpStream);
 
@@ -85,7 +85,7 @@ impl net::Stream for Tcp {
     }
 }
 
-/// The announcement socket.
+/// The UDP socket for broker announcements.
 #[derive(Debug)]
 pub struct Udp(UdpSocket);
 
@@ -107,7 +107,7 @@ impl net::Socket for Udp {
     }
 }
 
-/// tokio's timer.
+/// A resettable tokio timer.
 #[derive(Debug, Default)]
 pub struct Timer(Option<Pin<Box<Sleep>>>);
 
@@ -147,7 +147,7 @@ mod tests {
         let patience = Duration::from_secs(20);
         tokio::time::timeout(patience, poll_fn(|cx| poll_at(cx, later))).await.unwrap();
         assert!(clock.now().mono >= later);
-        // What is overdue is due at once, also when the timer was later than that.
+        // A past deadline is ready immediately, even if the timer was set for a later one.
         assert!(poll_fn(|cx| Poll::Ready(poll_at(cx, soon))).await.is_ready());
         let (past, future) = (clock.now().mono, clock.now().mono + patience);
         assert!(poll_fn(|cx| Poll::Ready(poll_at(cx, future))).await.is_pending());

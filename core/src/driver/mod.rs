@@ -1,7 +1,13 @@
-//! The driver: sockets as traits, RESP, the client and its handles.
+//! The [`Client`], and the driver task that connects it to sockets.
 //!
-//! For a runtime there is [`connect`] with a [`net::Net`], and the suite `conformance` that tests it; for a loop of your
-//! own around the bare [`Engine`](crate::Engine) a [`Connection`] for each socket. The guide to both is `docs/embedding.md`.
+//! Applications get these types from a runtime crate, `flota-tokio` or `flota-async-std`. Use this module directly to
+//! embed Flota:
+//!
+//! - To support another async runtime, implement [`net::Net`], call [`connect()`], and test it with the `conformance`
+//!   suite.
+//! - To drive the [`Engine`](crate::Engine) from your own event loop, use one [`Connection`] per socket.
+//!
+//! `docs/embedding.md` in the repository explains both.
 
 mod admin;
 mod alarm;
@@ -51,7 +57,7 @@ pub use testing::conformance;
 
 pub use crate::position::{Moment, Position};
 
-/// What applications name, whatever runtime they are on: each runtime hands all of it on.
+/// The application API. Each runtime crate re-exports all of it.
 pub mod app {
     pub use super::{
         Admin, Answering, Batch, Batches, Broadcast, BrokerInfo, Client, CloseReport, ConnectError, ConsumerStatus,

@@ -1,7 +1,7 @@
-//! Work queues on streams: topics, messages and their stored formats.
+//! Messages, topic names and other value types of work queues on Redis streams.
 
 pub(crate) mod expires;
-// Not part of what this crate promises: public for the simulator, which tests the machine by itself.
+// Not part of the stable API. It is public so that the simulator can test the lease state machine on its own.
 #[doc(hidden)]
 pub mod lease;
 pub(crate) mod partitions;
@@ -27,7 +27,7 @@ use crate::key::{self, Key};
 pub use crate::name::{MessageId, fnv1a, is_name};
 use crate::time::Wall;
 
-/// A name that is not `[A-Za-z0-9._-]{1,100}`.
+/// The error for a topic or channel name that does not match `[A-Za-z0-9._-]{1,100}`. Holds the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadName(pub String);
 
@@ -39,40 +39,44 @@ impl fmt::Display for BadName {
 
 impl core::error::Error for BadName {}
 
-/// The most partitions a topic may have. A read names every partition of a broker in one command.
+/// The maximum number of partitions of a topic. It is limited because one read names all partitions of a broker.
 pub const MAX_PARTITIONS: u32 = 1_000;
 
-/// Servers trim streams by whole nodes of a hundred entries. Who reads fewer at once has not been trimmed past.
+/// The smallest retention of a channel. Redis trims streams in nodes of 100 entries, so a listener whose read returns
+/// fewer has not been overtaken by trimming.
 pub(crate) const LEAST_KEPT: u32 = 100;
 
-/// A topic as an application names it: made once, shared by every operation on it.
+/// The name and settings of a topic or channel, shared by all operations on it.
+///
+/// Use it when you drive the [`Engine`](crate::Engine) directly. The client creates it for you.
 #[derive(Clone, Debug)]
 pub struct TopicSpec {
     name: Arc<str>,
     partitions: Vec<Key>,
     stated: bool,
     retention: Option<Retention>,
-    /// A channel: how many messages each broker keeps of it.
+    /// For a channel, the number of messages that each broker keeps.
     keeps: Option<u32>,
 }
 
 impl TopicSpec {
-    /// A topic with this many partitions on every broker; at least 1, at most [`MAX_PARTITIONS`] are used. Where brokers
-    /// know another number, messages are refused with
-    /// [`OpError::Partitions`](crate::op::OpError::Partitions), but for a topic that has grown meanwhile.
+    /// Describes a topic with this many partitions on each broker, clamped to between 1 and [`MAX_PARTITIONS`].
+    ///
+    /// If the brokers have a different count, sends fail with [`OpError::Partitions`](crate::op::OpError::Partitions),
+    /// unless the difference is due to an administrator growing the topic.
     ///
     /// # Errors
     ///
-    /// When the name is not [a name](is_name).
+    /// If `name` is not [valid](is_name).
     pub fn new(name: &str, partitions: u32) -> Result<Arc<Self>, BadName> {
         Self::make(name, partitions, true)
     }
 
-    /// A topic with as many partitions as others have given it; one, if nobody has said anything.
+    /// Describes a topic that uses its existing partition count, or 1 if it has none.
     ///
     /// # Errors
     ///
-    /// When the name is not [a name](is_name).
+    /// If `name` is not [valid](is_name).
     pub fn following(name: &str) -> Result<Arc<Self>, BadName> {
         Self::make(name, 1, false)
     }
@@ -85,13 +89,14 @@ impl TopicSpec {
         Ok(Arc::new(Self { name: name.into(), partitions, stated, retention: None, keeps: None }))
     }
 
-    /// A channel: each message goes to every subscriber ([`Engine::listen`](crate::Engine::listen)), and there are no
-    /// groups. Each broker keeps the last `keeps` messages, or up to a hundred more, whoever has read them; at least 100.
-    /// Topics and channels of the same name have nothing to do with each other.
+    /// Describes a broadcast channel, which has [subscribers](crate::Engine::listen) instead of consumer groups.
+    ///
+    /// Each broker keeps the last `keeps` messages (at least 100, and up to 100 extra), whether or not they were read.
+    /// A topic and a channel with the same name are unrelated.
     ///
     /// # Errors
     ///
-    /// When the name is not [a name](is_name).
+    /// If `name` is not [valid](is_name).
     pub fn channel(name: &str, keeps: u32) -> Result<Arc<Self>, BadName> {
         if !is_name(name) {
             return Err(BadName(name.into()));
@@ -101,77 +106,87 @@ impl TopicSpec {
         Ok(Arc::new(Self { name: name.into(), partitions, stated: false, retention: None, keeps }))
     }
 
-    /// For a channel, how many messages each broker keeps of it; none for a topic.
+    /// Returns how many messages each broker keeps of a channel, or `None` for a topic.
     #[must_use]
     pub fn keeps(&self) -> Option<u32> {
         self.keeps
     }
 
-    /// The same topic, with a word on what is kept of its messages. It counts from the first trim on, for everybody; of
-    /// services that state different ones that counts which loses less, and an administrator's word counts more.
+    /// Returns a copy with a retention policy, which applies to every user of the topic from the first trim on.
+    ///
+    /// If services disagree, the policy that keeps more wins. An administrator's policy overrides them.
     #[must_use]
     pub fn retaining(&self, retention: Retention) -> Arc<Self> {
         Arc::new(Self { retention: Some(retention), ..self.clone() })
     }
 
-    /// What it says is kept of its messages; none if it follows others.
+    /// Returns the retention policy, or `None` if the topic's existing policy applies.
     #[must_use]
     pub fn retention(&self) -> Option<Retention> {
         self.retention
     }
 
-    /// The topic's name.
+    /// Returns the topic's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The number of partitions it was made with; none if it follows others.
+    /// Returns the partition count passed to [`new`](Self::new), or `None` if the topic's existing count applies.
     #[must_use]
     pub fn stated(&self) -> Option<u32> {
         self.stated.then(|| u32::try_from(self.partitions.len()).unwrap_or(MAX_PARTITIONS))
     }
 
-    /// Its partition streams, in order, as far as it says.
+    /// Returns the stream keys of the partitions, in order. If no count was specified, this is only the first.
     #[must_use]
     pub fn partitions(&self) -> &[Key] {
         &self.partitions
     }
 }
 
-/// What is sent: a body, and what goes with it.
+/// A message to send: a body, and optionally a key, headers, an id, a delay and an expiry.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use flota_core::topic::Message;
+/// let reminder = Message::new("your cart is waiting")
+///     .key("customer-42")
+///     .header("language", "en")
+///     .delay(Duration::from_secs(3600));
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct Message {
-    /// Any bytes.
+    /// The body, which may be any bytes.
     pub body: Bytes,
-    /// What most messages do not have. A message changes hands several times on its way, so it is small.
+    /// The optional parts. They are boxed because most messages have none, and a message is moved several times.
     pub attributes: Option<Box<Attributes>>,
 }
 
-/// What goes with the body of a [`Message`].
+/// The optional parts of a [`Message`].
 #[derive(Clone, Debug, Default)]
 pub struct Attributes {
-    /// Chosen by the sender, or made at the send.
+    /// The message id. If `None`, one is generated when the message is sent.
     pub id: Option<MessageId>,
-    /// Messages of one key go to one partition of one broker, in order while the fleet is steady.
+    /// Messages with the same key go to the same partition of the same broker, in order, while the fleet is stable.
     pub key: Option<Bytes>,
-    /// Names and values, kept in order.
+    /// Header names and values, in order.
     pub headers: Vec<(String, Bytes)>,
-    /// When it is delivered.
+    /// When to deliver the message.
     pub when: When,
-    /// When it is of no use any more.
+    /// When the message expires.
     pub expires: Option<Expires>,
 }
 
-/// When a message is delivered.
+/// When to deliver a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum When {
-    /// As soon as somebody takes it.
+    /// Immediately.
     #[default]
     Now,
-    /// So long after it was sent, by the broker's clock.
+    /// After this delay, measured by the broker's clock.
     After(Duration),
-    /// At this time of the broker's clock; at once if it is over.
+    /// At this time on the broker's clock, or immediately if it has passed.
     At(Wall),
 }
 
@@ -231,9 +246,10 @@ impl Message {
         self.header(name, String::from(value))
     }
 
-    /// Delivers it so long after it was sent. Until then it waits on its broker, and can be cancelled by its id. Sent
-    /// twice with one id and one key, it waits once: the first body and due time stay, and the second send reports the
-    /// diagnostic `already_scheduled`.
+    /// Delays delivery. Until it is due, the message waits on its broker and can be cancelled by its id.
+    ///
+    /// If you send the same id and key twice, only one message waits. It keeps the first body and due time, and the
+    /// second send reports the diagnostic `already_scheduled`.
     ///
     /// With a key, the delay starts when the broker stores the message, so messages of one key with the same delay keep
     /// their order.
@@ -242,32 +258,33 @@ impl Message {
         self.with(|attributes| attributes.when = When::After(delay))
     }
 
-    /// Delivers it at this time of its broker's clock.
+    /// Schedules delivery for this time on the broker's clock.
     #[must_use]
     pub fn at(self, time: impl Into<Wall>) -> Self {
         self.with(|attributes| attributes.when = When::At(time.into()))
     }
 
-    /// Sets the id; sending the same id twice stores two messages that a consumer can recognise as one.
+    /// Sets the message id. Sending an id twice stores two messages, which consumers can recognise as duplicates.
     #[must_use]
     pub fn id(self, id: MessageId) -> Self {
         self.with(|attributes| attributes.id = Some(id))
     }
 
-    /// Sets the id that belongs to this name, such as a request's own id: whoever sends the same request again sends the
-    /// same message. Groups with [`dedupe`](crate::op::Sub::dedupe) handle it once within their window.
+    /// Derives the message id from an idempotency key, such as a request id, so that repeated sends have the same id.
+    ///
+    /// Only groups that use [`dedupe`](crate::op::Sub::dedupe) skip the duplicates, within their window.
     #[must_use]
     pub fn unique(self, name: impl AsRef<[u8]>) -> Self {
         self.id(MessageId::of(name.as_ref()))
     }
 
-    /// The bytes it occupies while it waits.
+    /// Returns the total size of the body, key and headers in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.body.len() + self.attributes.as_ref().map_or(0, |attributes| attributes.len())
     }
 
-    /// Whether body, key and headers are all empty.
+    /// Returns whether the body, key and headers are all empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -275,14 +292,14 @@ impl Message {
 }
 
 impl Attributes {
-    /// The bytes of key and headers.
+    /// Returns the size of the key and headers in bytes.
     fn len(&self) -> usize {
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.key.as_ref().map_or(0, Bytes::len) + headers
     }
 }
 
-/// A message with that body and nothing else.
+/// Creates a message that has only a body.
 impl<T: Into<Bytes>> From<T> for Message {
     fn from(body: T) -> Self {
         Self::new(body)
@@ -322,7 +339,7 @@ mod tests {
         assert_eq!(fnv1a(b"foobar"), 0x8594_4171_f739_67e8);
     }
 
-    /// The cells of each row of the table in the wire format's description that has this head.
+    /// Returns the cells of the table in `docs/wire.md` whose header line is `head`.
     fn table(head: &str) -> Vec<Vec<String>> {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/wire.md");
         let page = std::fs::read_to_string(page).expect("the description of the wire format");

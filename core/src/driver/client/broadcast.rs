@@ -1,4 +1,4 @@
-//! Broadcast, as an application holds it: publishing to a channel, and listening to it.
+//! Broadcast: publishing to a channel and subscribing to it.
 
 mod queue;
 
@@ -26,32 +26,33 @@ use crate::reply::{StreamId, Writer};
 use crate::sync::Arc;
 use crate::topic::{Message, TopicSpec};
 
-/// How many messages of a channel each broker keeps, unless the publisher says otherwise.
+/// The default number of messages that each broker keeps per channel; see [`Broadcast::keep`].
 pub const KEPT: u32 = 100_000;
 
-/// How many messages may wait in a listener, unless it says otherwise.
+/// The default size of a listener's buffer, in messages.
 const BUFFER: u32 = 1_024;
 
-/// A channel over the whole fleet: what is published there reaches everybody who listens. Made by [`Client::broadcast`].
+/// A broadcast channel: every subscriber receives every message. Created by [`Client::broadcast`], and cheap to clone.
 ///
-/// Each message lies in one stream on one broker, and listeners read it on every broker. There are no groups, no retries
-/// and no dead letters, and nothing of a listener is on any broker, however it ends.
+/// Each message is stored in a Redis stream on one broker, and listeners read all brokers. Unlike with Redis Pub/Sub, a
+/// listener catches up after a lost connection and is not disconnected for being slow. Listeners keep no state on the
+/// brokers.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error};
-/// # fn forget(_: &[u8]) {}
+/// # fn evict(_: &[u8]) {}
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let invalidated = client.broadcast("invalidated");
-/// let mut news = invalidated.subscribe().await?;
+/// let mut listener = invalidated.subscribe().await?;
 /// invalidated.publish("customer-42").await?;
-/// while let Some(message) = news.next().await {
-///     forget(message.body());
+/// while let Some(message) = listener.next().await {
+///     evict(message.body());
 /// }
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// So there is nothing to ask for any of that:
+/// A channel has no consumer groups, retries or dead letters. Use a [`Topic`] for those.
 ///
 /// ```compile_fail,E0599
 /// # fn example(client: flota_core::driver::Client) {
@@ -65,51 +66,54 @@ pub struct Broadcast {
     overflow: Overflow,
 }
 
-/// What happens to a listener that does not keep up.
+/// What happens when a listener's [buffer](Broadcast::buffer) is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overflow {
-    /// What it has no room for stays on the brokers, and it gets that later. It misses what they have removed by then, and
-    /// is told so ([`Listener::gaps`]).
+    /// Pause reading for this listener. Unread messages stay on the brokers, and other listeners are not delayed.
+    /// Messages that the brokers trim meanwhile are missed; see [`Listener::gaps`].
     #[default]
     Block,
-    /// It always gets the newest messages, and the oldest that it has not taken are dropped and counted
-    /// ([`Listener::dropped`]).
+    /// Keep reading, and drop the oldest buffered messages. [`Listener::dropped`] counts them.
     DropOldest,
 }
 
 impl Client {
-    /// A channel of this name. A name that is not one is the error of the first use.
+    /// Returns a handle to a broadcast channel. Names follow the rules for [topics](Self::topic); with an invalid name,
+    /// operations fail with [`Error::Name`].
     #[must_use]
     pub fn broadcast(&self, channel: &str) -> Broadcast {
         let topic = Topic::from_spec(self.clone(), channel, TopicSpec::channel(channel, KEPT));
         Broadcast { topic, buffer: BUFFER, overflow: Overflow::default() }
     }
 
-    /// Publishes a message to everybody who listens to the channel (see [`Broadcast::publish`]).
+    /// Publishes a message to a channel. This is shorthand for [`Broadcast::publish`] with default settings.
+    ///
+    /// For a borrowed `&str`, pass [`Message::text`].
     ///
     /// # Errors
     ///
-    /// Why it is not known to be stored.
+    /// As for [`Broadcast::publish`].
     pub async fn publish(&self, channel: &str, message: impl Into<Message>) -> Result<Stored, Error> {
         self.broadcast(channel).publish(message).await
     }
 
-    /// Listens to a channel (see [`Broadcast::subscribe`]).
+    /// Subscribes to a channel. This is shorthand for [`Broadcast::subscribe`] with default settings.
     ///
     /// # Errors
     ///
-    /// When the channel has no valid name, too many subscriptions exist, or the client was closed.
+    /// As for [`Broadcast::subscribe`].
     pub async fn subscribe(&self, channel: &str) -> Result<Listener, Error> {
         self.broadcast(channel).subscribe().await
     }
 }
 
 impl Broadcast {
-    /// How many of the messages published here each broker keeps for listeners that are slow or away for a moment; up to a
-    /// hundred more, and at least 100. Default [`KEPT`]. It counts for what this handle publishes.
+    /// Sets how many messages each broker keeps for slow or disconnected listeners. Default: [`KEPT`] (100,000).
     ///
-    /// A listener that is further behind than that on a broker misses messages. So it should be more than is published
-    /// during the longest outage that nobody should notice, and their bodies must fit into the broker's memory.
+    /// The minimum is 100, and a broker may keep up to 100 extra. The limit is applied when this handle publishes.
+    ///
+    /// A listener that falls further behind on a broker misses messages. Choose more than you publish during the
+    /// longest outage that listeners should survive, but no more than fits in the broker's memory.
     #[must_use]
     pub fn keep(mut self, messages: u32) -> Self {
         let name = Arc::clone(self.topic.shared_name());
@@ -117,37 +121,37 @@ impl Broadcast {
         self
     }
 
-    /// How many messages may wait in a listener until it is asked for them; at least 1. Default 1,024.
+    /// Sets how many messages a listener buffers, at least 1. Default: 1,024.
     #[must_use]
     pub fn buffer(mut self, messages: u32) -> Self {
         self.buffer = messages.max(1);
         self
     }
 
-    /// What happens when more come than fit. Default: [`Overflow::Block`].
+    /// Sets what happens when a listener's buffer is full. Default: [`Overflow::Block`].
     #[must_use]
     pub fn overflow(mut self, overflow: Overflow) -> Self {
         self.overflow = overflow;
         self
     }
 
-    /// The channel's name.
+    /// Returns the channel's name.
     #[must_use]
     pub fn channel(&self) -> &str {
         self.topic.name()
     }
 
-    /// Stores a message on one broker, from where everybody who listens gets it, and says where. Messages with one key go to
-    /// one broker, and are heard in their order while the fleet is steady.
+    /// Publishes a message to all subscribers, and waits until a broker has stored it.
     ///
     /// `message` is a [`Message`] or an owned body. For a borrowed `&str`, use [`publish_text`](Self::publish_text).
+    /// Messages with the same key go to the same broker, and arrive in order while the fleet is stable.
     ///
-    /// It waits for a broker and for room as [`Topic::send`] does, and is placed again in the same way when an answer is
-    /// lost; listeners get it once nevertheless.
+    /// Like [`Topic::send`], this waits for a broker and for backlog capacity, and sends the message again if the reply
+    /// is lost. Listeners discard the duplicate.
     ///
     /// # Errors
     ///
-    /// Why it is not known to be stored. A message with a delay or an expiry is refused.
+    /// As for [`Topic::send`]. A message with a delay or an expiry is refused.
     pub async fn publish(&self, message: impl Into<Message>) -> Result<Stored, Error> {
         self.topic.send(message).await
     }
@@ -161,7 +165,7 @@ impl Broadcast {
         self.topic.send_text(body).await
     }
 
-    /// Publishes many messages, in order, and says of each, in order, what came of it (see [`Topic::send_all`]).
+    /// Publishes the messages in order, and returns their results in the same order; see [`Topic::send_all`].
     pub async fn publish_all<I>(&self, messages: I) -> Vec<Result<Stored, Error>>
     where
         I: IntoIterator,
@@ -170,16 +174,18 @@ impl Broadcast {
         self.topic.send_all(messages).await
     }
 
-    /// Listens. Once this has returned, every message that is published is heard, once, in the order of its broker: also
-    /// after connections were lost, and on brokers that join or are discovered later. Of those, some messages may come that
-    /// had been published up to a second before.
+    /// Subscribes to the channel.
     ///
-    /// What a broker removes ([`keep`](Self::keep)) or loses before it was read is missed. Each time that is said by
-    /// [`Listener::gaps`] and as an event ([`Client::events`]).
+    /// The listener receives each message published after this returns, once and in the order of its broker. This also
+    /// holds across reconnects and for brokers that join or are discovered later. From such a broker, the listener may
+    /// also receive messages published up to 1 s before it subscribed.
+    ///
+    /// The listener misses messages that a broker [trims](Self::keep) or loses before they are read. [`Listener::gaps`]
+    /// and [`Client::events`] report each such gap.
     ///
     /// # Errors
     ///
-    /// When the channel has no valid name, too many subscriptions exist, or the client was closed.
+    /// If the channel name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Listener, Error> {
         let (drops, most) = match self.overflow {
             Overflow::Block => (false, Some(self.buffer)),
@@ -188,7 +194,7 @@ impl Broadcast {
         let listen = Listen { channel: self.topic.spec()?, most };
         let heard = Heard::new(self.buffer, drops);
         let channel = Arc::clone(self.topic.shared_name());
-        // Made before the answer: whoever stops waiting for it listens no more.
+        // The listener exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
         let listener = Listener { client: self.topic.client().clone(), channel, heard, batch: None };
         let heard = Arc::clone(&listener.heard);
         let order = |ticket| Order::Listen { listen, heard, ticket };
@@ -200,39 +206,41 @@ impl Broadcast {
     }
 }
 
-/// The messages of a channel, from the moment of [`Broadcast::subscribe`] on: a [`Stream`], or a loop around
-/// [`next`](Self::next). It ends when the client is closed; dropped, it leaves nothing behind.
+/// A [`Stream`] of the messages published to a channel. Created by [`Broadcast::subscribe`].
+///
+/// The stream ends when the client is closed. Dropping it unsubscribes and leaves nothing on the brokers.
 #[must_use = "dropped, it does not listen"]
 pub struct Listener {
     client: Client,
     channel: Arc<str>,
     heard: Arc<Heard>,
-    /// What is being handed out.
+    /// The batch that is being delivered.
     batch: Option<Batch>,
 }
 
 impl Listener {
-    /// The next message; `None` when the client was closed.
+    /// Waits for the next message. Returns `None` when the client is closed.
     pub async fn next(&mut self) -> Option<Published> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// How many messages it is behind: those that wait here, and those on brokers that are known to be unread. Before
-    /// Redis 7.0 brokers do not count them, and 1 stands for any number there.
+    /// Returns how many messages the listener is behind: those in its buffer, plus those known to be unread on the
+    /// brokers. Before Redis 7.0, brokers do not count unread messages, so any number of them counts as 1.
     #[must_use]
     pub fn lag(&self) -> u64 {
         self.heard.lag().saturating_add(self.batch.as_ref().map_or(0, |batch| u64::from(batch.left())))
     }
 
-    /// How many messages were dropped because it did not keep up ([`Overflow::DropOldest`]).
+    /// Returns how many messages [`Overflow::DropOldest`] has dropped.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.heard.dropped()
     }
 
-    /// How often messages were removed or lost by a broker before they had been read, or may have been. An event says each
-    /// time on which broker, where and how many ([`Client::events`]). Who keeps a copy of something by what it hears should
-    /// make it anew then.
+    /// Returns how many times the listener missed, or may have missed, messages that a broker trimmed or lost.
+    ///
+    /// If you maintain a cache from this channel, rebuild it when this number increases. [`Client::events`] reports the
+    /// broker, position and size of each gap.
     #[must_use]
     pub fn gaps(&self) -> u64 {
         self.heard.gaps()
@@ -251,7 +259,7 @@ impl Stream for Listener {
             let used = self.batch.take().map_or(0, |batch| batch.len());
             let (next, taken) = self.heard.poll_batch(cx, used);
             if let Some((listener, messages)) = taken {
-                // A driver that is gone reads nothing more.
+                // If the driver has stopped, it needs no more credit.
                 let _ = self.client.inbox().push(Order::Taken { listener, messages });
             }
             match ready!(next) {
@@ -264,7 +272,7 @@ impl Stream for Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        // A driver that is gone reads nothing more.
+        // If the driver has stopped, the subscription has already ended.
         let _ = self.client.inbox().push(Order::Unlisten(Arc::clone(&self.heard)));
     }
 }
@@ -275,9 +283,9 @@ impl fmt::Debug for Listener {
     }
 }
 
-/// A message that was published to a channel.
+/// A message received from a broadcast channel.
 ///
-/// It keeps the whole batch it came in in memory: see [`into_owned`](Self::into_owned).
+/// It shares its buffer with the other messages of the same read; see [`into_owned`](Self::into_owned).
 #[derive(Clone)]
 pub struct Published {
     of: Arc<output::Heard>,
@@ -286,8 +294,10 @@ pub struct Published {
 }
 
 impl Published {
-    /// The body. If another program stored the entry without a `payload` field, the body is a JSON object of all its fields,
-    /// such as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
+    /// Returns the body.
+    ///
+    /// If another program stored the entry without a `payload` field, the body is a JSON object of all its fields, such
+    /// as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         self.of.batch.body(self.index, Writer::Sender)
@@ -302,25 +312,25 @@ impl Published {
         body_text(self.body())
     }
 
-    /// The body as a buffer that can be kept. It keeps the whole batch in memory.
+    /// Returns the body as [`Bytes`] that can outlive the message. They keep the buffer of the whole read in memory.
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
         self.of.batch.body_bytes(self.index, Writer::Sender)
     }
 
-    /// The message id as it was published. Empty when the entry has none.
+    /// Returns the message id. Empty if the entry has no id.
     #[must_use]
     pub fn id(&self) -> &str {
         self.field(b"id").and_then(|id| core::str::from_utf8(id).ok()).unwrap_or_default()
     }
 
-    /// The message id, when it is the UUID that Flota gives.
+    /// Returns the message id as a UUID, or `None` if another program sent an id in a different format.
     #[must_use]
     pub fn message_id(&self) -> Option<MessageId> {
         MessageId::parse(self.id())
     }
 
-    /// The message key, if it was published with one.
+    /// Returns the message key, if it has one.
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
         self.field(b"key")
@@ -332,12 +342,12 @@ impl Published {
         self.key().and_then(|key| core::str::from_utf8(key).ok())
     }
 
-    /// Names and values of the headers, in the order they were published. Those whose name is not UTF-8 are left out.
+    /// Iterates over the headers' names and values in the order they were published. Skips names that are not UTF-8.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.of.batch.headers(self.index)
     }
 
-    /// The value of the first header of that name.
+    /// Returns the value of the first header with this name.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers().find(|(is, _)| *is == name).map(|(_, value)| value)
@@ -349,36 +359,36 @@ impl Published {
         self.header(name).and_then(|value| core::str::from_utf8(value).ok())
     }
 
-    /// The channel it was published to.
+    /// Returns the channel's name.
     #[must_use]
     pub fn channel(&self) -> &str {
         &self.channel
     }
 
-    /// The broker it lies on; [`Client::fleet`] knows its address.
+    /// Returns the broker that stores the message. [`Client::fleet`] has its address.
     #[must_use]
     pub fn broker(&self) -> BrokerId {
         self.of.broker
     }
 
-    /// The stream entry, unique only together with the broker.
+    /// Returns the Redis stream entry id. It is unique only within one broker.
     #[must_use]
     pub fn entry(&self) -> StreamId {
         self.of.batch.id(self.index)
     }
 
-    /// The names and values of the stream entry as its sender wrote them, in order.
+    /// Iterates over the stream entry's field names and values as the publisher wrote them.
     pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.of.batch.sent_fields(self.index, Writer::Sender).into_iter()
     }
 
-    /// The value of a field of the entry by its name on the wire, also of one that Flota does not know.
+    /// Returns the value of a stream entry field, including one that Flota does not use.
     #[must_use]
     pub fn field(&self, name: &[u8]) -> Option<&[u8]> {
         self.of.batch.field(self.index, name)
     }
 
-    /// The same message with a copy of its own of body, key and headers, so that the rest of its batch can be freed.
+    /// Copies the message into its own buffer, so that the buffer of the whole read can be freed.
     #[must_use]
     pub fn into_owned(self) -> Self {
         let batch = Arc::new(self.of.batch.single(self.index));

@@ -1,4 +1,4 @@
-//! Consumers of a topic: how a group is described, and the stream of its messages.
+//! Consumer groups: the builder, and the stream of jobs.
 
 use core::fmt;
 use core::future::poll_fn;
@@ -16,13 +16,35 @@ use crate::driver::message::Source;
 use crate::op::{Mode, Order, Retry, Start, Sub};
 use crate::sync::Arc;
 
-/// A member of a group to be: each message of the topic is handled by one member of every group.
+/// A builder for a consumer in a consumer group. Created by [`Topic::group`].
 ///
-/// Describe it, then consume by [`run`](Self::run), by [`run_on`](Self::run_on) for handlers that need several cores,
-/// by [`run_batch`](Self::run_batch), or by a loop of your own over [`subscribe`](Self::subscribe).
+/// Each group receives every message of the topic, and delivers it to one of its consumers. A message that fails, or
+/// whose consumer dies, is delivered again. After [`max_deliveries`](Self::max_deliveries) attempts it is
+/// dead-lettered.
 ///
-/// Whichever it is: a message that is not settled comes again, to this member or another; after
-/// [`max_deliveries`](Self::max_deliveries) it becomes a dead letter.
+/// ```
+/// # use flota_core::driver::{Client, Error, HandlerResult, Job};
+/// async fn bill(job: Job) -> HandlerResult {
+///     println!("attempt {}: {}", job.attempt(), job.text()?);
+///     Ok(())
+/// }
+///
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// client.topic("orders").group("billing").concurrency(16).max_deliveries(3).run(bill).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// | To consume with | call |
+/// | --- | --- |
+/// | an async handler | [`run`](Self::run) |
+/// | a handler for JSON values | `run_json` (feature `serde`) |
+/// | a CPU-bound handler on several cores | [`run_on`](Self::run_on) |
+/// | a handler for batches | [`run_batch`](Self::run_batch) |
+/// | your own loop | [`subscribe`](Self::subscribe) |
+///
+/// The `run` methods return a *runner*, a [`Run`](super::run::Run) future that calls the handler and settles each
+/// message.
 #[derive(Clone, Debug)]
 #[must_use = "it consumes nothing by itself"]
 pub struct Group {
@@ -64,105 +86,118 @@ impl Group {
         }
     }
 
-    /// Where a new group starts. One that exists goes on where it is. Default: with the oldest message.
+    /// Sets where a new group starts reading. An existing group keeps its position. Default: [`Start::Oldest`].
     pub fn start(mut self, start: Start) -> Self {
         self.start = start;
         self
     }
 
-    /// The most messages fetched or requested and not yet settled.
+    /// Sets the maximum number of messages that are fetched or requested but not yet settled.
     ///
-    /// By default it follows [`concurrency`](Self::concurrency): one message (or batch) per handler, plus as many as the
-    /// handlers finish in 10 ms. Slow workers thus leave the backlog to other members, and fast ones do not wait for reads.
-    /// The total stays within 256 (64 for a stream) or twice what the handlers take, whichever is more.
+    /// By default the limit adapts to [`concurrency`](Self::concurrency): one message (or batch) per handler, plus as
+    /// many as the handlers finish in 10 ms. Slow consumers thus leave the backlog to others, and fast ones do not wait
+    /// for reads. The default never exceeds 256 (64 for [`subscribe`](Self::subscribe)) or twice what the handlers
+    /// hold, whichever is more.
     pub fn in_flight(mut self, messages: u32) -> Self {
         self.capacity.in_flight = Some(messages);
         self
     }
 
-    /// Stops prefetching when the messages in flight have this size. Default 32 MiB. Handlers that were asked for, by
-    /// `concurrency` or by a runner's `in_flight`, get their messages regardless.
+    /// Stops prefetching when the messages in flight total this many bytes. Default: 32 MiB.
+    ///
+    /// Handlers that you requested explicitly, with `concurrency` or a runner's `in_flight`, get their messages
+    /// regardless.
     pub fn prefetch_bytes(mut self, bytes: u64) -> Self {
         self.capacity.bytes = Some(bytes);
         self
     }
 
-    /// The most handlers at once; at least 1. Default: `in_flight` if that is set, else 256; 1 for batches.
+    /// Sets how many handlers run at once, at least 1. Default: `in_flight` if set, otherwise 256; 1 for batches.
     ///
-    /// For a stream, the number of jobs that the loop is expected to hold at once. Default 1; it grows when the loop asks
-    /// for more.
+    /// For [`subscribe`](Self::subscribe), this is how many jobs your loop is expected to hold at once. The default is
+    /// 1, and it grows when the loop asks for more.
     pub fn concurrency(mut self, handlers: u32) -> Self {
         self.capacity.concurrency = Some(handlers);
         self
     }
 
-    /// What a consumer holds that has been silent this long is taken over: its messages, and with exclusive partitions
-    /// these. Default 30 s; with exclusive partitions 15 s, and from 3 s to 10 min. All members of a group should say the
-    /// same.
+    /// Sets how long a consumer may be unresponsive before others claim its messages and its exclusive partitions. Use
+    /// the same value in all consumers of a group.
+    ///
+    /// Default: 30 s. With exclusive partitions the default is 15 s, and the range is 3 s to 10 min.
     pub fn claim_after(mut self, silence: Duration) -> Self {
         self.claim_after = Some(silence);
         self
     }
 
-    /// How often to look for such consumers. Default 5 s.
+    /// Sets how often this consumer looks for messages to [claim](Self::claim_after). Default: 5 s.
     pub fn claim_period(mut self, period: Duration) -> Self {
         self.claim_period = Some(period);
         self
     }
 
-    /// How often a message is delivered, retries included, before it becomes a dead letter: the highest
-    /// [`attempt`](Job::attempt). Default 5. A process that was stopped for longer than its lease may see a message of an
-    /// exclusive partition once more.
+    /// Sets how many times a message is delivered, including the first attempt, before it is dead-lettered. Default: 5.
+    ///
+    /// This is the highest [`Job::attempt`]. A process that was suspended for longer than its lease may see a message
+    /// of an exclusive partition one extra time.
     pub fn max_deliveries(mut self, deliveries: u32) -> Self {
         self.max_deliveries = Some(deliveries);
         self
     }
 
-    /// How long a handler of a runner may take before it is dropped and its message retried. Default 25 s. A stream's
-    /// messages have no limit: its loop owns them.
+    /// Sets how long a handler may run before it is cancelled and its message is retried. Default: 25 s.
+    ///
+    /// Jobs from [`subscribe`](Self::subscribe) have no timeout, because your loop owns them.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.handler_timeout = Some(timeout);
         self
     }
 
-    /// The delay of the first retry, doubled with each delivery, and the longest. Each retry waits for something between
-    /// half of its delay and all of it. Default 1 s and 5 min.
+    /// Sets the retry backoff: `base` before the first retry, doubling with each attempt up to `cap`. Default: 1 s and
+    /// 5 min.
+    ///
+    /// Each retry waits a random time between half and all of its delay, so that messages that failed together spread
+    /// out.
     pub fn retry(mut self, base: Duration, cap: Duration) -> Self {
         self.retry = Some((base, cap));
         self
     }
 
-    /// Handles a message once that was sent or stored more than once, by its id: for so long after it was handled, a second
-    /// copy is acknowledged without a handler. Default: off. All members of a group should say the same.
+    /// Skips a message if this group has handled its id within `window`. Default: off. Use the same value in all
+    /// consumers of a group.
     ///
-    /// There are copies when the answer to a send was lost and the message was stored again, maybe on another broker, and
-    /// when a sender sends the same id twice (see [`Message::unique`](crate::topic::Message::unique)).
+    /// Duplicates occur when a send is repeated after a lost reply, possibly to another broker, or when a producer
+    /// sends an id twice (see [`Message::unique`](crate::topic::Message::unique)). A duplicate is acknowledged without
+    /// a call to the handler.
     ///
-    /// Two brokers are asked before a message is handed out, which costs a round trip, and told afterwards; each remembers
-    /// about 200 bytes a message for that time. A copy is handled although another one was if both were away, out of memory
-    /// or had lost their data at either time, or if a member that has just started did not know of them yet. No message is
-    /// lost for it: a copy that is in a consumer's hands keeps others waiting only as long as that consumer lives, and a dead
-    /// letter or a message that failed does not count as handled.
+    /// The consumer checks two brokers before it delivers a message, which costs a round trip, and updates them
+    /// afterwards. Each keeps about 200 bytes per message for `window`. A duplicate gets through if both brokers were
+    /// unavailable, out of memory or had lost their data at either time, or if a newly started consumer had not
+    /// discovered them yet.
+    ///
+    /// Deduplication never loses a message. A copy in flight delays the others only while its consumer is alive, and a
+    /// failed or dead-lettered message does not count as handled.
     pub fn dedupe(mut self, window: Duration) -> Self {
         self.dedupe = Some(window);
         self
     }
 
-    /// Each partition of each broker belongs to one member at a time. All members of a group must say the same.
+    /// Makes partitions exclusive: each partition of each broker is leased to one consumer at a time. All consumers of
+    /// a group must agree on this setting.
     ///
-    /// Members share the partitions in equal parts. When one joins, leaves or dies, partitions change hands within seconds:
-    /// the new owner first handles what the old one had not finished. [`Job::fence`](crate::driver::Job::fence) tells a database who
-    /// came later. Members that are more than the partitions have nothing to do.
+    /// Partitions are divided evenly, and consumers beyond the number of partitions stay idle. When a consumer joins,
+    /// leaves or dies, partitions move within seconds, and the new owner first handles the old owner's unfinished
+    /// messages. Use [`Job::fence`] to protect a database from a previous owner's late writes.
     pub fn partitioned(mut self) -> Self {
         self.mode = Mode::Partitioned;
         self
     }
 
-    /// Handles messages of one key, or of one partition, in the order in which they were stored, one after the other.
-    /// Default: no order. Anything else makes partitions [exclusive](Self::partitioned).
+    /// Handles the messages of each key, or of each partition, one at a time in the order in which they were stored.
+    /// Default: [`Order::None`]. Any other value makes partitions [exclusive](Self::partitioned).
     ///
-    /// Order holds among the messages of one broker; with a steady fleet all messages of a key lie on one. What a retry does
-    /// to it is chosen by [`on_retry`](Self::on_retry).
+    /// Order holds within one broker. While the fleet is stable, all messages of a key are stored on the same broker.
+    /// By default, later messages overtake one that is retried; see [`on_retry`](Self::on_retry).
     pub fn order(mut self, order: Order) -> Self {
         self.order = order;
         if order != Order::None {
@@ -171,29 +206,29 @@ impl Group {
         self
     }
 
-    /// Whether a message that is retried makes room for those behind it, which is the default, or blocks its key or
-    /// partition until it is done.
+    /// Sets whether later messages overtake a retried message ([`Retry::Requeue`], the default), or its key or
+    /// partition waits for it ([`Retry::Block`]).
     pub fn on_retry(mut self, what: Retry) -> Self {
         self.on_retry = what;
         self
     }
 
-    /// The most messages of one key that this member handles at once; at least 1. Default: no limit.
+    /// Limits how many messages of one key this consumer handles at once, at least 1. Default: no limit.
     pub fn per_key(mut self, messages: u32) -> Self {
         self.per_key = Some(messages);
         self
     }
 
-    /// How long running handlers may go on when a runner is stopped. Default 10 s.
+    /// Sets how long running handlers may continue after [`Stopper::stop`](super::run::Stopper::stop). Default: 10 s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Becomes a member of the group and hands out its messages, for a loop of your own.
+    /// Joins the group and returns a stream of jobs, which you settle yourself.
     ///
-    /// What computes for longer than a few milliseconds, in the loop or in a task that it spawns, needs a thread of its own:
-    /// [`run_on`](Self::run_on) says why.
+    /// Move computation that takes more than a few milliseconds to a dedicated thread, even from a spawned task;
+    /// [`run_on`](Self::run_on) explains why.
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error};
@@ -212,14 +247,14 @@ impl Group {
     ///
     /// # Errors
     ///
-    /// When the topic or group has no valid name, too many subscriptions exist, or the client was closed.
+    /// If the topic or group name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Subscription, Error> {
         let bounds = self.capacity.of_stream();
         let source = self.sub(bounds.in_flight)?.into();
         Ok(Subscription { jobs: Jobs::open(self.topic.client(), source, bounds, self.origin()).await? })
     }
 
-    /// The subscription for the engine.
+    /// Builds the engine's description of this subscription.
     pub(crate) fn sub(&self, in_flight: u32) -> Result<Sub, Error> {
         let mut sub = Sub::new(self.topic.spec()?, &self.name);
         sub.start = self.start;
@@ -262,7 +297,7 @@ impl Group {
     }
 }
 
-/// What a runner needs to know before it starts.
+/// The settings that a runner starts with.
 pub(super) struct Plan {
     pub(crate) client: crate::driver::Client,
     pub(crate) source: Result<Source, Error>,
@@ -271,27 +306,27 @@ pub(super) struct Plan {
     pub(crate) origin: Arc<Origin>,
 }
 
-/// The messages of a group as they come to this member: a [`Stream`], or a loop around [`next`](Self::next).
+/// A [`Stream`] of the jobs delivered to one consumer. Created by [`Group::subscribe`].
 ///
-/// Dropped, it leaves the group in the background: messages that were not taken from it are given back at once, for
-/// those that were there are five seconds to settle them. [`close`](Self::close) waits for that.
+/// Dropping it leaves the group in the background: prefetched messages are released immediately, and you have 5 s to
+/// settle the jobs that you hold. Use [`close`](Self::close) to wait for that.
 #[must_use = "dropped, it leaves the group"]
 pub struct Subscription {
     jobs: Jobs,
 }
 
 impl Subscription {
-    /// The next message; `None` when the client was closed.
+    /// Waits for the next job. Returns `None` when the client is closed.
     pub async fn next(&mut self) -> Option<Job> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Leaves the group: what was not taken is given back at once, what was taken can be settled for as long as `grace`.
-    /// Resolves when nothing is in hand any more and the brokers have heard it.
+    /// Leaves the group. Prefetched messages are released immediately, and you have `grace` to settle the jobs that you
+    /// hold. Resolves when no message is in flight and the settlements have been flushed to the brokers.
     ///
     /// # Errors
     ///
-    /// When the client was closed meanwhile: it has given back everything.
+    /// [`Stopped`] if the client was closed meanwhile, which releases all messages.
     pub async fn close(self, grace: Duration) -> Result<(), Stopped> {
         self.jobs.feed.stop(grace).await
     }

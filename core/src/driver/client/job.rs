@@ -1,4 +1,4 @@
-//! A message in the hands of the application, and what it says about it.
+//! A delivered message, and the methods that settle it.
 
 use alloc::format;
 use core::fmt;
@@ -23,20 +23,35 @@ use crate::sync::Arc;
 use crate::topic::lease::Fence;
 use crate::topic::{TRACEPARENT, TRACESTATE, Trace};
 
-/// What all messages of one subscription share.
+/// State shared by all jobs of one subscription.
 pub(crate) struct Origin {
     pub(crate) inbox: Arc<Mailbox>,
     pub(crate) topic: Arc<str>,
     pub(crate) group: Arc<str>,
 }
 
-/// A message to handle. Say what became of it by [`done`](Self::done), [`retry`](Self::retry) or
-/// [`reject`](Self::reject); the first verdict counts.
+/// A message delivered to a consumer.
 ///
-/// Dropped without a verdict it is delivered again, as after `retry("dropped without a verdict")`. Inside of a handler
-/// that [`Group::run`](crate::driver::Group::run) calls, the handler's result is the verdict, and dropping means nothing.
+/// In a handler of [`Group::run`](crate::driver::Group::run), the handler's result settles the job, and dropping the
+/// job has no effect.
 ///
-/// It keeps the whole batch it came in in memory: see [`into_owned`](Self::into_owned).
+/// In a loop over a [`Subscription`](crate::driver::Subscription), settle each job with [`done`](Self::done),
+/// [`retry`](Self::retry) or [`reject`](Self::reject). A job that is dropped unsettled is retried with the reason
+/// `dropped without a verdict`. Handlers may call these methods too; the first verdict wins.
+///
+/// ```
+/// # use flota_core::driver::Job;
+/// # fn ship(_: &str) -> std::io::Result<()> { Ok(()) }
+/// fn handle(job: Job) {
+///     match job.text().map(ship) {
+///         Ok(Ok(())) => job.done(),
+///         Ok(Err(error)) => job.retry(error.to_string()),
+///         Err(not_utf8) => job.reject(not_utf8.to_string()),
+///     };
+/// }
+/// ```
+///
+/// A job shares its buffer with the other messages of the same read; see [`into_owned`](Self::into_owned).
 #[must_use = "dropped without a verdict it is delivered again"]
 pub struct Job {
     delivery: Delivery,
@@ -46,25 +61,27 @@ pub struct Job {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OnDrop {
-    /// A loop over a subscription has lost it.
+    /// The application's own loop dropped the job without settling it.
     Retry,
-    /// Somebody else, or nobody any more, answers for it.
+    /// A runner settles the job, or it is already settled.
     Nothing,
 }
 
 impl Job {
-    /// For a loop of the application's own.
+    /// Creates a job that the application settles itself.
     pub(crate) fn new(delivery: Delivery, origin: &Arc<Origin>) -> Self {
         Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Retry }
     }
 
-    /// For a handler whose result is the verdict.
+    /// Creates a job that a runner settles from the handler's result.
     pub(super) fn supervised(delivery: Delivery, origin: &Arc<Origin>) -> Self {
         Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Nothing }
     }
 
-    /// The body. If another program stored the entry without a `payload` field, the body is a JSON object of all its fields,
-    /// such as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
+    /// Returns the body.
+    ///
+    /// If another program stored the entry without a `payload` field, the body is a JSON object of all its fields, such
+    /// as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         self.delivery.body()
@@ -79,37 +96,37 @@ impl Job {
         body_text(self.body())
     }
 
-    /// The body as a buffer that can be kept. It keeps the whole batch in memory.
+    /// Returns the body as [`Bytes`] that can outlive the job. They keep the buffer of the whole read in memory.
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
         self.delivery.batch.body_bytes(self.index(), self.delivery.writer())
     }
 
-    /// The message of a list, which has nothing but a value.
+    /// Returns the value of a list queue message, which is stored as one unnamed field.
     #[cfg(feature = "lists")]
     pub(crate) fn value(&self) -> Bytes {
         self.delivery.batch.field_slice(self.index(), b"").unwrap_or_default()
     }
 
-    /// The message id as it was sent, the same wherever the message travels. Empty when the entry has none.
+    /// Returns the message id, which stays the same across retries and brokers. Empty if the entry has no id.
     #[must_use]
     pub fn id(&self) -> &str {
         self.delivery.id()
     }
 
-    /// The message id, when it is the UUID that Flota gives.
+    /// Returns the message id as a UUID, or `None` if another program sent an id in a different format.
     #[must_use]
     pub fn message_id(&self) -> Option<MessageId> {
         MessageId::parse(self.id())
     }
 
-    /// The stream entry, unique only together with broker and partition.
+    /// Returns the Redis stream entry id. It is unique only within one partition of one broker.
     #[must_use]
     pub fn entry(&self) -> StreamId {
         self.delivery.entry()
     }
 
-    /// The message key, if it was sent with one.
+    /// Returns the message key, if it has one.
     #[must_use]
     pub fn key(&self) -> Option<&[u8]> {
         self.delivery.key()
@@ -121,24 +138,24 @@ impl Job {
         self.key().and_then(|key| core::str::from_utf8(key).ok())
     }
 
-    /// Names and values of the headers, in the order they were sent. Those whose name is not UTF-8 are left out.
+    /// Iterates over the headers' names and values in the order they were sent. Skips names that are not UTF-8.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.delivery.headers()
     }
 
-    /// The value of the first header of that name.
+    /// Returns the value of the first header with this name.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers().find(|(is, _)| *is == name).map(|(_, value)| value)
     }
 
-    /// The value of the first header of that name, if it is a text.
+    /// Returns the value of the first header with this name, or `None` if there is none or it is not UTF-8.
     #[must_use]
     pub fn header_str(&self, name: &str) -> Option<&str> {
         self.header(name).and_then(|value| core::str::from_utf8(value).ok())
     }
 
-    /// The trace it belongs to, if its sender said one. What the handler sends goes on in it:
+    /// Returns the W3C trace context, if the producer set one. Attach it to outgoing messages to continue the trace:
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};
@@ -159,75 +176,78 @@ impl Job {
         Trace::from_headers(self.header(TRACEPARENT)?, self.header(TRACESTATE))
     }
 
-    /// The topic it was sent to.
+    /// Returns the topic's name.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.origin.topic
     }
 
-    /// The group it was delivered to.
+    /// Returns the consumer group's name.
     #[must_use]
     pub fn group(&self) -> &str {
         &self.origin.group
     }
 
-    /// The broker it lies on; [`Client::fleet`](crate::driver::Client::fleet) knows its address.
+    /// Returns the broker that stores the message. [`Client::fleet`](crate::driver::Client::fleet) has its address.
     #[must_use]
     pub fn broker(&self) -> BrokerId {
         self.delivery.broker
     }
 
-    /// The number of its partition.
+    /// Returns the partition number.
     #[must_use]
     pub fn partition(&self) -> u32 {
         self.delivery.partition
     }
 
-    /// Who has the partition, where partitions are exclusive: a token that is larger with each new owner.
+    /// Returns the fencing token if the group has [exclusive partitions](crate::driver::Group::partitioned). The token
+    /// increases with each new owner of the partition.
     ///
-    /// A lease proves that an earlier owner may not settle any more, not that its handler has stopped: it may have been
-    /// suspended in the middle, and go on. Write the token along with what the handler writes, and refuse to overwrite what
-    /// has a larger one. Tokens compare within one scope and partition.
+    /// A lease stops a previous owner from settling messages, but its handler may still be running, for example after
+    /// the process was suspended. Store the token with the handler's writes, and refuse to overwrite data that has a
+    /// larger token. Tokens are comparable only within one scope and partition.
     #[must_use]
     pub fn fence(&self) -> Option<&Fence> {
         self.delivery.fence.as_ref()
     }
 
-    /// Whether its entry lies in the group's retry stream of its partition: entry ids of the two may be equal.
+    /// Returns whether the entry comes from the group's retry stream, whose entry ids may equal those of the partition.
     #[must_use]
     pub fn is_retry(&self) -> bool {
         self.delivery.retry
     }
 
-    /// Which attempt this is, from 1: earlier ones ended in a retry, or with their consumer.
+    /// Returns the attempt number, starting at 1. It increases after a retry and after a consumer dies with the
+    /// message.
     #[must_use]
     pub fn attempt(&self) -> u32 {
         self.delivery.attempt
     }
 
-    /// How often the entry has been delivered to this group, this time included. A retry makes a new entry.
+    /// Returns how many times this stream entry has been delivered to the group, including this time. A retry creates a
+    /// new entry, so use [`attempt`](Self::attempt) for the total.
     #[must_use]
     pub fn deliveries(&self) -> u32 {
         self.delivery.deliveries
     }
 
-    /// The names and values of the stream entry as its sender wrote them, in order. They are the same on every attempt: the
-    /// fields that Flota adds to a retry are omitted.
+    /// Iterates over the stream entry's field names and values as the producer wrote them. They are the same on every
+    /// attempt: the fields that Flota adds to a retry are omitted.
     pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.delivery.fields()
     }
 
-    /// The value of a field of the entry by its name on the wire, also of one that Flota does not know.
+    /// Returns the value of a stream entry field, including one that Flota does not use.
     #[must_use]
     pub fn field(&self, name: &[u8]) -> Option<&[u8]> {
         self.delivery.field(name)
     }
 
-    /// The same message with a copy of its own of body, key and headers.
+    /// Copies the message into its own buffer.
     ///
-    /// Messages of one read share one buffer, which lives as long as any of them. Who holds on to a few of many, or
-    /// holds one for long, frees the rest with this. It is not done unasked: to copy a message that is settled within
-    /// the millisecond costs more than to share it.
+    /// All messages of one read share a buffer, which is freed when the last of them is dropped. Call this before you
+    /// keep a job for a long time, so that the rest can be freed. It is not automatic, because for a quickly settled
+    /// job sharing is cheaper than copying.
     pub fn into_owned(mut self) -> Self {
         let single = self.delivery.batch.single(self.index());
         self.delivery.batch = Arc::new(single);
@@ -235,31 +255,31 @@ impl Job {
         self
     }
 
-    /// Handled: it is acknowledged and does not come again.
+    /// Acknowledges the message, so that it is not delivered again.
     ///
-    /// Takes effect at once. The receipt can be awaited to learn what the broker made of it, or dropped.
+    /// The acknowledgement is queued immediately. Await the receipt for the broker's confirmation, or drop it.
     pub fn done(self) -> Receipt {
         self.settle(Verdict::Done)
     }
 
-    /// Not handled: it is delivered again after the group's backoff, or, past the delivery limit, becomes a dead
-    /// letter with this reason.
+    /// Retries the message after the group's [backoff](crate::driver::Group::retry). If it has reached the [delivery
+    /// limit](crate::driver::Group::max_deliveries), it is dead-lettered with `reason`.
     pub fn retry(self, reason: impl AsRef<str>) -> Receipt {
         self.settle(Verdict::Retry { reason: reason.as_ref().into(), after: None })
     }
 
-    /// The same with a delay of your own instead of the backoff.
+    /// Like [`retry`](Self::retry), but waits for `after` instead of the backoff.
     pub fn retry_after(self, reason: impl AsRef<str>, after: Duration) -> Receipt {
         self.settle(Verdict::Retry { reason: reason.as_ref().into(), after: Some(after) })
     }
 
-    /// Never to be handled: it becomes a dead letter with this reason at once.
+    /// Dead-letters the message immediately, with the reason `why`.
     pub fn reject(self, why: impl AsRef<str>) -> Receipt {
         self.settle(Verdict::Reject { reason: why.as_ref().into() })
     }
 
-    /// Given back untouched: another consumer may have it at once, and this delivery does not count. Where order matters it
-    /// keeps its place, and comes again soon.
+    /// Returns the message unprocessed, without counting an attempt. Another consumer can receive it immediately. In an
+    /// ordered group, it keeps its position and is delivered again shortly.
     pub fn release(self) -> Receipt {
         self.settle(Verdict::Release { started: false })
     }
@@ -285,7 +305,7 @@ impl Drop for Job {
         if mem::replace(&mut self.on_drop, OnDrop::Nothing) == OnDrop::Retry {
             let verdict = retry("dropped without a verdict");
             let settle = Message::Settle { delivery: self.delivery.delivery, verdict, ticket: None };
-            // A driver that is gone holds no messages: they are delivered to others.
+            // If the driver has stopped, other consumers get the message anyway.
             let _ = self.origin.inbox.push(settle);
         }
     }
@@ -305,11 +325,12 @@ impl fmt::Debug for Job {
     }
 }
 
-/// What the broker makes of a verdict, when it has answered. The verdict has left already: dropping this cancels
-/// nothing, and most applications do.
+/// A future for the broker's confirmation of an acknowledgement, retry, rejection or release.
 ///
-/// Awaiting it takes at most `Timing::response` (default 5 s); then the result [is unconfirmed](Settled::is_unconfirmed).
-/// Later receipts of the same broker resolve that way at once, until the broker answers.
+/// Awaiting it is optional: the verdict is already queued, and dropping the receipt cancels nothing.
+///
+/// It resolves within `Timing::response` (default 5 s), if necessary as [unconfirmed](Settled::is_unconfirmed). After
+/// such a timeout, further receipts for that broker resolve as unconfirmed immediately, until the broker replies.
 pub struct Receipt(inbox::Receipt<Message, Completion>);
 
 impl Future for Receipt {

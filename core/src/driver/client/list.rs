@@ -1,4 +1,4 @@
-//! List queues as an application holds them: what services with `@imqueue/core` take and send. With the feature `lists`.
+//! List queues that interoperate with `@imqueue/core` (feature `lists`).
 
 pub(crate) mod envelope;
 mod mail;
@@ -33,10 +33,10 @@ use crate::send::Policy;
 use crate::sync::{Arc, Mutex};
 use crate::topic::When;
 
-/// What all list queues of a client share.
+/// State shared by all list queue handles of a client.
 #[derive(Debug)]
 pub(crate) struct Sender {
-    /// Who writes, as long as nobody says otherwise.
+    /// The default `from` field of pushed messages.
     service: Arc<str>,
     ids: Mutex<Rng>,
 }
@@ -47,7 +47,7 @@ impl Sender {
         Self { service, ids: Mutex::new(Rng::new(seed, Purpose::ListIds)) }
     }
 
-    /// A random UUID, as the other clients draw them.
+    /// Generates a random UUID, as `@imqueue/core` does.
     fn id(&self) -> MessageId {
         let mut random = [0; 16];
         self.ids.lock().fill(&mut random);
@@ -55,27 +55,30 @@ impl Sender {
     }
 }
 
-/// A list queue over the whole fleet, the one that services with `@imqueue/core` have under this name. Made by
-/// [`Client::list`]; cheap to clone.
+/// A work queue on Redis lists, compatible with the Node.js library `@imqueue/core`. Created by [`Client::list`], and
+/// cheap to clone.
 ///
 /// ```
-/// # use flota_core::driver::{Client, Error, Mail};
+/// # use flota_core::driver::{Client, Error, HandlerResult, Mail};
 /// # #[derive(serde::Serialize, serde::Deserialize)]
-/// # struct Letter { to: String }
-/// # async fn deliver(_: Letter) -> Result<(), std::io::Error> { Ok(()) }
+/// # struct Email { to: String }
+/// # async fn deliver(_: Email) -> Result<(), std::io::Error> { Ok(()) }
+/// async fn handle(mail: Mail) -> HandlerResult {
+///     deliver(mail.json()?).await?;
+///     Ok(())
+/// }
+///
 /// # async fn example(client: Client) -> Result<(), Error> {
-/// let letters = client.list("letters");
-/// letters.push(&Letter { to: "Ada".into() }).await?;
-/// letters.run(|mail: Mail| async move {
-///     deliver(mail.json()?).await?; // a retry
-///     Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
-/// }).await?;
+/// let emails = client.list("emails");
+/// emails.push(&Email { to: "ada@example.com".into() }).await?;
+/// emails.run(handle).await?;
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// Each message is handled by one consumer, at least once: while it is in hand it stays on its broker. Messages of one
-/// sender come in order only as long as one broker has them all.
+/// Each message is delivered to one consumer, at least once. It stays on its broker while it is in flight, so a
+/// consumer that dies loses nothing. One producer's messages arrive in order only if they are all stored on the same
+/// broker.
 #[derive(Clone, Debug)]
 #[must_use = "it does nothing by itself"]
 pub struct List {
@@ -95,7 +98,7 @@ pub struct List {
 }
 
 impl Client {
-    /// The list queue of this name. A name that cannot be one is said when the queue is used.
+    /// Returns a handle to the list queue `name`. With an invalid name, operations fail with [`Error::ListName`].
     pub fn list(&self, name: &str) -> List {
         List {
             client: self.clone(),
@@ -116,13 +119,14 @@ impl Client {
 }
 
 impl List {
-    /// What the other clients have as `prefix`. Default `imq`.
+    /// Sets the key prefix, like the `prefix` option of `@imqueue/core`. Default: `imq`.
     pub fn prefix(mut self, prefix: &str) -> Self {
         self.spec = ListSpec::new(prefix, &self.name);
         self
     }
 
-    /// The queue that consumers are to answer to. Default: the name of this service.
+    /// Sets the `from` field of pushed messages: the queue that consumers should reply to. Default: the configured
+    /// service name, or `flota`.
     pub fn from(mut self, queue: &str) -> Self {
         self.from = queue.into();
         self
@@ -135,92 +139,102 @@ impl List {
         self
     }
 
-    /// Compresses what is pushed, as the other clients do with `useGzip`: both sides must say so, because they do not see by
-    /// a message whether it is compressed. Flota does.
+    /// Compresses pushed messages, like the `useGzip` option of `@imqueue/core`.
+    ///
+    /// An `@imqueue/core` consumer must use the same setting as the producer. Flota's consumers detect compression.
     pub fn gzip(mut self) -> Self {
         self.gzip = true;
         self
     }
 
-    /// Takes messages out of their queue when they are read, as the other clients do without `safeDelivery`. It saves the
-    /// broker half of its work, and whoever dies takes with it what it had in hand and what was on its way.
+    /// Removes messages from the broker when they are read, like `@imqueue/core` without `safeDelivery`.
+    ///
+    /// This halves the broker's work, but a consumer that dies loses its in-flight messages and those being sent to it.
     pub fn at_most_once(mut self) -> Self {
         self.safe = false;
         self
     }
 
-    /// What a push does when it may or may not have been stored. Default: it is stored again.
+    /// Sets what happens if the connection is lost before the broker confirms a push. Default: [`Policy::AtLeastOnce`],
+    /// which pushes the message again.
     pub fn policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
         self
     }
 
-    /// How long a push may wait for a broker. Default `Timing::send_init`.
+    /// Sets how long a push waits for a ready broker. Default: `timing.send_init` in the configuration, normally 30 s.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
     }
 
-    /// The most messages fetched and not yet settled. By default it follows `concurrency`, as
-    /// [`Group::in_flight`](crate::driver::Group::in_flight) does.
+    /// Sets the maximum number of messages that are fetched but not yet settled. By default the limit adapts to
+    /// `concurrency`, like [`Group::in_flight`](crate::driver::Group::in_flight).
     pub fn in_flight(mut self, messages: u32) -> Self {
         self.capacity.in_flight = Some(messages);
         self
     }
 
-    /// Stops prefetching when the messages in flight have this size. Default 32 MiB. Handlers that were asked for, by
-    /// `concurrency` or by a runner's `in_flight`, get their messages regardless.
+    /// Stops prefetching when the messages in flight total this many bytes. Default: 32 MiB.
+    ///
+    /// Handlers that you requested explicitly, with `concurrency` or a runner's `in_flight`, get their messages
+    /// regardless.
     pub fn prefetch_bytes(mut self, bytes: u64) -> Self {
         self.capacity.bytes = Some(bytes);
         self
     }
 
-    /// The most handlers at once, with the defaults of [`Group::concurrency`](crate::driver::Group::concurrency).
+    /// Sets how many handlers run at once. The defaults are those of
+    /// [`Group::concurrency`](crate::driver::Group::concurrency).
     pub fn concurrency(mut self, handlers: u32) -> Self {
         self.capacity.concurrency = Some(handlers);
         self
     }
 
-    /// How long a handler of the runner may take before it is dropped and its message retried. Default 25 s.
+    /// Sets how long a handler may run before it is cancelled and its message is retried. Default: 25 s.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.handler_timeout = Some(timeout);
         self
     }
 
-    /// When a message comes again whose handler failed. Default 1 s.
+    /// Sets the delay before a failed message is delivered again. There is no limit on retries. Default: 1 s.
     pub fn retry_after(mut self, delay: Duration) -> Self {
         self.retry_after = Some(delay);
         self
     }
 
-    /// How long running handlers may go on when the runner is stopped. Default 10 s.
+    /// Sets how long running handlers may continue after [`Stopper::stop`](crate::driver::Stopper::stop). Default: 10
+    /// s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Stores a message on one broker. The other clients expect an object.
+    /// Pushes `message` as JSON, and waits until a broker has stored it. `@imqueue/core` consumers expect a JSON
+    /// object.
     ///
     /// # Errors
     ///
-    /// Why it is not known to be stored; [`Error::Encode`] if the value has no JSON.
+    /// [`Error::Encode`] if `message` cannot be serialized, [`Error::ListName`] if the queue name is invalid; otherwise
+    /// as for [`Topic::send`](crate::driver::Topic::send).
     pub async fn push<T: Serialize + ?Sized>(&self, message: &T) -> Result<Stored, Error> {
         self.push_when(message, When::Now).await
     }
 
-    /// Stores a message that is to come after a while, or at a time of its broker's clock.
+    /// Pushes a message for delivery after a delay, or at a time on the broker's clock.
     ///
-    /// As long as somebody consumes the queue it is late by a second at most, and only if it was to wait for less than that.
+    /// While the queue has a consumer, the message arrives on time. If the delay is under 1 s, it may be up to 1 s
+    /// late.
     ///
     /// # Errors
     ///
-    /// As [`push`](Self::push).
+    /// As for [`push`](Self::push).
     pub async fn push_when<T: Serialize + ?Sized>(&self, message: &T, when: When) -> Result<Stored, Error> {
         stored(self.client.submit(self.op(message, when)?).await.ok())
     }
 
-    /// Stores many messages, in order, and says of each, in order, what came of it (see
-    /// [`Topic::send_all`](crate::driver::Topic::send_all)).
+    /// Pushes the messages in order, and returns their results in the same order; see
+    /// [`Topic::send_all`](crate::driver::Topic::send_all).
     pub async fn push_all<I>(&self, messages: I, when: When) -> Vec<Result<Stored, Error>>
     where
         I: IntoIterator,
@@ -237,19 +251,21 @@ impl List {
         Ok(Push { list, id, body, when, policy: self.policy, wait: self.wait }.into())
     }
 
-    /// Takes messages for a loop of your own.
+    /// Returns a stream of messages, which you settle yourself.
     ///
     /// # Errors
     ///
-    /// When the queue has no valid name, too many subscriptions exist, or the client was closed.
+    /// If the queue name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Mails, Error> {
         let bounds = self.capacity.of_stream();
         let source = self.sub(bounds.in_flight)?.into();
         Ok(Mails { jobs: Jobs::open(&self.client, source, bounds, self.origin()).await? })
     }
 
-    /// Handles every message with `handler`, as many at a time as [`concurrency`](Self::concurrency) says. Its result is the
-    /// verdict, as with [`Group::run`](crate::driver::Group::run); what is rejected is put aside.
+    /// Returns a runner that calls `handler` for each message, up to [`concurrency`](Self::concurrency) at once.
+    ///
+    /// The handler's result settles the message, as in [`Group::run`](crate::driver::Group::run). A rejected message
+    /// moves to the [`rejected`](Self::rejected) list.
     pub fn run<H, F>(&self, mut handler: H) -> Run<Each<impl FnMut(Job) -> F + use<H, F>>, F>
     where
         H: FnMut(Mail) -> F,
@@ -266,32 +282,33 @@ impl List {
         Run::new(plan, Each(move |job: Job| handler(Mail::new(job))))
     }
 
-    /// How many messages lie in it, on all brokers that are ready; those in hand and those that wait for their time are not
-    /// counted.
+    /// Returns the number of queued messages on all ready brokers. In-flight and delayed messages are not counted.
     ///
     /// # Errors
     ///
-    /// When [no broker is available](crate::driver::Admin#unavailable-brokers), or a broker refuses the command.
+    /// If [no broker is available](crate::driver::Admin#unavailable-brokers), or a broker refuses the command.
     pub async fn length(&self) -> Result<u64, Error> {
         let list = self.spec()?;
         self.client.admin().queue_length(&list).await
     }
 
-    /// Removes what lies in it and what waits for its time, on all brokers that are ready. What is in hand stays.
+    /// Deletes the queued and delayed messages on all ready brokers. In-flight messages are kept.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSuchBroker`] if a broker was unavailable, after clearing the others, and as [`length`](Self::length).
+    /// [`Error::NoSuchBroker`] if a broker was unavailable, after clearing the others; otherwise as for
+    /// [`length`](Self::length).
     pub async fn clear(&self) -> Result<(), Error> {
         let list = self.spec()?;
         self.client.admin().clear_queue(&list).await
     }
 
-    /// The key of the list where each broker has messages that were rejected: whoever wants to see them asks for it.
+    /// Returns the key of the Redis list that holds rejected messages on each broker. Only Flota uses this list,
+    /// because `@imqueue/core` has no dead letters.
     ///
     /// # Errors
     ///
-    /// When the queue has no valid name.
+    /// [`Error::ListName`] if the queue name is invalid.
     pub fn rejected(&self) -> Result<Key, Error> {
         Ok(self.spec()?.rejected())
     }
@@ -314,7 +331,7 @@ impl List {
     }
 }
 
-/// This process, as the other clients write it into names. They take it apart at colons.
+/// Identifies this process in the format of `@imqueue/core`, which splits names at colons.
 fn owner() -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok().or_else(|| std::env::var("HOSTNAME").ok());
     let plain = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
@@ -322,27 +339,27 @@ fn owner() -> String {
     format!("pid:{}:host:{host}", std::process::id())
 }
 
-/// The messages of a list queue as they come: a [`Stream`], or a loop around [`next`](Self::next).
+/// A [`Stream`] of the messages of a list queue. Created by [`List::subscribe`].
 ///
-/// Dropped, it gives back what was not taken from it, and for the rest there are five seconds to settle it.
-/// [`close`](Self::close) waits for that.
+/// Dropping it releases prefetched messages immediately, and you have 5 s to settle those that you hold. Use
+/// [`close`](Self::close) to wait for that.
 #[must_use = "dropped, it takes nothing any more"]
 pub struct Mails {
     jobs: Jobs,
 }
 
 impl Mails {
-    /// The next message; `None` when the client was closed.
+    /// Waits for the next message. Returns `None` when the client is closed.
     pub async fn next(&mut self) -> Option<Mail> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Ends: what was not taken is given back at once, what was taken can be settled for as long as `grace`. Resolves when
-    /// nothing is in hand any more and the brokers have heard it.
+    /// Stops consuming. Prefetched messages are released immediately, and you have `grace` to settle those that you
+    /// hold. Resolves when no message is in flight and the settlements have been flushed to the brokers.
     ///
     /// # Errors
     ///
-    /// When the client was closed meanwhile: it has given back everything.
+    /// [`Stopped`] if the client was closed meanwhile, which releases all messages.
     pub async fn close(self, grace: Duration) -> Result<(), Stopped> {
         self.jobs.feed.stop(grace).await
     }

@@ -1,4 +1,4 @@
-//! The client: what an application holds of a running driver.
+//! The client and its handles for topics, channels, services and list queues.
 
 pub(super) mod broadcast;
 pub(super) mod group;
@@ -44,14 +44,31 @@ use crate::sync::Arc;
 use crate::time::Mono;
 use crate::topic::BadName;
 
-/// How long a driver goes on for what is under way when nobody has closed it: when its last handle is gone.
+/// The grace period when the application drops a client or subscription without closing it.
 pub(super) const BACKGROUND_GRACE: Duration = Duration::from_secs(5);
 
-/// A fleet of brokers, as an application holds it. Clones are the same client.
+/// A connection to a fleet of brokers. Create one per process with a runtime crate's `connect_with`, and clone it
+/// freely: clones share the same connections.
 ///
-/// When the last clone is dropped, topics and subscriptions included, the driver finishes in the background what is
-/// under way: it waits five seconds for it at most, and three more until brokers know what became of it.
-/// [`close`](Self::close) waits for that and says what was left.
+/// The client is the entry point to [topics](Self::topic), [broadcast channels](Self::broadcast),
+/// [services](Self::service) and [administration](Self::admin). A background task, the *driver*, does all I/O and
+/// reconnects automatically.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use flota_core::driver::{Client, Error};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// client.topic("orders").send("4 apples").await?;
+///
+/// let report = client.close(Duration::from_secs(10)).await?;
+/// assert_eq!(report.failed, 0);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Call [`close`](Self::close) before the process exits. If you drop the last clone instead, including those in topics
+/// and subscriptions, the driver shuts down in the background. It gives unfinished work up to 5 s, and then the brokers
+/// up to 3 s to confirm the results.
 #[derive(Clone)]
 pub struct Client {
     handle: Handle<Message, Completion>,
@@ -78,45 +95,55 @@ impl Client {
         }
     }
 
-    /// Waits until a broker can be used, for as long as it takes.
+    /// Waits until at least one broker is ready. There is no timeout.
+    ///
+    /// This is optional, because sends and consumers wait for a broker themselves.
     ///
     /// # Errors
     ///
-    /// When the driver stops before that.
+    /// [`Stopped`] if the client is closed first.
     pub async fn ready(&self) -> Result<(), Stopped> {
         self.until(|fleet| fleet.iter().any(|broker| broker.ready)).await
     }
 
-    /// Waits until the fleet is as wanted; `wanted` is asked now and after every change.
+    /// Waits until `wanted` returns `true` for the fleet. It is called immediately and after every change.
+    ///
+    /// ```
+    /// # use flota_core::driver::{Client, Stopped};
+    /// # async fn example(client: Client) -> Result<(), Stopped> {
+    /// client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() >= 3).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     ///
-    /// When the driver stops before that.
+    /// [`Stopped`] if the client is closed first.
     pub async fn until(&self, wanted: impl Fn(&[BrokerInfo]) -> bool) -> Result<(), Stopped> {
         let mut watch = self.fleet.watch();
         if poll_fn(|cx| watch.poll_until(cx, &wanted)).await { Ok(()) } else { Err(Stopped) }
     }
 
-    /// The members of the fleet as they were at its last change.
+    /// Returns a snapshot of the brokers, taken when the fleet last changed.
     #[must_use]
     pub fn fleet(&self) -> Arc<Vec<BrokerInfo>> {
         self.fleet.brokers()
     }
 
-    /// Changes of the fleet and warnings, from now on.
+    /// Returns a stream of future fleet changes and warnings.
     #[must_use]
     pub fn events(&self) -> FleetEvents {
         let events = Events::new();
-        // A driver that is gone drops the watcher, which ends them.
+        // If the driver has stopped, the watcher is dropped, which ends the stream.
         let _ = self.handle.push(Message::Watch(Watcher::new(&events)));
         FleetEvents(events)
     }
 
-    /// The fleet and the engine's counters as they are at this moment.
+    /// Returns the current brokers and the client's [counters](Stats).
     ///
     /// # Errors
     ///
-    /// When the driver has stopped.
+    /// [`Stopped`] if the client is closed.
     pub async fn inspect(&self) -> Result<Inspection, Stopped> {
         match self.handle.push_with_ticket(Message::Inspect).await {
             Ok(Completion::Inspected(inspection)) => Ok(*inspection),
@@ -124,28 +151,27 @@ impl Client {
         }
     }
 
-    /// Stores a message, when a broker is there to take it. Submitted in the first poll, or when the backlog has room;
-    /// dropped after that, the message takes its course.
+    /// Sends a prepared [`Send`] request. Applications normally use [`Topic::send`](super::Topic::send), which behaves
+    /// the same.
     ///
     /// # Errors
     ///
-    /// Why it is not known to be stored.
+    /// As for [`Topic::send`](super::Topic::send).
     pub async fn send(&self, send: Send) -> Result<Stored, Error> {
         stored(self.submit(Op::Send(send)).await.ok())
     }
 
-    /// Runs a command on one broker: for administration. It is never repeated, and it must not block: it shares a
-    /// connection with everything else that is said to that broker. A refusal of the server is an error here.
+    /// Runs a Redis command on one broker, for administration. The command is never retried.
     ///
-    /// For the same reason it must have exactly one answer and leave the connection as it is: `SUBSCRIBE`, `MONITOR`,
-    /// `CLIENT REPLY`, `MULTI`, `SELECT` and their like are refused ([`Reject::NotOneAnswer`](crate::op::Reject)), and so is
-    /// a command without words.
+    /// The command shares a connection with the client's other traffic, so it must not block, must have exactly one
+    /// reply, and must not change the connection's state. `SUBSCRIBE`, `MONITOR`, `CLIENT REPLY`, `MULTI`, `SELECT`,
+    /// similar commands and the empty command are refused with [`Reject::NotOneAnswer`](crate::op::Reject).
     ///
     /// In a namespace, pass keys without the prefix: see [`Call`].
     ///
     /// # Errors
     ///
-    /// Whatever kept the command from being answered.
+    /// If the broker is unavailable, the connection is lost, or the broker replies with an error.
     pub async fn command(&self, broker: BrokerId, command: Command) -> Result<Reply, Error> {
         let answer = self.submit(Call { broker, command }.into()).await;
         match answer.map_or(Err(Error::Stopped), Completion::into_outcome)? {
@@ -154,12 +180,12 @@ impl Client {
         }
     }
 
-    /// The number of settlements that were still unconfirmed when their subscription ended, since the client started.
-    /// Those messages may be delivered again. Releases are not counted.
+    /// Returns how many acknowledgements, retries and rejections were still unconfirmed when their subscription ended,
+    /// since the client started. Those messages may be delivered again. Releases are not counted.
     ///
     /// # Errors
     ///
-    /// When the driver has stopped.
+    /// [`Stopped`] if the client is closed.
     pub async fn unconfirmed(&self) -> Result<u64, Stopped> {
         match self.handle.push_with_ticket(Message::Unconfirmed).await {
             Ok(Completion::Unconfirmed(count)) => Ok(count),
@@ -167,15 +193,19 @@ impl Client {
         }
     }
 
-    /// Closes the client. Consumers stop fetching and release prefetched messages; running handlers have `grace` to finish.
+    /// Closes the client and all its clones, and reports unfinished work.
     ///
-    /// Until the last message is settled, handlers can still send, push, publish and call. Services stop after the handlers
-    /// of topics and lists, which may call them. Then new operations are refused, and those under way have the rest of
-    /// `grace` plus 3 s.
+    /// 1. Consumers stop fetching and release prefetched messages. Running handlers have `grace` to finish, and can
+    ///    still send, push, publish and call.
+    /// 2. Services stop after the handlers of topics and lists, which may call them.
+    /// 3. New operations are refused. Those in progress have the rest of `grace` plus 3 s.
+    ///
+    /// Keep polling each [`Run`](super::Run) meanwhile, because its handlers run inside it. It then resolves with
+    /// [`Error::Stopped`]; use its [`Stopper`](super::Stopper) first to get `Ok`.
     ///
     /// # Errors
     ///
-    /// When the driver had stopped already.
+    /// [`Stopped`] if the client was already closed.
     pub async fn close(self, grace: Duration) -> Result<CloseReport, Stopped> {
         match self.handle.push_with_ticket(|ticket| Message::Close { grace, ticket }).await {
             Ok(Completion::Closed(report)) => Ok(report),
@@ -183,7 +213,7 @@ impl Client {
         }
     }
 
-    // For the other handles.
+    // Used by the other handles.
 
     pub(crate) fn inbox(&self) -> &Arc<Mailbox> {
         &self.handle
@@ -202,12 +232,13 @@ impl Client {
         &self.fleet
     }
 
-    /// Submits in its first poll, or when the backlog has room. Dropped after that, the operation takes its course.
+    /// Submits `op` on the first poll, or once the backlog has room. Dropping the future after that does not cancel
+    /// `op`.
     pub(crate) fn submit(&self, op: Op) -> Submit<'_, Message, Completion, impl FnOnce(Ticket) -> Message + use<>> {
         self.handle.submit(op.weight(), move |ticket| Message::Submit { op, ticket })
     }
 
-    /// Subscribes; what arrives lies in the feed.
+    /// Subscribes and returns the feed that receives the deliveries.
     pub(crate) async fn feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> Result<Feed, Error> {
         let (feed, answer) = self.open_feed(sub, prefetch);
         match answer.await {
@@ -217,9 +248,9 @@ impl Client {
         }
     }
 
-    /// The same without the wait: the answer tells whether there will be deliveries.
+    /// Starts a subscription without waiting. The receipt tells whether the driver accepted it.
     pub(crate) fn open_feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> (Feed, Receipt<Message, Completion>) {
-        // Made before the answer: whoever stops waiting for it has unsubscribed.
+        // The feed exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
         let feed = Feed { queue: Queue::new(), client: self.clone(), stopped: false };
         let queue = Arc::clone(&feed.queue);
         let sub = Box::new(sub.into());
@@ -234,7 +265,7 @@ impl fmt::Debug for Client {
     }
 }
 
-/// A subscription's end of its queue. Dropped, it unsubscribes and releases what is left.
+/// The receiving end of a subscription's queue. Dropping it unsubscribes and releases the queued messages.
 #[derive(Debug)]
 pub(crate) struct Feed {
     queue: Arc<Queue>,
@@ -247,8 +278,8 @@ impl Feed {
         &self.queue
     }
 
-    /// Gives back what nobody has taken from the queue, waits at most `grace` for the verdicts on the rest, and
-    /// resolves when nothing is in hand any more.
+    /// Releases the queued messages, and waits up to `grace` for verdicts on the others. Resolves when none is in
+    /// flight.
     pub(crate) async fn stop(mut self, grace: Duration) -> Result<(), Stopped> {
         match self.begin_stop(grace).await {
             Ok(Completion::Unsubscribed) => Ok(()),
@@ -256,7 +287,7 @@ impl Feed {
         }
     }
 
-    /// The same without the wait.
+    /// Starts [`stop`](Self::stop) without waiting for it.
     pub(crate) fn begin_stop(&mut self, grace: Duration) -> Receipt<Message, Completion> {
         self.stopped = true;
         let queue = Arc::clone(&self.queue);
@@ -268,13 +299,13 @@ impl Drop for Feed {
     fn drop(&mut self) {
         if !self.stopped {
             let queue = Arc::clone(&self.queue);
-            // A driver that is gone has released everything.
+            // If the driver has stopped, it has already released everything.
             let _ = self.client.handle.push(Message::Unsubscribe { queue, grace: BACKGROUND_GRACE, ticket: None });
         }
     }
 }
 
-/// What came of a send or a push; no answer means that the driver has stopped.
+/// Converts the completion of a send or push. `None` means that the driver has stopped.
 pub(super) fn stored(answer: Option<Completion>) -> Result<Stored, Error> {
     match answer.map_or(Err(Error::Stopped), Completion::into_outcome)? {
         Outcome::Stored(stored) => Ok(stored),
@@ -292,12 +323,12 @@ impl Completion {
     }
 }
 
-/// Changes of the fleet and warnings, as a stream. It ends with the driver.
+/// A stream of fleet changes and warnings, created by [`Client::events`]. It ends when the client is closed.
 #[derive(Debug)]
 pub struct FleetEvents(Arc<Events>);
 
 impl FleetEvents {
-    /// The next one; `None` when the driver has stopped.
+    /// Waits for the next event. Returns `None` when the client is closed.
     pub async fn next(&mut self) -> Option<FleetEvent> {
         poll_fn(|cx| self.0.poll_next(cx)).await
     }
@@ -311,54 +342,54 @@ impl Stream for FleetEvents {
     }
 }
 
-/// One member of the fleet.
+/// The state of one broker, as returned by [`Client::fleet`].
 #[derive(Clone, Debug)]
 pub struct BrokerInfo {
-    /// Names it in [`Client::command`].
+    /// The id that messages and [`Client::command`] use for this broker.
     pub id: BrokerId,
-    /// Its newest GUID; none for a configured broker.
+    /// The GUID in the broker's latest announcement, or `None` for a configured broker.
     pub guid: Option<Guid>,
-    /// Where it is.
+    /// The broker's address.
     pub address: Endpoint,
-    /// Whether messages may be sent there.
+    /// Whether the broker can receive messages.
     pub ready: bool,
-    /// Why not, if that is known.
+    /// Why the broker is not ready, if known.
     pub unready: Option<Unready>,
-    /// Whether it has left: it is read until it is empty.
+    /// Whether the broker is leaving the fleet. Consumers read it until it is empty.
     pub leaving: bool,
-    /// How many announcements of it were accepted.
+    /// The number of announcements accepted from this broker.
     pub announcements: u64,
-    /// When it became a member, on the driver's clock.
+    /// When the broker joined the fleet, on the driver's monotonic clock.
     pub joined: Mono,
-    /// Whether it was configured rather than announced.
+    /// Whether the broker was configured rather than discovered.
     pub is_static: bool,
 }
 
-/// The state of a client at one moment.
+/// A snapshot of a client, returned by [`Client::inspect`].
 #[derive(Clone, Debug)]
 pub struct Inspection {
-    /// The members of the fleet.
+    /// The brokers in the fleet.
     pub fleet: Vec<BrokerInfo>,
-    /// What the engine has done so far.
+    /// Counters since the client started.
     pub stats: Stats,
-    /// The announcement socket, if there is one.
+    /// The UDP socket that receives announcements, if there is one.
     pub socket: Option<SocketInfo>,
-    /// How often the driver was woken so far.
+    /// How many times the driver task has been woken.
     pub turns: u64,
-    /// When this was, on the driver's clock.
+    /// When the snapshot was taken, on the driver's monotonic clock.
     pub at: Mono,
 }
 
-/// What the system says about the announcement socket.
+/// Operating system statistics for the UDP socket that receives announcements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketInfo {
-    /// The receive buffer the system granted, in bytes as the system counts them.
+    /// The size of the receive buffer in bytes, as the operating system reports it.
     pub receive_buffer_bytes: usize,
-    /// Datagrams it has dropped because that buffer was full; none where it does not say.
+    /// Datagrams dropped because the buffer was full, or `None` if the operating system does not report them.
     pub dropped: Option<u64>,
 }
 
-/// What was left when a client had closed.
+/// The result of [`Client::close`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CloseReport {
     /// Work that did not finish after closing began: operations that failed or were refused, messages still being handled
@@ -366,43 +397,44 @@ pub struct CloseReport {
     pub failed: u64,
 }
 
-/// Why something was not done.
+/// The error of a client operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The topic's name is not a name; nothing happened.
+    /// The topic or channel name is invalid. Nothing was sent.
     Name(BadName),
-    /// A list queue's name is not one; nothing happened.
+    /// The list queue name is invalid. Nothing was sent.
     ListName(BadListName),
-    /// A service's name is not one; nothing happened.
+    /// The service name is invalid. Nothing was sent.
     ServiceName(BadServiceName),
-    /// It was refused at the door; nothing happened.
+    /// The client refused the operation, for example because a body is too large. Nothing was sent.
     Rejected(Reject),
-    /// It was accepted and failed.
+    /// The client accepted the operation, but it failed. The [`OpError`] tells whether it may have taken effect.
     Op(OpError),
-    /// A call has no answer.
+    /// A call to a service failed.
     Call(CallError),
-    /// A value has no JSON, in its encoder's words; nothing happened.
+    /// A value could not be serialized as JSON; holds the encoder's message. Nothing was sent.
     Encode(String),
-    /// A topic would have fewer partitions than it has; nothing happened.
+    /// The change would reduce a topic's partition count. Nothing was changed.
     Shrinks(Box<PartitionsDiffer>),
-    /// What was to be changed has consumers; nothing happened.
+    /// The topic or group has active consumers. Nothing was changed.
     InUse(Box<InUse>),
-    /// No broker that is ready knows the group; nothing happened.
+    /// No ready broker has the consumer group. Nothing was changed.
     NoGroup {
-        /// Of which topic.
+        /// The topic's name.
         topic: String,
-        /// Its name.
+        /// The group's name.
         group: String,
     },
-    /// A broker that the call needs is not a member or not ready. A change of the whole fleet was applied to the others.
+    /// A required broker is unavailable or not in the fleet. A fleet-wide change was still applied to the other
+    /// brokers.
     NoSuchBroker(Endpoint),
-    /// Every other broker is away or being emptied as well: messages would have nowhere to go.
+    /// The broker cannot be drained, because every other broker is unavailable or draining.
     LastBroker(Endpoint),
-    /// The broker is not being emptied any more: somebody put it back into use, or it has lost its data.
+    /// The broker is no longer draining: the drain was cancelled or the broker lost its data.
     NotDraining(Endpoint),
-    /// No other broker has memory left for what is to be moved, of this topic.
+    /// A drain cannot move the messages of this topic, because no other broker has free memory.
     NoRoom(Arc<str>),
-    /// The client was closed, or its driver is gone. What was under way may have happened.
+    /// The client was closed, or its driver task has stopped. An operation in progress may have taken effect.
     Stopped,
 }
 
@@ -435,18 +467,18 @@ impl fmt::Display for Error {
     }
 }
 
-/// Who consumes a topic that was to be changed.
+/// The active consumers that prevented a change; see [`Error::InUse`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InUse {
-    /// Which topic.
+    /// The topic's name.
     pub topic: String,
-    /// Group and name of each consumer.
+    /// The group and name of each consumer.
     pub consumers: Vec<(String, String)>,
 }
 
 impl fmt::Display for InUse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A line has room for so many.
+        // Keeps the message to about one line.
         const NAMED: usize = 5;
         write!(f, "{} is being consumed by ", self.topic)?;
         for (n, (group, name)) in self.consumers.iter().take(NAMED).enumerate() {
@@ -461,7 +493,7 @@ impl fmt::Display for InUse {
 
 impl core::error::Error for Error {}
 
-/// The client was closed, or its driver is gone.
+/// The error returned when the client was closed, or its driver task has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stopped;
 

@@ -1,7 +1,7 @@
-//! Runners: a future that takes messages of a group, calls a handler for each, and settles them by its result.
+//! Runners: futures that call a handler for each delivery and settle it by the handler's result.
 //!
-//! A handler is polled where it starts and kept only if it is pending: most handlers of a fast service never are. A
-//! turn's verdicts leave as one message, so that they reach a broker as one acknowledgement.
+//! A handler is polled as soon as it starts, and stays in the set only if it is pending, which fast handlers rarely
+//! are. The verdicts of one poll go to the driver together, so that they reach a broker as one acknowledgement.
 
 mod batch;
 pub(crate) mod capacity;
@@ -37,17 +37,21 @@ pub use batch::{Batch, Batches};
 pub use spawned::Spawned;
 pub use stop::Stopper;
 
-/// Handlers polled in one turn. Then other tasks run, the driver among them, or one group would starve it.
+/// The most handler polls before the runner yields, so that it cannot starve the driver or other tasks.
 const POLLS: usize = 128;
 
 impl Group {
-    /// Handles every message of the group with `handler`, as many at a time as
-    /// [`concurrency`](Self::concurrency) says, in the task that awaits it.
+    /// Returns a runner that calls `handler` for each message, up to [`concurrency`](Self::concurrency) at once. The
+    /// handlers run in the task that awaits the runner.
     ///
-    /// The handler's result is the verdict: `Ok(())` is done, an error is a retry with its text as the reason, the error
-    /// [`Reject`](crate::driver::Reject) a dead letter. A panic is a retry, and so is a handler that takes longer than
-    /// [`handler_timeout`](Self::handler_timeout): it is dropped. Failures are reported as `handler_failed`
-    /// [diagnostics](Client::diagnostics); [`IntoVerdict`] says how an error's causes are included.
+    /// The handler's result settles the message:
+    ///
+    /// - `Ok(())` acknowledges it.
+    /// - A [`Reject`](crate::driver::Reject) error dead-letters it.
+    /// - Any other error, a panic or exceeding [`handler_timeout`](Self::handler_timeout) retries it.
+    ///
+    /// Failures are reported as `handler_failed` [diagnostics](Client::diagnostics). [`IntoVerdict`] lists the return
+    /// types.
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};
@@ -59,8 +63,7 @@ impl Group {
     /// # }
     /// ```
     ///
-    /// It goes on until [`Run::stopper`] ends it or the client is closed. Dropped, it leaves the group at once:
-    /// handlers are dropped, and their messages are given back to be delivered to others.
+    /// The runner continues until you [stop](Run::stopper) it or close the client; see [`Run`] for a clean shutdown.
     pub fn run<H, F>(&self, handler: H) -> Run<Each<H>, F>
     where
         H: FnMut(Job) -> F,
@@ -69,14 +72,14 @@ impl Group {
         Run::new(self.run_plan(), Each(handler))
     }
 
-    /// The same with a task of its own for each message: for handlers that compute, so that they use every core.
+    /// Like [`run`](Self::run), but spawns a task for each message, so that CPU-bound handlers can use every core.
     ///
-    /// `spawn` hands a future to a runtime. For handlers that wait, [`run`](Self::run) costs a fifth of this.
+    /// `spawn` passes a future to your runtime. For I/O-bound handlers, prefer `run`, which has a fifth of the
+    /// overhead.
     ///
-    /// What computes for longer than a few milliseconds needs a thread of its own, on tokio
-    /// `spawn_blocking(move || runtime.block_on(task))`. While a task blocks one of tokio's threads, another task that
-    /// becomes ready may be overlooked until it is done, although other cores are idle. That may be the driver: then the next
-    /// message waits, and so does what others send.
+    /// Run computation that takes more than a few milliseconds on a dedicated thread; on tokio, use
+    /// `spawn_blocking(move || runtime.block_on(task))`. While a task blocks a tokio worker, another ready task may
+    /// have to wait for it even though other cores are idle. If that is Flota's driver, all deliveries and sends wait.
     ///
     /// ```
     /// # use std::{future::Future, pin::Pin};
@@ -109,11 +112,11 @@ impl Group {
         )
     }
 
-    /// Handles messages in batches of up to `max`: a batch is handed over when it is full, or `wait` after its first
-    /// message.
+    /// Like [`run`](Self::run), but passes batches of up to `max` messages. A batch is delivered when it is full, or
+    /// `wait` after its first message arrived.
     ///
-    /// The result is the verdict on all of its messages that the handler has not settled one by one. By default the next
-    /// batch is handed over when the handler has finished; [`concurrency`](Self::concurrency) allows more at a time.
+    /// The handler's result settles every message that the handler did not settle individually; see [`Batch`]. By
+    /// default one batch is handled at a time; [`concurrency`](Self::concurrency) allows more.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -136,25 +139,27 @@ impl Group {
     }
 }
 
-/// How messages become handlers: one by one, or in batches.
+/// Passes deliveries to handlers, either singly or in batches.
 pub(super) trait Work<F> {
-    /// What one handler gets.
+    /// The input of one handler call.
     type Input;
 
-    /// How many messages to take from the queue, with this many handlers free and this many messages waiting.
+    /// Returns how many deliveries to take from the queue, given the free handler slots and the deliveries already
+    /// waiting.
     fn room(&self, free: usize, waiting: usize) -> usize;
 
-    /// Whether the next handler may start.
+    /// Returns whether the input for the next handler is complete.
     fn is_due(&mut self, cx: &mut Context<'_>, inbox: &Arc<Mailbox>, waiting: usize) -> bool;
 
-    /// Takes what the next handler gets, and says which deliveries it answers for. There is something when it is due.
+    /// Takes the next handler's input and the ids of the deliveries that it settles. Returns `Some` if `is_due` was
+    /// true.
     fn take(&mut self, waiting: &mut VecDeque<Delivery>) -> Option<(Ids, Self::Input)>;
 
-    /// Calls the handler. It may panic.
+    /// Calls the handler, which may panic.
     fn call(&mut self, input: Self::Input, origin: &Arc<Origin>) -> F;
 }
 
-/// One handler for each message.
+/// Marks a [`Run`] that calls its handler once per message. It appears only in return types.
 #[derive(Debug)]
 pub struct Each<H>(pub(super) H);
 
@@ -179,29 +184,50 @@ impl<H: FnMut(Job) -> F, F> Work<F> for Each<H> {
     }
 }
 
-/// Consumes a group by calling a handler: a future that goes on until it is stopped. Made by [`Group::run`] and its
-/// siblings.
+/// A runner: a future that consumes messages by calling a handler until it is stopped. Created by [`Group::run`] and
+/// the other `run` and `serve` methods.
 ///
-/// It joins the group in its first poll. Dropped, it leaves at once: handlers are dropped, their messages given back.
+/// The runner subscribes when it is first polled. For a clean shutdown, take its [`Stopper`], and keep awaiting the
+/// runner after you stop it:
+///
+/// ```
+/// # use flota_core::driver::{Client, Error, HandlerResult, Job};
+/// # mod tokio { pub fn spawn<F>(_: F) {} }
+/// # async fn shutdown_signal() {}
+/// # async fn handle(_: Job) -> HandlerResult { Ok(()) }
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let runner = client.topic("orders").group("billing").run(handle);
+/// let stopper = runner.stopper();
+/// tokio::spawn(async move {
+///     shutdown_signal().await;
+///     stopper.stop();
+/// });
+/// runner.await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// After [`Stopper::stop`], it resolves with `Ok` once the handlers have finished or their grace period has ended, and
+/// the settlements have been flushed. Dropping it instead cancels the handlers immediately and releases their messages
+/// to other consumers.
 ///
 /// # Errors
 ///
-/// It resolves with an error when it could not join, or when the client was closed; with `Ok` after
-/// [`Stopper::stop`], once handlers have finished or had their grace and the brokers have heard it.
+/// The runner resolves with an error if it cannot subscribe, or with [`Error::Stopped`] if the client is closed.
 #[must_use = "futures do nothing unless they are polled"]
 pub struct Run<W, F> {
     work: W,
     handlers: Handlers<F>,
     client: Client,
-    /// Until it has joined.
+    /// Taken when the runner subscribes.
     source: Option<Result<Source, Error>>,
     feed: Option<Feed>,
     phase: Phase,
-    /// Taken from the queue, not yet begun.
+    /// Deliveries taken from the queue whose handlers have not started.
     waiting: VecDeque<Delivery>,
     overdue: Vec<DeliveryId>,
     fenced: Vec<DeliveryId>,
-    /// What the driver is told at the end of the turn.
+    /// This field and the next two collect the reports that `flush` sends to the driver.
     started: Vec<DeliveryId>,
     verdicts: Vec<(DeliveryId, Verdict)>,
     outbox: Vec<Message>,
@@ -217,12 +243,12 @@ enum Phase {
     New,
     Joining(Receipt<Message, Completion>),
     Working,
-    /// Leaving, with what it resolves with then.
+    /// Unsubscribing. Holds the runner's eventual result.
     Leaving(Receipt<Message, Completion>, Result<(), Error>),
     Over,
 }
 
-/// What a look into the queue has shown.
+/// Whether the subscription's queue can yield more deliveries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
     Open,
@@ -254,13 +280,13 @@ impl<W, F> Run<W, F> {
         }
     }
 
-    /// Ends it from elsewhere.
+    /// Returns a handle that stops this runner gracefully from another task.
     #[must_use]
     pub fn stopper(&self) -> Stopper {
         self.stopper.clone()
     }
 
-    /// Tells the driver what this turn has brought: which handlers go on, and all verdicts in one message.
+    /// Reports the handlers that are still running and all new verdicts to the driver.
     fn flush(&mut self) {
         if !self.started.is_empty() {
             self.outbox.push(Message::Started(mem::take(&mut self.started)));
@@ -269,18 +295,19 @@ impl<W, F> Run<W, F> {
             self.outbox.push(Message::SettleAll(mem::take(&mut self.verdicts)));
         }
         if self.origin.inbox.push_all(&mut self.outbox).is_err() {
-            // A driver that is gone holds no messages: they are delivered to others. The queue says so next.
+            // The driver has stopped, so other consumers get these messages. The next poll of the queue ends the
+            // runner.
             self.outbox.clear();
         }
     }
 
-    /// Gives back what no handler has begun.
+    /// Releases the deliveries whose handlers have not started.
     fn give_back_waiting(&mut self) {
         let unstarted = self.waiting.drain(..).map(|delivery| delivery.delivery);
         self.verdicts.extend(unstarted.map(|id| (id, Verdict::Release { started: false })));
     }
 
-    /// Gives back what is not to begin any more: a batch that fills up may hold it.
+    /// Releases waiting deliveries that were fenced, which an incomplete batch may still hold.
     fn give_back_fenced(&mut self) {
         for id in self.fenced.drain(..) {
             if let Some(at) = self.waiting.iter().position(|delivery| delivery.delivery == id) {
@@ -305,7 +332,7 @@ impl<W, F> Run<W, F> {
         };
     }
 
-    /// Handlers that are still there have had their grace.
+    /// Resolves the runner. Any remaining handlers have used up their grace period and are dropped.
     fn finish(&mut self, result: Result<(), Error>) -> Poll<Result<(), Error>> {
         self.phase = Phase::Over;
         self.handlers.clear();
@@ -314,7 +341,7 @@ impl<W, F> Run<W, F> {
     }
 }
 
-// The bound stands at each method, because it is nobody else's.
+// The bounds are on each method because `Work` is private and `Run` is public.
 impl<W, F> Run<W, F> {
     fn drive(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>>
     where
@@ -360,7 +387,7 @@ impl<W, F> Run<W, F> {
         }
     }
 
-    /// Polls what was woken, starts what fits, and tells the driver.
+    /// Polls woken handlers, starts new ones up to the concurrency limit, and reports to the driver.
     fn turn(&mut self, cx: &mut Context<'_>) -> Queue
     where
         W: Work<F>,
@@ -368,7 +395,7 @@ impl<W, F> Run<W, F> {
     {
         let mut budget = POLLS;
         self.poll_woken(cx, &mut budget);
-        // Handlers that are woken all the time must not keep others from beginning.
+        // Reserve some budget, so that constantly woken handlers cannot keep new ones from starting.
         let more_woken = budget == 0;
         budget = budget.max(POLLS / 8);
         let mut queue = Queue::Open;
@@ -379,7 +406,8 @@ impl<W, F> Run<W, F> {
             let started = self.start(cx, &mut budget);
             match moved {
                 Poll::Ready(false) => break queue = Queue::Ended,
-                // What has started made room: what there was none for may still lie in the queue, and nobody will say.
+                // Poll the queue again: it may hold deliveries that did not fit before, and it will not wake us for
+                // them.
                 _ if budget > 0 && (started || moved.is_ready()) => {}
                 _ => break,
             }
@@ -391,14 +419,14 @@ impl<W, F> Run<W, F> {
         queue
     }
 
-    /// Polls what was woken, and nothing else starts.
+    /// Polls woken handlers during shutdown, and starts no new ones.
     fn last_turn(&mut self, cx: &mut Context<'_>)
     where
         F: Future<Output: IntoVerdict>,
     {
         let mut budget = POLLS;
         self.poll_woken(cx, &mut budget);
-        // That it has ended is known; what is overdue comes all the same. The next is heard of when there is no more of it.
+        // Handlers still time out during shutdown. The queue registers the waker only once it has nothing to report.
         while self.look(cx, 0) == Poll::Ready(true) {
             self.drop_overdue();
         }
@@ -435,7 +463,7 @@ impl<W, F> Run<W, F> {
         F: Future<Output: IntoVerdict>,
     {
         let before = *budget;
-        // Asked also when no handler is free: the wait for a batch begins with its first message.
+        // Call `is_due` even if no slot is free, because a batch's timer starts with its first message.
         while *budget > 0
             && self.work.is_due(cx, &self.origin.inbox, self.waiting.len())
             && self.handlers.running() < self.concurrency
@@ -465,7 +493,7 @@ impl<H: FnMut(Batch) -> F, F: Future<Output: IntoVerdict>> Future for Run<Batche
     }
 }
 
-// Handlers are pinned in boxes of their own; everything else is only moved.
+// Handlers are pinned in their own boxes, and no other field is pinned.
 impl<W, F> Unpin for Run<W, F> {}
 
 impl<W, F> Drop for Run<W, F> {

@@ -1,4 +1,4 @@
-//! Services as an application holds them: calling them, and serving them.
+//! Request and reply: calling and serving a service.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -20,20 +20,23 @@ use crate::id::BrokerId;
 use crate::op::{Reject, Verdict};
 use crate::sync::Arc;
 
-/// A service over the whole fleet: whoever serves it answers, through whichever broker. Made by [`Client::service`]; cheap to
-/// clone.
+/// A named request/reply service. Created by [`Client::service`], and cheap to clone.
+///
+/// Any number of processes can [`serve`](Self::serve) it, and each [`call`](Self::call) reaches one of them through one
+/// of the brokers. Requests and replies are text; `call_json` and `serve_json` (feature `serde`) exchange JSON values.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error, Request};
-/// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-/// // In one process, or in many that share the load:
-/// let echo = client.service("echo").serve(|request: Request| async move {
-///     Ok::<_, std::io::Error>(request.body().to_uppercase())
-/// });
-/// # drop(echo);
-/// // In another one:
-/// let answer = client.call("echo", "hello").await?;
-/// println!("{} by {}", answer.content.body, answer.server);
+/// // In one or more server processes:
+/// # async fn server(client: Client) -> Result<(), Error> {
+/// client.service("upper").serve(|request: Request| async move { request.body().to_uppercase() }).await?;
+/// # Ok(())
+/// # }
+///
+/// // In the caller:
+/// # async fn caller(client: Client) -> Result<(), Error> {
+/// let answer = client.service("upper").call("hello").await?;
+/// assert_eq!(answer.content.body, "HELLO");
 /// # Ok(())
 /// # }
 /// ```
@@ -51,7 +54,7 @@ pub struct Service {
 }
 
 impl Client {
-    /// The service of this name. A name that cannot be one is said when the service is used.
+    /// Returns a handle to the service `name`. With an invalid name, operations fail with [`Error::ServiceName`].
     pub fn service(&self, name: &str) -> Service {
         Service {
             client: self.clone(),
@@ -65,64 +68,72 @@ impl Client {
         }
     }
 
-    /// Calls a service and waits up to ten seconds for the answer: [`Service::call`] of [`service`](Self::service), where
-    /// there is more to say.
+    /// Calls a service and waits up to 10 s for the reply. This is shorthand for [`Service::call`] with default
+    /// settings.
     ///
     /// # Errors
     ///
-    /// Why there is no answer; [`Error::Call`] has the details.
+    /// As for [`Service::call`].
     pub async fn call(&self, service: &str, request: impl Into<Content>) -> Result<Answer, Error> {
         self.service(service).call(request).await
     }
 }
 
 impl Service {
-    /// How long a call waits for its answer, the wait for a broker included. Default 10 s. Where so much is under way that
-    /// a call has to wait for room first, it does so for that long at most.
+    /// Sets how long a call waits for its reply, including the wait for a broker. Default: 10 s.
+    ///
+    /// If the client's backlog is full, a call first waits up to the same time for room.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Calls servers of other systems, too: each answer comes to a list of its own. Without it a server must repeat the
-    /// field `id` of a request, as Flota's do, and thousands of calls at once cost no more than one by one.
+    /// Uses a separate reply list for each call, so that servers of other systems can reply.
+    ///
+    /// By default, calls share a reply list, which makes thousands of concurrent calls cheap. That requires a server
+    /// that echoes the request's `id` field, as Flota's servers do.
     pub fn compatible(mut self) -> Self {
         self.own_channels = true;
         self
     }
 
-    /// The most requests fetched and not yet answered, within about 16 MiB. By default it follows `concurrency`, as
-    /// [`Group::in_flight`](crate::driver::Group::in_flight) does.
+    /// Sets the maximum number of requests that are fetched but not yet answered; they are also limited to about 16
+    /// MiB. By default the limit adapts to `concurrency`, like [`Group::in_flight`](crate::driver::Group::in_flight).
     pub fn in_flight(mut self, requests: u32) -> Self {
         self.capacity.in_flight = Some(requests);
         self
     }
 
-    /// The most handlers at once; at least 1. Default: `in_flight` if that is set, else 256.
+    /// Sets how many handlers run at once, at least 1. Default: `in_flight` if set, otherwise 256.
     pub fn concurrency(mut self, handlers: u32) -> Self {
         self.capacity.concurrency = Some(handlers);
         self
     }
 
-    /// How long a handler may take before it is dropped and the caller is told that it failed. Default 25 s.
+    /// Sets how long a handler may run before it is cancelled and the caller receives an error. Default: 25 s.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.handler_timeout = timeout;
         self
     }
 
-    /// How long running handlers may go on when the server is stopped. Default 10 s.
+    /// Sets how long running handlers may continue after [`Stopper::stop`](crate::driver::Stopper::stop). Default: 10
+    /// s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Sends a request and waits for its answer. It is never repeated.
+    /// Sends a request and waits for the reply. `request` is a `&str`, a `String` or a [`Content`].
     ///
-    /// Dropped, it takes its course, and its answer goes nowhere.
+    /// A request that may have been stored is never sent again: it may have been handled, and only the caller knows
+    /// whether repeating it is safe. Dropping the future does not cancel a submitted request; its reply is discarded.
     ///
     /// # Errors
     ///
-    /// Why there is no answer; [`Error::Call`] has the details, a failure that the server reports among them.
+    /// - [`Error::Call`] if the call timed out, the server reported an error, or the broker was unavailable or lost.
+    /// - [`Error::ServiceName`] or [`Error::Rejected`] if the name is invalid, the request is too large or the backlog
+    ///   stayed full.
+    /// - [`Error::Stopped`] if the client is closed.
     pub async fn call(&self, request: impl Into<Content>) -> Result<Answer, Error> {
         let service = self.spec.clone().map_err(Error::ServiceName)?;
         let ask = Ask { service, content: request.into(), timeout: self.timeout, own_channel: self.own_channels };
@@ -147,12 +158,14 @@ impl Service {
         }
     }
 
-    /// Answers every request with what `handler` returns: a text, or a [`Content`] that says what sort of text it is. An
-    /// error, a panic and a handler that takes too long are the answer that it failed.
+    /// Returns a runner that replies to each request with the result of `handler`; see [`IntoAnswer`]. If the handler
+    /// returns an error, panics or times out, the caller receives an error with the reason.
     ///
-    /// Any number of servers share the requests. Each is handled by one of them; by another one as well if the first falls
-    /// silent for five seconds, and then the first answer counts. It goes on until [`Run::stopper`] ends it or the client is
-    /// closed: requests that no handler has begun on go to other servers.
+    /// Servers share the requests, and each request goes to one of them. If that server is unresponsive for 5 s,
+    /// another one handles the request too, and the first reply wins.
+    ///
+    /// The runner continues until you [stop](Run::stopper) it or close the client. Prefetched requests then go to other
+    /// servers.
     pub fn serve<H, F>(&self, mut handler: H) -> Run<Each<impl FnMut(Job) -> Answering<F> + use<H, F>>, Answering<F>>
     where
         H: FnMut(Request) -> F,
@@ -175,10 +188,11 @@ impl Service {
     }
 }
 
-/// What a handler of a service may return: a text, a [`Content`], or a `Result` with one of them; its error is the answer that
-/// the server failed, with the error's text.
+/// A type that a service handler can return: a `String`, a [`Content`], or a `Result` of either.
+///
+/// The caller receives an error's text as [`CallError::Failed`](crate::call::CallError::Failed).
 pub trait IntoAnswer {
-    /// The verdict on the request that it stands for.
+    /// Converts the handler's result into a verdict on the request.
     fn into_answer(self) -> Verdict;
 }
 
@@ -200,7 +214,7 @@ impl<T: Into<Content>, E: Display + 'static> IntoAnswer for Result<T, E> {
     }
 }
 
-/// A handler of [`Service::serve`].
+/// The future of one [`Service::serve`] handler. It appears only in that method's return type.
 #[derive(Debug)]
 pub struct Answering<F>(Pin<Box<F>>);
 
@@ -212,7 +226,7 @@ impl<F: Future<Output: IntoAnswer>> Future for Answering<F> {
     }
 }
 
-/// A request to a service that is served here.
+/// A request passed to a [`Service::serve`] handler.
 #[must_use = "somebody waits for the answer"]
 pub struct Request(Job);
 
@@ -221,26 +235,26 @@ impl Request {
         Self(job)
     }
 
-    /// The service's name.
+    /// Returns the service's name.
     #[must_use]
     pub fn service(&self) -> &str {
         self.0.topic()
     }
 
-    /// What was asked.
+    /// Returns the request's body.
     #[must_use]
     pub fn body(&self) -> &str {
-        // It comes out of a text.
+        // The body was decoded from a JSON string, so it is always UTF-8.
         core::str::from_utf8(self.0.body()).unwrap_or_default()
     }
 
-    /// What sort of text that is, as `application/json`, if its caller says so.
+    /// Returns the body's media type, such as `application/json`, if the caller set one.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
         core::str::from_utf8(self.0.field(b"content_type")?).ok()
     }
 
-    /// The broker that it came through; [`Client::fleet`] knows its address.
+    /// Returns the broker that carried the request. [`Client::fleet`] has its address.
     #[must_use]
     pub fn broker(&self) -> BrokerId {
         self.0.broker()

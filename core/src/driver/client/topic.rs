@@ -1,4 +1,4 @@
-//! A topic as an application holds it, and sending.
+//! The topic handle, and sending.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,11 +13,14 @@ use crate::send::Policy;
 use crate::sync::Arc;
 use crate::topic::{BadName, Message, TopicSpec};
 
-/// How many messages of one [`Topic::send_all`] are on their way at a time: enough to keep a broker busy between two
-/// answers, few enough to leave room for others.
+/// The most unconfirmed messages of one [`Topic::send_all`]. This keeps a broker busy between replies, and leaves
+/// backlog capacity for other senders.
 const WINDOW: usize = 256;
 
-/// A topic: a work queue over the whole fleet. Made by [`Client::topic`]; cheap to clone, clones are the same.
+/// A work queue that spans the fleet. Created by [`Client::topic`], and cheap to clone.
+///
+/// Each message is stored in a Redis stream on one broker. Every consumer [group](Self::group) receives every message
+/// at least once.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error};
@@ -25,7 +28,7 @@ const WINDOW: usize = 256;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let orders = client.topic("orders").partitions(8);
 /// let stored = orders.send(Message::new("4 apples").key("customer-42").header("source", "shop")).await?;
-/// println!("{} lies on broker {:?}", stored.id, stored.broker);
+/// println!("{} is stored on broker {:?}", stored.id, stored.broker);
 /// # Ok(())
 /// # }
 /// ```
@@ -39,8 +42,10 @@ pub struct Topic {
 }
 
 impl Client {
-    /// A topic of this name, with as many partitions as others have given it (see [`Topic::partitions`]). A name that is
-    /// not one is the error of the first use.
+    /// Returns a handle to the topic `name`. The topic is created on first use.
+    ///
+    /// A name has 1 to 100 characters from `A-Z a-z 0-9 . _ -`. With an invalid name, operations fail with
+    /// [`Error::Name`].
     #[must_use]
     pub fn topic(&self, name: &str) -> Topic {
         Topic::from_spec(self.clone(), name, TopicSpec::following(name))
@@ -48,7 +53,7 @@ impl Client {
 }
 
 impl Client {
-    /// Submits many messages, in order, and says of each, in order, what came of it.
+    /// Submits the operations in order, and returns their results in the same order.
     pub(super) async fn store_all(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
         let mut results = Vec::new();
         let mut under_way: VecDeque<Receipt<message::Message, Completion>> = VecDeque::with_capacity(WINDOW);
@@ -74,7 +79,7 @@ impl Client {
                 }
                 match under_way.pop_front() {
                     Some(receipt) => results.push(stored(receipt.await.ok())),
-                    // It is others who use the credit up: stand in line with them.
+                    // Other senders have filled the backlog, so queue up behind them.
                     None => break results.push(stored(self.inbox().submit(bytes, make).await.ok())),
                 }
             }
@@ -91,11 +96,13 @@ impl Topic {
         Self { client, name: name.into(), spec, policy: Policy::default(), wait: None }
     }
 
-    /// States how many partitions it has on every broker, at least 1. Messages of one key go to one partition.
+    /// Sets the number of partitions on each broker, from 1 to 1,000. Messages with the same key go to the same
+    /// partition.
     ///
-    /// The first service that states a number sets it; it can grow, and never shrinks. A service that states another
-    /// number is refused ([`OpError::Partitions`](crate::op::OpError::Partitions)) when it sends; one that states none
-    /// follows. Default: none, which means 1 if nobody states one.
+    /// The first service that specifies a count sets it. After that, only an administrator can increase it, and it
+    /// never shrinks. Sends that specify a conflicting count fail with
+    /// [`OpError::Partitions`](crate::op::OpError::Partitions). Default: the topic's existing count, or 1 if it has
+    /// none.
     #[must_use]
     pub fn partitions(mut self, partitions: u32) -> Self {
         let retention = self.spec.as_ref().ok().and_then(|spec| spec.retention());
@@ -104,47 +111,53 @@ impl Topic {
         self
     }
 
-    /// States what is kept of its messages. It counts for everybody who uses the topic; of services that state different
-    /// ones, that which loses less, and `flota topic retain` counts more. Default: what others state, or
-    /// [`Retention::acked`].
+    /// Sets which messages the brokers keep. The policy applies to every user of the topic.
+    ///
+    /// If services disagree, the policy that keeps more wins. `flota topic retain` overrides them. Default: the topic's
+    /// existing policy, or [`Retention::acked`].
     #[must_use]
     pub fn retention(mut self, retention: Retention) -> Self {
         self.spec = self.spec.map(|spec| spec.retaining(retention));
         self
     }
 
-    /// What to do when a connection dies between a message and its answer. Default: send it again.
+    /// Sets what happens if the connection is lost before the broker confirms a send. Default: [`Policy::AtLeastOnce`],
+    /// which sends the message again.
     #[must_use]
     pub fn policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
         self
     }
 
-    /// How long a message may wait for a broker before it fails as not sent. Default 30 s, or what the configuration
-    /// says (`timing.send_init`).
+    /// Sets how long a send waits for a ready broker before it fails as not sent. Default: `timing.send_init` in the
+    /// configuration, normally 30 s.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
     }
 
-    /// The topic's name.
+    /// Returns the topic's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Stores a message on one broker and says where, once the broker has answered.
+    /// Sends a message and waits until a broker has stored it.
     ///
-    /// `message` is a [`Message`] or an owned body: a `String`, `Vec<u8>`, `Bytes` or string literal. For a borrowed `&str`,
-    /// use [`send_text`](Self::send_text).
+    /// `message` is a [`Message`] or an owned body: a `String`, `Vec<u8>`, `Bytes` or string literal. For a borrowed
+    /// `&str`, use [`send_text`](Self::send_text).
     ///
-    /// Waits while too much is under way already (`limits.backlog_ops`, `limits.backlog_bytes`). Dropped before that is
-    /// over, nothing was sent; dropped later, the message takes its course.
+    /// # Backpressure and cancellation
+    ///
+    /// The send first waits while the client's backlog is full (`limits.backlog_ops`, `limits.backlog_bytes`). Dropping
+    /// the future during that wait cancels the send. Dropping it later does not.
     ///
     /// # Errors
     ///
-    /// Why it is not known to be stored.
+    /// - [`Error::Name`] or [`Error::Rejected`] if the topic name or the message is invalid.
+    /// - [`Error::Op`] if no broker was ready in time, a broker refused the message, or the outcome is unknown.
+    /// - [`Error::Stopped`] if the client is closed.
     pub async fn send(&self, message: impl Into<Message>) -> Result<Stored, Error> {
         stored(self.client.submit(Op::Send(self.request(message.into())?)).await.ok())
     }
@@ -158,10 +171,10 @@ impl Topic {
         self.send(Message::text(body)).await
     }
 
-    /// Stores many messages, in order, and says of each, in order, what came of it.
+    /// Sends the messages in order, and returns their results in the same order.
     ///
-    /// Up to 256 are on their way at a time: one task sends as fast as with many. Dropped, those on their way take their
-    /// course and the rest is not sent.
+    /// Up to 256 sends are pipelined, so one task can send as fast as many. If you drop the future, those sends
+    /// continue and the remaining messages are not sent.
     ///
     /// ```
     /// # use flota_core::driver::Client;
@@ -180,7 +193,8 @@ impl Topic {
         self.client.store_all(ops).await
     }
 
-    /// A group of consumers of this topic: each message goes to one member of every group.
+    /// Returns a builder for a consumer in the group `name`. Each group receives every message of the topic, and its
+    /// consumers share the work.
     pub fn group(&self, name: &str) -> Group {
         Group::new(self.clone(), name)
     }

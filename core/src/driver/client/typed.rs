@@ -1,4 +1,4 @@
-//! Values as JSON: sent as bodies, and handed to handlers. With the feature `serde`.
+//! JSON helpers for topics, channels and services (feature `serde`).
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -24,59 +24,60 @@ use crate::op::{Stored, Verdict};
 use crate::topic::Message;
 
 impl Message {
-    /// A message whose body is this value as JSON. It has no header that says so: the readers of a topic know what is in
-    /// it, and each header costs room on the broker. Add one with [`header`](Self::header) where they do not.
+    /// Creates a message whose body is `value` serialized as JSON.
+    ///
+    /// No content type header is added, because consumers usually know a topic's format and each header uses broker
+    /// memory. Add one with [`header`](Self::header) if you need it.
     ///
     /// # Errors
     ///
-    /// What the value's `Serialize` says, such as a map whose keys are no texts.
+    /// If `value` cannot be serialized, for example a map whose keys are not strings.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Result<Self, serde_json::Error> {
         serde_json::to_vec(value).map(Self::new)
     }
 }
 
 impl Topic {
-    /// Sends a value as JSON; [`Message::json`] is for a message that has more than a body.
+    /// Sends `value` as JSON. To add a key or headers, pass [`Message::json`] to [`send`](Self::send).
     ///
     /// # Errors
     ///
-    /// Why it is not known to be stored; [`Error::Encode`] if the value has no JSON.
+    /// [`Error::Encode`] if `value` cannot be serialized; otherwise as for [`send`](Self::send).
     pub async fn send_json<T: Serialize + ?Sized>(&self, value: &T) -> Result<Stored, Error> {
         self.send(Message::json(value).map_err(encode_error)?).await
     }
 }
 
 impl Job {
-    /// The body's value, read as JSON.
+    /// Deserializes the body from JSON.
+    ///
+    /// ```
+    /// # use flota_core::driver::{HandlerResult, Job};
+    /// #[derive(serde::Deserialize)]
+    /// struct Purchase { apples: u32 }
+    ///
+    /// # async fn ship(_: u32) -> Result<(), std::io::Error> { Ok(()) }
+    /// async fn handle(job: Job) -> HandlerResult {
+    ///     let purchase: Purchase = job.json()?; // invalid JSON: dead-lettered
+    ///     ship(purchase.apples).await?; // any other error: retried
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// # Errors
     ///
-    /// A [`Reject`] with the decoder's words: returned from a handler by `?` it makes the message a dead letter, with its
-    /// body as it is, because no retry would help.
-    ///
-    /// ```
-    /// # use flota_core::driver::{Client, Error, Job};
-    /// #[derive(serde::Deserialize)]
-    /// struct Order { apples: u32 }
-    /// # async fn ship(_: u32) -> Result<(), std::io::Error> { Ok(()) }
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let shipping = client.topic("orders").group("shipping");
-    /// shipping.run(|job: Job| async move {
-    ///     let order: Order = job.json()?;
-    ///     ship(order.apples).await?; // a retry
-    ///     Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
-    /// }).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// A [`Reject`] with the decoder's message. A handler that returns it with `?` dead-letters the message with its
+    /// body unchanged, because a retry would decode the same bytes.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Reject> {
         decode("body", self.body())
     }
 }
 
 impl Group {
-    /// As [`run`](Self::run), with the body's value read as JSON. A message whose body is something else becomes a dead
-    /// letter, with its bytes and the decoder's words, and no handler sees it. So the handler may have any type of error.
+    /// Like [`run`](Self::run), but deserializes each body from JSON first.
+    ///
+    /// If a body is not a valid `T`, the handler is not called, and the message is dead-lettered with its body and the
+    /// decoder's message. This works with any handler error type.
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};
@@ -105,7 +106,7 @@ impl Group {
     }
 }
 
-/// A handler of [`Group::run_json`], or the reason why it was not called.
+/// The future of one [`Group::run_json`] handler. It appears only in that method's return type.
 #[derive(Debug)]
 pub struct Typed<F>(Result<Pin<Box<F>>, Reject>);
 

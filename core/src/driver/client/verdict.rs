@@ -1,4 +1,4 @@
-//! What a handler's result means for its message.
+//! Converts a handler's result into a verdict on its message.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -50,7 +50,7 @@ pub type HandlerResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 pub struct Reject(pub String);
 
 impl Reject {
-    /// A rejection for this reason.
+    /// Creates a rejection with the reason `why`.
     #[must_use]
     pub fn new(why: impl Into<String>) -> Self {
         Self(why.into())
@@ -65,14 +65,21 @@ impl Display for Reject {
 
 impl Error for Reject {}
 
-/// What a handler may return: `()` and `Ok(())` are done, an error is a retry with its text as the reason, the error
-/// [`Reject`] a dead letter; or a [`Verdict`] as it is.
+/// A type that a handler can return.
 ///
-/// The reason includes the error's causes if the error is a `Box<dyn Error>`, an `Arc<dyn Error + Send + Sync>` or an
-/// `io::Error`, or if it prints them with `{:#}` as `anyhow` and `eyre` do. Of any other type only `Display` is visible:
-/// return it as a `Box<dyn Error + Send + Sync>` to keep its [`source`](Error::source) chain.
+/// | Handler returns | The message is |
+/// | --- | --- |
+/// | `()` or `Ok(())` | acknowledged |
+/// | an error that is or contains a [`Reject`] | dead-lettered |
+/// | any other error | retried |
+/// | a [`Verdict`] | settled as the verdict specifies |
+///
+/// The error's text becomes the reason in logs and dead letters. It includes the causes of a `Box<dyn Error>`, an
+/// `Arc<dyn Error + Send + Sync>` or an `io::Error`, and of any error that prints them with `{:#}`, as `anyhow` and
+/// `eyre` do. For other types only `Display` is visible: return a [`HandlerResult`] to keep the
+/// [`source`](Error::source) chain.
 pub trait IntoVerdict {
-    /// The verdict it stands for.
+    /// Converts the handler's result into a verdict.
     fn into_verdict(self) -> Verdict;
 }
 
@@ -97,7 +104,7 @@ impl<E: Display + 'static> IntoVerdict for Result<(), E> {
     }
 }
 
-/// The verdict on a message whose handler returned this error.
+/// Returns the verdict for a handler that returned `error`.
 pub(crate) fn failed<E: Display + 'static>(error: &E) -> Verdict {
     let reason = describe(error).into();
     if is_rejection(error) { Verdict::Reject { reason } } else { Verdict::Retry { reason, after: None } }
@@ -154,14 +161,14 @@ pub(crate) fn retry(reason: &str) -> Verdict {
     Verdict::Retry { reason: reason.into(), after: None }
 }
 
-/// The verdict on a message whose handler panicked with this payload.
+/// Returns the verdict for a handler that panicked with `payload`.
 pub(super) fn panicked(payload: &(dyn Any + Send)) -> Verdict {
     let literal = payload.downcast_ref::<&str>().copied();
     let said = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     retry(&format!("handler panicked: {}", said.unwrap_or("with something that is no text")))
 }
 
-/// The verdict on a message whose handler ran for too long.
+/// Returns the verdict for a handler that exceeded its timeout.
 pub(crate) fn overdue(limit: Duration) -> Verdict {
     let (seconds, ms) = (limit.as_secs(), limit.as_millis());
     let limit = if limit.subsec_millis() == 0 { format!("{seconds} s") } else { format!("{ms} ms") };

@@ -1,4 +1,4 @@
-//! What a listener has heard and not taken yet: from the driver to whoever listens, batch by batch.
+//! The buffer that passes batches of broadcast messages from the driver to a listener.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -9,7 +9,7 @@ use crate::id::ListenerId;
 use crate::output;
 use crate::sync::{Arc, Mutex};
 
-/// Messages of one listener, and what it should know about them.
+/// One listener's buffered messages and counters, shared with the driver.
 #[derive(Debug)]
 pub(crate) struct Heard {
     state: Mutex<State>,
@@ -19,12 +19,12 @@ pub(crate) struct Heard {
 struct State {
     listener: Option<ListenerId>,
     batches: VecDeque<output::Heard>,
-    /// Messages in them.
+    /// The number of messages in `batches`.
     waiting: u64,
-    /// How many may wait, and whether the oldest give way.
+    /// The capacity in messages.
     buffer: u32,
     drops: bool,
-    /// Messages that were taken since the engine was last told.
+    /// Messages consumed since the last report to the engine.
     taken: u32,
     behind: u64,
     dropped: u64,
@@ -33,7 +33,7 @@ struct State {
     ended: bool,
 }
 
-/// Messages that are being handed out one by one.
+/// A batch whose messages are delivered one at a time.
 pub(super) struct Batch {
     of: Arc<output::Heard>,
     next: u32,
@@ -76,10 +76,12 @@ impl Heard {
         Arc::new(Self { state: Mutex::new(state) })
     }
 
-    // The listener's side.
+    // Called by the listener.
 
-    /// The next batch, after `used` messages of the last; `None` when nothing comes any more. And what the engine should be
-    /// told has been taken, now and then.
+    /// Polls for the next batch, after the listener consumed `used` messages of the previous one. `None` ends the
+    /// stream.
+    ///
+    /// The second value, if any, is a count of consumed messages to report to the engine, which then reads more.
     pub(super) fn poll_batch(
         &self,
         cx: &mut Context<'_>,
@@ -90,7 +92,7 @@ impl Heard {
             state.taken = state.taken.saturating_add(used);
         }
         let next = state.batches.pop_front();
-        // Whoever has taken everything must not wait for what waits for that.
+        // Always report when the buffer is empty: otherwise the listener and the engine would wait for each other.
         let is_due = !state.drops && state.taken > 0 && (next.is_none() || state.taken >= state.buffer / 4);
         let taken = state.listener.filter(|_| is_due).map(|listener| (listener, mem::take(&mut state.taken)));
         if let Some(next) = next {
@@ -119,9 +121,9 @@ impl Heard {
         self.state.lock().gaps
     }
 
-    // The driver's side.
+    // Called by the driver.
 
-    /// Which listener it belongs to, once there is one.
+    /// Returns the listener's id, once the engine has assigned it.
     pub(crate) fn listener(&self) -> Option<ListenerId> {
         self.state.lock().listener
     }
@@ -150,7 +152,7 @@ impl Heard {
         self.state.lock().gaps += 1;
     }
 
-    /// Nothing comes any more. What lies in it may still be taken.
+    /// Ends the stream. The listener can still consume the buffered messages.
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
         state.ended = true;
@@ -161,7 +163,7 @@ impl Heard {
 }
 
 impl State {
-    /// Drops the oldest messages that are too many. The batches that were used up come back, to be freed elsewhere.
+    /// Drops the oldest messages beyond the capacity. Returns the emptied batches, to be freed outside the lock.
     fn make_room(&mut self) -> VecDeque<output::Heard> {
         let mut old = VecDeque::new();
         while let Some(excess) = self.waiting.checked_sub(u64::from(self.buffer)).filter(|excess| *excess > 0) {

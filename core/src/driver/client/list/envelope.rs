@@ -1,4 +1,4 @@
-//! The envelope of messages in list queues: JSON, and compressed in the way of the other clients.
+//! The JSON envelope of list queue messages, and its compression, as `@imqueue/core` defines them.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -14,11 +14,10 @@ use serde_json::value::RawValue;
 
 use crate::name::MessageId;
 
-/// The most bytes that a compressed message may have when it is opened: a few can stand for very many. As many as a body may
-/// have by default, see `Limits::body_bytes`.
+/// The size limit after decompression, against decompression bombs. It equals the default of `Limits::body_bytes`.
 const MOST: u64 = 16 << 20;
 
-/// In this order, as the other clients write it.
+/// An envelope to write. The fields are in the order that `@imqueue/core` uses.
 #[derive(Serialize)]
 struct Sealed<'a, T: ?Sized> {
     id: String,
@@ -26,7 +25,7 @@ struct Sealed<'a, T: ?Sized> {
     from: &'a str,
 }
 
-/// Whatever is missing or of another type is none: others send what they like.
+/// An envelope as read. Other producers may omit a field or use another type; both count as absent.
 #[derive(Deserialize)]
 struct Found<'a> {
     #[serde(borrow, default)]
@@ -37,16 +36,16 @@ struct Found<'a> {
     from: Option<&'a RawValue>,
 }
 
-/// An opened message.
+/// A decoded envelope.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) id: String,
     pub(crate) from: String,
-    /// The message itself, as JSON.
+    /// The application's message, as JSON.
     pub(crate) message: Bytes,
 }
 
-/// Puts a message into an envelope.
+/// Wraps a message in an envelope, and optionally compresses it.
 pub(super) fn seal<T: Serialize + ?Sized>(
     id: MessageId,
     from: &str,
@@ -57,11 +56,11 @@ pub(super) fn seal<T: Serialize + ?Sized>(
     Ok(if gzip { compress(&json) } else { json }.into())
 }
 
-/// Opens what came from a queue, compressed or not.
+/// Decodes an envelope, decompressing it if necessary.
 pub(crate) fn open(bytes: &Bytes) -> Result<Envelope, String> {
     let json = if bytes.starts_with(COMPRESSED) { decompress(bytes)?.into() } else { bytes.clone() };
     let text = core::str::from_utf8(&json).map_err(|error| format!("it is not UTF-8: {error}"))?;
-    // An array would be taken for the values of one.
+    // serde would accept an array as the struct's fields in order.
     if text.trim_start().starts_with('[') {
         return Err("it is a JSON array, and no object".into());
     }
@@ -75,10 +74,10 @@ pub(crate) fn open(bytes: &Bytes) -> Result<Envelope, String> {
     })
 }
 
-/// How a compressed message begins: `1f 8b 08`, each byte as a character. No JSON does.
+/// The gzip header `1f 8b 08`, with each byte encoded as a character. No JSON text starts like this.
 const COMPRESSED: &[u8] = "\u{1f}\u{8b}\u{8}".as_bytes();
 
-/// The other clients take the compressed bytes for characters (Latin-1) and send these as UTF-8.
+/// Compresses like `@imqueue/core`, which reads the gzip bytes as Latin-1 characters and sends them as UTF-8.
 pub(crate) fn compress(json: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     // Writing to memory does not fail.

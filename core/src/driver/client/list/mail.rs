@@ -1,4 +1,4 @@
-//! A message of a list queue in the hands of the application.
+//! A delivered list queue message.
 
 use alloc::format;
 use alloc::string::String;
@@ -12,11 +12,14 @@ use super::super::verdict::Reject;
 use super::envelope::{self, Envelope};
 use crate::id::BrokerId;
 
-/// A message of a list queue. Say what became of it by [`done`](Self::done), [`retry`](Self::retry) or
-/// [`reject`](Self::reject); the first verdict counts.
+/// A message delivered from a [`List`](super::List).
 ///
-/// Dropped without a verdict it comes again after a moment. Inside of a handler that [`List::run`](super::List::run) calls
-/// the handler's result is the verdict, and dropping means nothing.
+/// In a handler of [`List::run`](super::List::run), the handler's result settles the message, and dropping it has no
+/// effect.
+///
+/// In a loop over [`Mails`](super::Mails), settle each message with [`done`](Self::done), [`retry`](Self::retry) or
+/// [`reject`](Self::reject). A message that is dropped unsettled is retried. Handlers may call these methods too; the
+/// first verdict wins.
 #[must_use = "dropped without a verdict it is delivered again"]
 pub struct Mail {
     job: Job,
@@ -25,73 +28,72 @@ pub struct Mail {
 
 impl Mail {
     pub(super) fn new(job: Job) -> Self {
-        // The only field of a list's entry has no name.
         let envelope = envelope::open(&job.value());
         Self { job, envelope }
     }
 
-    /// Its id, as its sender gave it; empty if it gave none.
+    /// Returns the id that the producer assigned, or an empty string if there is none.
     #[must_use]
     pub fn id(&self) -> &str {
         self.envelope.as_ref().map_or("", |envelope| &envelope.id)
     }
 
-    /// The queue where its sender takes answers; empty if it does not say.
+    /// Returns the queue on which the producer expects replies, or an empty string if there is none.
     #[must_use]
     pub fn from(&self) -> &str {
         self.envelope.as_ref().map_or("", |envelope| &envelope.from)
     }
 
-    /// The message's value.
+    /// Deserializes the message from JSON.
     ///
     /// # Errors
     ///
-    /// A [`Reject`] with the decoder's words: returned from a handler by `?` it puts the message aside, because no retry
-    /// would help.
+    /// A [`Reject`] with the decoder's message. A handler that returns it with `?` [rejects](Self::reject) the message,
+    /// because a retry would decode the same bytes.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Reject> {
         serde_json::from_str(self.text()?).map_err(|why| Reject(format!("the message is not the JSON expected: {why}")))
     }
 
-    /// The message as it was written, in JSON.
+    /// Returns the message's JSON text, without the envelope.
     ///
     /// # Errors
     ///
-    /// A [`Reject`] if it came without the envelope that all clients use.
+    /// A [`Reject`] if the message has no valid `@imqueue/core` envelope.
     pub fn text(&self) -> Result<&str, Reject> {
         let bytes = self.envelope.as_ref().map(|envelope| &envelope.message[..]);
         let bytes = bytes.map_err(|why| Reject(format!("the message has no envelope that can be read: {why}")))?;
-        // It is a part of a text.
+        // The bytes are a slice of an envelope that was validated as UTF-8.
         Ok(core::str::from_utf8(bytes).unwrap_or_default())
     }
 
-    /// The broker it lay on; [`Client::fleet`](crate::driver::Client::fleet) knows its address.
+    /// Returns the broker that the message came from. [`Client::fleet`](crate::driver::Client::fleet) has its address.
     #[must_use]
     pub fn broker(&self) -> BrokerId {
         self.job.broker()
     }
 
-    /// Handled: it does not come again.
+    /// Acknowledges the message, so that it is not delivered again.
     pub fn done(self) -> Receipt {
         self.job.done()
     }
 
-    /// Not handled: it comes again after [`List::retry_after`](super::List::retry_after). Nobody counts how often: that is
-    /// for the handler to decide.
+    /// Retries the message after [`List::retry_after`](super::List::retry_after). List queues do not count attempts, so
+    /// the handler must decide when to give up.
     pub fn retry(self) -> Receipt {
         self.job.retry("")
     }
 
-    /// The same with a delay of your own.
+    /// Like [`retry`](Self::retry), but waits for `after`.
     pub fn retry_after(self, after: Duration) -> Receipt {
         self.job.retry_after("", after)
     }
 
-    /// Never to be handled: it is put aside, on its broker, where an operator finds it.
+    /// Moves the message to the queue's [`rejected`](super::List::rejected) list on its broker.
     pub fn reject(self) -> Receipt {
         self.job.reject("")
     }
 
-    /// Given back untouched: another consumer may have it at once.
+    /// Returns the message unprocessed. Another consumer can receive it immediately.
     pub fn release(self) -> Receipt {
         self.job.release()
     }

@@ -1,4 +1,4 @@
-//! Handlers that take many messages at once.
+//! Handlers that take batches of messages.
 
 use alloc::collections::VecDeque;
 use alloc::vec::{self, Vec};
@@ -17,9 +17,9 @@ use crate::driver::message::{Completion, Mailbox, Message};
 use crate::output::Delivery;
 use crate::sync::Arc;
 
-/// Messages that are handled together, in the order of their delivery: at least one.
+/// One or more jobs in delivery order, passed to a [`Group::run_batch`](crate::driver::Group::run_batch) handler.
 ///
-/// The handler's result is the verdict on all of them. For one that deserves another, take it out and settle it:
+/// The handler's result settles all of them. To give a job a different verdict, settle it individually:
 ///
 /// ```
 /// # use flota_core::driver::Batch;
@@ -60,14 +60,14 @@ impl<'a> IntoIterator for &'a Batch {
     }
 }
 
-/// One handler for many messages.
+/// Marks a [`Run`](super::Run) that calls its handler once per batch. It appears only in return types.
 pub struct Batches<H> {
     max: usize,
     wait: Duration,
     handler: H,
-    /// Runs while a batch fills up.
+    /// Runs while a batch is filling.
     timer: Option<Receipt<Message, Completion>>,
-    /// The wait for the batch that fills up is over.
+    /// The current batch has waited long enough.
     elapsed: bool,
 }
 
@@ -80,7 +80,7 @@ impl<H> Batches<H> {
 impl<H: FnMut(Batch) -> F, F> Work<F> for Batches<H> {
     type Input = Vec<Delivery>;
 
-    /// Also while no handler is free: the next batch comes together meanwhile.
+    /// Ignores the free slots, so that the next batch fills while all handlers are busy.
     fn room(&self, _: usize, waiting: usize) -> usize {
         self.max.saturating_sub(waiting)
     }
@@ -95,7 +95,7 @@ impl<H: FnMut(Batch) -> F, F> Work<F> for Batches<H> {
         let after = self.wait;
         let timer =
             self.timer.get_or_insert_with(|| inbox.push_with_ticket(|ticket| Message::WakeAt { after, ticket }));
-        // An answer of another kind means that the driver is gone: the end of the queue says so, too.
+        // The receipt also resolves if the driver has stopped; the queue then ends the runner.
         self.elapsed = Pin::new(timer).poll(cx).is_ready();
         if self.elapsed {
             self.timer = None;

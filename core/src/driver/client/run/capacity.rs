@@ -8,7 +8,7 @@ use crate::driver::message::{Message, Source};
 use crate::op::Prefetch;
 use crate::sync::Arc;
 
-/// More than one read's batch, so that the next batch is on its way while handlers run.
+/// More than one read returns, so that the next read overlaps with running handlers.
 const IN_FLIGHT_OF_RUN: u32 = 256;
 /// Enough for a loop that handles one message at a time.
 const IN_FLIGHT_OF_STREAM: u32 = 64;

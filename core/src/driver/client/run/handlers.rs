@@ -1,4 +1,4 @@
-//! The handlers that are running: polled where they start, kept if they are pending, polled again when woken.
+//! The set of running handlers. Each is polled when it starts, and again whenever it is woken.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -16,18 +16,18 @@ use crate::driver::ready::ReadySet;
 use crate::id::DeliveryId;
 use crate::op::Verdict;
 
-/// The deliveries one handler answers for.
+/// The deliveries that one handler settles.
 pub(in crate::driver) type Ids = SmallVec<[DeliveryId; 1]>;
 
-/// A set of handlers. Each has a place that keeps its waker and its memory when the handler is gone: handlers that
-/// finish in their first poll follow each other in one place and allocate nothing.
+/// A set of handlers. A slot keeps its waker and allocation after its handler ends, so handlers that finish in their
+/// first poll reuse one slot and allocate nothing.
 pub(super) struct Handlers<F> {
     ready: ReadySet,
     places: Vec<Place<F>>,
     free: Vec<u32>,
     running: usize,
     woken: Vec<u32>,
-    /// Woken earlier than the budget of a turn reached.
+    /// Slots that were woken but not yet polled, possibly because an earlier turn ran out of budget.
     to_poll: VecDeque<u32>,
 }
 
@@ -49,23 +49,23 @@ impl<F> Handlers<F> {
         }
     }
 
-    /// How many there are.
+    /// Returns the number of running handlers.
     pub(super) fn running(&self) -> usize {
         self.running
     }
 
-    /// Learns who was woken, and has `waker` woken by whoever is next.
+    /// Queues the woken handlers for polling, and registers `waker` for the next wake-up.
     pub(super) fn hear(&mut self, waker: &Waker) {
         self.ready.take(&mut self.woken, waker);
         self.to_poll.extend(self.woken.drain(..));
     }
 
-    /// The deliveries of all of them.
+    /// Iterates over the deliveries of all running handlers.
     pub(super) fn ids(&self) -> impl Iterator<Item = DeliveryId> {
         self.places.iter().flat_map(|place| place.ids.iter().copied())
     }
 
-    /// Drops them all.
+    /// Drops all handlers.
     pub(super) fn clear(&mut self) {
         for place in &mut self.places {
             place.clear();
@@ -75,7 +75,7 @@ impl<F> Handlers<F> {
         self.to_poll.clear();
     }
 
-    /// Drops the handler of a delivery, if it is still there, with a verdict on everything it answers for.
+    /// Drops the handler of `delivery`, if it is still running, and settles all its deliveries with `verdict`.
     pub(super) fn abort(&mut self, delivery: DeliveryId, verdict: &Verdict, verdicts: &mut Vec<(DeliveryId, Verdict)>) {
         let found = self.places.iter_mut().zip(0u32..).find(|(place, _)| place.ids.contains(&delivery));
         if let Some((place, index)) = found {
@@ -97,7 +97,7 @@ impl<F> Handlers<F> {
 }
 
 impl<F: Future<Output: IntoVerdict>> Handlers<F> {
-    /// Calls a handler and polls it once. If it is pending its deliveries are added to `started`.
+    /// Calls a handler and polls it once. If it is pending, its deliveries are added to `started`.
     pub(super) fn start(
         &mut self,
         ids: Ids,
@@ -109,7 +109,7 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
         let Some(place) = self.places.get_mut(index as usize) else { return };
         place.ids = ids;
         self.running += 1;
-        // What a handler may have broken by its panic is its own.
+        // A panic can leave only the handler's own state inconsistent, not the runner's.
         let called = catch_unwind(AssertUnwindSafe(|| place.handler.as_mut().set(Some(call()))));
         let polled = match called {
             Ok(()) => place.poll(),
@@ -121,10 +121,10 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
         }
     }
 
-    /// Polls one that was woken; false when there is none.
+    /// Polls one woken handler. Returns `false` if there is none.
     pub(super) fn poll_next_woken(&mut self, verdicts: &mut Vec<(DeliveryId, Verdict)>) -> bool {
         let Some(index) = self.to_poll.pop_front() else { return false };
-        // Its place may be empty: it was woken and then dropped.
+        // The slot is empty if its handler was dropped after it was woken.
         if let Some(place) = self.places.get_mut(index as usize)
             && place.handler.is_some()
             && let Poll::Ready(verdict) = place.poll()
@@ -143,7 +143,7 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
 }
 
 impl<F> Place<F> {
-    /// Drops the handler. If that panics, it is gone all the same.
+    /// Drops the handler, and ignores a panic in its destructor.
     fn clear(&mut self) {
         self.ids.clear();
         let _ = catch_unwind(AssertUnwindSafe(|| self.handler.as_mut().set(None)));
@@ -151,7 +151,7 @@ impl<F> Place<F> {
 }
 
 impl<F: Future<Output: IntoVerdict>> Place<F> {
-    /// Polls the handler; with its verdict it is gone.
+    /// Polls the handler, and drops it when it returns a verdict or panics.
     fn poll(&mut self) -> Poll<Verdict> {
         let Self { waker, handler, .. } = self;
         let polled = catch_unwind(AssertUnwindSafe(|| {

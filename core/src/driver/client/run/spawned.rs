@@ -1,4 +1,4 @@
-//! A handler in a task of its own, and the end of it that the runner keeps.
+//! Handlers that run in their own tasks.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -12,19 +12,20 @@ use crate::driver::inbox::{refresh, wake};
 use crate::op::Verdict;
 use crate::sync::{Arc, Mutex};
 
-/// A handler that runs in another task. Dropped, it has the handler dropped there.
+/// The future for one [`Group::run_on`](crate::driver::Group::run_on) handler. Dropping it cancels the handler in its
+/// task. It appears only in that method's return type.
 pub struct Spawned(Arc<Mutex<Shared>>);
 
 #[derive(Default)]
 struct Shared {
     verdict: Option<Verdict>,
-    /// The runner does not want it any more.
+    /// The runner has cancelled the handler.
     aborted: bool,
     runner: Option<Waker>,
     task: Option<Waker>,
 }
 
-/// The task to spawn, and what stands for it in the runner.
+/// Returns the task to spawn, and the future with which the runner awaits its verdict.
 pub(super) fn split<F>(handler: F) -> (Pin<Box<dyn Future<Output = ()> + Send>>, Spawned)
 where
     F: Future<Output: IntoVerdict> + Send + 'static,
@@ -49,7 +50,7 @@ where
     (Box::pin(task), Spawned(shared))
 }
 
-/// The task's end. Dropped before the handler has finished, it says that the task is gone.
+/// The task's side of the shared state. If it is dropped before the handler finishes, the message is retried.
 struct Ending(Arc<Mutex<Shared>>);
 
 impl Ending {
@@ -66,7 +67,7 @@ impl Ending {
         let mut shared = self.0.lock();
         shared.verdict.get_or_insert(verdict);
         let runner = shared.runner.take();
-        // Nothing is left to abort.
+        // The task has finished, so its waker is no longer needed.
         let task = shared.task.take();
         drop(shared);
         drop(task);

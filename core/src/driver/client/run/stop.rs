@@ -1,12 +1,14 @@
-//! Ending a runner from elsewhere.
+//! Stopping a runner from another task.
 
 use core::task::{Context, Waker};
 
 use crate::driver::inbox::{refresh, wake};
 use crate::sync::{Arc, Mutex};
 
-/// Ends a [`Run`](super::Run) cleanly: messages that no handler has begun are given back, running handlers have the
-/// group's [`grace`](crate::driver::Group::grace) to finish, and then the run resolves. Clones end the same run.
+/// A handle that stops a [`Run`](super::Run) gracefully. Clones stop the same runner.
+///
+/// The runner releases prefetched messages, gives running handlers their [`grace`](crate::driver::Group::grace) period,
+/// and then resolves.
 #[derive(Clone, Debug)]
 pub struct Stopper(Arc<Mutex<State>>);
 
@@ -21,7 +23,7 @@ impl Stopper {
         Self(Arc::new(Mutex::new(State::default())))
     }
 
-    /// Ends it. A second call does nothing.
+    /// Tells the runner to stop, and returns immediately. Await the runner to wait for it. Further calls do nothing.
     pub fn stop(&self) {
         let mut state = self.0.lock();
         state.stopped = true;
@@ -30,7 +32,7 @@ impl Stopper {
         wake(run);
     }
 
-    /// Whether it was stopped; if not, the task is woken when it is.
+    /// Returns whether `stop` was called. If not, `stop` will wake the task.
     pub(super) fn poll_stopped(&self, cx: &mut Context<'_>) -> bool {
         let mut state = self.0.lock();
         if state.stopped {

@@ -88,5 +88,5 @@ fn it_grows_while_it_is_used_and_never_shrinks() {
 
     let said = run(&at(&addresses, &["topic", "grow", "t", "4"]), b"");
     assert_eq!(said.code(), 1, "{said:?}");
-    assert!(said.err.contains("has 6 partitions") && said.err.contains("does not shrink to 4"), "{said:?}");
+    assert!(said.err.contains("has 6 partitions") && said.err.contains("cannot shrink to 4"), "{said:?}");
 }

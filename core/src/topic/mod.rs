@@ -33,7 +33,7 @@ pub struct BadName(pub String);
 
 impl fmt::Display for BadName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is not a name: 1 to 100 of A-Z a-z 0-9 . _ -", self.0)
+        write!(f, "{:?} is not a valid name: use 1 to 100 characters from A-Z a-z 0-9 . _ -", self.0)
     }
 }
 

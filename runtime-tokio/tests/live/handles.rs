@@ -196,5 +196,5 @@ async fn dead_letters_are_listed_replayed_once_and_dropped() {
     assert_eq!((dropped.done, dropped.gone), (7, 0));
     assert!(within(admin.dead_letters("mail", Letters::all())).await.unwrap().is_empty());
     let error = within(admin.dead_letters("a:b", Letters::all())).await.unwrap_err().to_string();
-    assert!(error.contains("\"a:b\" is not a name"), "{error}");
+    assert!(error.contains("\"a:b\" is not a valid name"), "{error}");
 }

@@ -209,7 +209,7 @@ impl Broadcast {
 /// A [`Stream`] of the messages published to a channel. Created by [`Broadcast::subscribe`].
 ///
 /// The stream ends when the client is closed. Dropping it unsubscribes and leaves nothing on the brokers.
-#[must_use = "dropped, it does not listen"]
+#[must_use = "dropping a listener unsubscribes"]
 pub struct Listener {
     client: Client,
     channel: Arc<str>,

@@ -46,7 +46,7 @@ use crate::sync::Arc;
 /// The `run` methods return a *runner*, a [`Run`](super::run::Run) future that calls the handler and settles each
 /// message.
 #[derive(Clone, Debug)]
-#[must_use = "it consumes nothing by itself"]
+#[must_use = "a group consumes nothing until you call `run` or `subscribe`"]
 pub struct Group {
     topic: Topic,
     name: Arc<str>,
@@ -310,7 +310,7 @@ pub(super) struct Plan {
 ///
 /// Dropping it leaves the group in the background: prefetched messages are released immediately, and you have 5 s to
 /// settle the jobs that you hold. Use [`close`](Self::close) to wait for that.
-#[must_use = "dropped, it leaves the group"]
+#[must_use = "dropping a subscription leaves the group"]
 pub struct Subscription {
     jobs: Jobs,
 }

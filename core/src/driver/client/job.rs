@@ -52,7 +52,7 @@ pub(crate) struct Origin {
 /// ```
 ///
 /// A job shares its buffer with the other messages of the same read; see [`into_owned`](Self::into_owned).
-#[must_use = "dropped without a verdict it is delivered again"]
+#[must_use = "a job that is dropped without a verdict is delivered again"]
 pub struct Job {
     delivery: Delivery,
     origin: Arc<Origin>,

@@ -80,7 +80,7 @@ impl Sender {
 /// consumer that dies loses nothing. One producer's messages arrive in order only if they are all stored on the same
 /// broker.
 #[derive(Clone, Debug)]
-#[must_use = "it does nothing by itself"]
+#[must_use = "a list handle does nothing until you call `push`, `run` or `subscribe`"]
 pub struct List {
     client: Client,
     name: Arc<str>,
@@ -343,7 +343,7 @@ fn owner() -> String {
 ///
 /// Dropping it releases prefetched messages immediately, and you have 5 s to settle those that you hold. Use
 /// [`close`](Self::close) to wait for that.
-#[must_use = "dropped, it takes nothing any more"]
+#[must_use = "dropping the stream stops consuming"]
 pub struct Mails {
     jobs: Jobs,
 }

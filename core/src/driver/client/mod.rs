@@ -176,7 +176,7 @@ impl Client {
         let answer = self.submit(Call { broker, command }.into()).await;
         match answer.map_or(Err(Error::Stopped), Completion::into_outcome)? {
             Outcome::Reply(reply) => Ok(reply),
-            Outcome::Stored(_) => unreachable!("a call stores nothing"),
+            Outcome::Stored(_) => unreachable!("a command cannot complete as stored"),
         }
     }
 
@@ -309,7 +309,7 @@ impl Drop for Feed {
 pub(super) fn stored(answer: Option<Completion>) -> Result<Stored, Error> {
     match answer.map_or(Err(Error::Stopped), Completion::into_outcome)? {
         Outcome::Stored(stored) => Ok(stored),
-        Outcome::Reply(_) => unreachable!("a send is answered by a place"),
+        Outcome::Reply(_) => unreachable!("a send cannot complete with a command reply"),
     }
 }
 
@@ -447,21 +447,29 @@ impl fmt::Display for Error {
             Self::Call(why) => why.fmt(f),
             Self::Rejected(why) => why.fmt(f),
             Self::Op(why) => why.fmt(f),
-            Self::Encode(why) => write!(f, "the message's value cannot be written as JSON: {why}"),
+            Self::Encode(why) => write!(f, "cannot encode the value as JSON: {why}"),
             Self::Shrinks(why) => {
                 let PartitionsDiffer { topic, broker, ours, theirs } = &**why;
-                write!(f, "topic {topic} has {theirs} partitions on {broker} and does not shrink to {ours}")
+                write!(f, "topic {topic} has {theirs} partitions on {broker} and cannot shrink to {ours}")
             }
             Self::InUse(why) => why.fmt(f),
-            Self::NoGroup { topic, group } => write!(f, "no broker that is ready knows a group {group} of {topic}"),
+            Self::NoGroup { topic, group } => {
+                write!(f, "group {group} of topic {topic} was not found on any available broker")
+            }
             Self::NoSuchBroker(broker) => write!(f, "broker {broker} is unavailable or not a member of the fleet"),
             Self::LastBroker(broker) => {
-                write!(f, "{broker} is the last broker: messages would have nowhere to go; add another one first")
+                write!(
+                    f,
+                    "cannot drain {broker}: it is the last broker that accepts messages; add another broker first"
+                )
             }
             Self::NotDraining(broker) => {
-                write!(f, "{broker} is in use again: somebody has said so, or it has lost its data")
+                write!(f, "{broker} is no longer draining: the drain was cancelled or the broker lost its data")
             }
-            Self::NoRoom(topic) => write!(f, "no other broker has memory left for messages of {topic}"),
+            Self::NoRoom(topic) => write!(
+                f,
+                "no other broker has memory left for the messages of topic {topic}; free memory or add a broker"
+            ),
             Self::Stopped => Stopped.fmt(f),
         }
     }
@@ -499,7 +507,7 @@ pub struct Stopped;
 
 impl fmt::Display for Stopped {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the client was closed, or its driver is gone")
+        f.write_str("the client was closed, or its driver task has stopped")
     }
 }
 

@@ -214,7 +214,7 @@ impl<H: FnMut(Job) -> F, F> Work<F> for Each<H> {
 /// # Errors
 ///
 /// The runner resolves with an error if it cannot subscribe, or with [`Error::Stopped`] if the client is closed.
-#[must_use = "futures do nothing unless they are polled"]
+#[must_use = "a runner does nothing unless you await or spawn it"]
 pub struct Run<W, F> {
     work: W,
     handlers: Handlers<F>,
@@ -382,7 +382,7 @@ impl<W, F> Run<W, F> {
                     self.last_turn(cx);
                     return Poll::Pending;
                 }
-                Phase::Over => panic!("polled after it had resolved"),
+                Phase::Over => panic!("`Run` polled after completion"),
             }
         }
     }

@@ -41,7 +41,7 @@ use crate::sync::Arc;
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "it does nothing by itself"]
+#[must_use = "a service handle does nothing until you use `call` or `serve`"]
 pub struct Service {
     client: Client,
     name: Arc<str>,
@@ -227,7 +227,7 @@ impl<F: Future<Output: IntoAnswer>> Future for Answering<F> {
 }
 
 /// A request passed to a [`Service::serve`] handler.
-#[must_use = "somebody waits for the answer"]
+#[must_use = "the caller is waiting for a reply"]
 pub struct Request(Job);
 
 impl Request {

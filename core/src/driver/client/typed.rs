@@ -283,5 +283,5 @@ fn encode_error(error: serde_json::Error) -> Error {
 }
 
 fn decode<'a, T: Deserialize<'a>>(part: &str, json: &'a [u8]) -> Result<T, Reject> {
-    serde_json::from_slice(json).map_err(|error| Reject(format!("the {part} is not the JSON expected: {error}")))
+    serde_json::from_slice(json).map_err(|error| Reject(format!("the {part} is not the expected JSON: {error}")))
 }

@@ -165,7 +165,7 @@ pub(crate) fn retry(reason: &str) -> Verdict {
 pub(super) fn panicked(payload: &(dyn Any + Send)) -> Verdict {
     let literal = payload.downcast_ref::<&str>().copied();
     let said = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    retry(&format!("handler panicked: {}", said.unwrap_or("with something that is no text")))
+    retry(&format!("handler panicked: {}", said.unwrap_or("(the panic payload is not a string)")))
 }
 
 /// Returns the verdict for a handler that exceeded its timeout.

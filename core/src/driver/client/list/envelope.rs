@@ -59,10 +59,10 @@ pub(super) fn seal<T: Serialize + ?Sized>(
 /// Decodes an envelope, decompressing it if necessary.
 pub(crate) fn open(bytes: &Bytes) -> Result<Envelope, String> {
     let json = if bytes.starts_with(COMPRESSED) { decompress(bytes)?.into() } else { bytes.clone() };
-    let text = core::str::from_utf8(&json).map_err(|error| format!("it is not UTF-8: {error}"))?;
+    let text = core::str::from_utf8(&json).map_err(|error| format!("not UTF-8: {error}"))?;
     // serde would accept an array as the struct's fields in order.
     if text.trim_start().starts_with('[') {
-        return Err("it is a JSON array, and no object".into());
+        return Err("expected a JSON object, found an array".into());
     }
     let Found { id, message, from } = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let message = message.map(|message| json.slice_ref(message.get().as_bytes()));
@@ -86,13 +86,13 @@ pub(crate) fn compress(json: &[u8]) -> Vec<u8> {
 }
 
 fn decompress(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let text = core::str::from_utf8(bytes).map_err(|error| format!("it is compressed, and not as text: {error}"))?;
+    let text = core::str::from_utf8(bytes).map_err(|error| format!("compressed data is not UTF-8: {error}"))?;
     let packed: Result<Vec<u8>, _> = text.chars().map(|c| u8::try_from(u32::from(c))).collect();
-    let packed = packed.map_err(|_| "it is compressed, and has characters that are no bytes")?;
+    let packed = packed.map_err(|_| "compressed data has characters outside Latin-1")?;
     let mut json = Vec::new();
     let read = MultiGzDecoder::new(&*packed).take(MOST + 1).read_to_end(&mut json);
-    read.map_err(|error| format!("it cannot be decompressed: {error}"))?;
-    if json.len() as u64 > MOST { Err(format!("it is larger than {MOST} bytes when it is opened")) } else { Ok(json) }
+    read.map_err(|error| format!("cannot decompress: {error}"))?;
+    if json.len() as u64 > MOST { Err(format!("larger than {MOST} bytes after decompression")) } else { Ok(json) }
 }
 
 #[cfg(all(test, not(loom)))]

@@ -20,7 +20,7 @@ use crate::id::BrokerId;
 /// In a loop over [`Mails`](super::Mails), settle each message with [`done`](Self::done), [`retry`](Self::retry) or
 /// [`reject`](Self::reject). A message that is dropped unsettled is retried. Handlers may call these methods too; the
 /// first verdict wins.
-#[must_use = "dropped without a verdict it is delivered again"]
+#[must_use = "a message that is dropped without a verdict is delivered again"]
 pub struct Mail {
     job: Job,
     envelope: Result<Envelope, String>,
@@ -51,7 +51,7 @@ impl Mail {
     /// A [`Reject`] with the decoder's message. A handler that returns it with `?` [rejects](Self::reject) the message,
     /// because a retry would decode the same bytes.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Reject> {
-        serde_json::from_str(self.text()?).map_err(|why| Reject(format!("the message is not the JSON expected: {why}")))
+        serde_json::from_str(self.text()?).map_err(|why| Reject(format!("the message is not the expected JSON: {why}")))
     }
 
     /// Returns the message's JSON text, without the envelope.
@@ -61,7 +61,7 @@ impl Mail {
     /// A [`Reject`] if the message has no valid `@imqueue/core` envelope.
     pub fn text(&self) -> Result<&str, Reject> {
         let bytes = self.envelope.as_ref().map(|envelope| &envelope.message[..]);
-        let bytes = bytes.map_err(|why| Reject(format!("the message has no envelope that can be read: {why}")))?;
+        let bytes = bytes.map_err(|why| Reject(format!("invalid message envelope: {why}")))?;
         // The bytes are a slice of an envelope that was validated as UTF-8.
         Ok(core::str::from_utf8(bytes).unwrap_or_default())
     }

@@ -31,11 +31,11 @@ pub fn envelope(bytes: &[u8]) {
         assert!(number("think_time").is_none_or(|time| envelope.think_time == Some(time)), "{:?}", envelope.think_time);
     }
 
-    let opened = list::open(&Bytes::copy_from_slice(bytes));
+    let opened = list::decode(&Bytes::copy_from_slice(bytes));
     if let (Some(json), Ok(opened)) = (&json, &opened) {
         let message = json.get("message").unwrap_or(&Value::Null);
         assert_eq!(serde_json::from_slice::<Value>(&opened.message).as_ref().ok(), Some(message));
-        assert_eq!(list::open(&list::compress(bytes).into()).as_ref(), Ok(opened), "another message when compressed");
+        assert_eq!(list::decode(&list::compress(bytes).into()).as_ref(), Ok(opened), "another message when compressed");
     }
 }
 

@@ -7,7 +7,7 @@ use core::mem;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::client::broadcast::Heard;
+use super::client::broadcast::ListenerQueue;
 use super::client::{BrokerInfo, CloseReport, Inspection};
 use super::inbox::{Inbox, Ticket, refresh, wake};
 use crate::call::{Answer, Ask, CallError, Serve};
@@ -49,9 +49,9 @@ pub(crate) enum Message {
     /// Answered with `Unsubscribed` when nothing of it is in hand any more. What still lies in the queue is given back.
     Unsubscribe { queue: Arc<Queue>, grace: Duration, ticket: Option<Ticket> },
     /// Answered with `Subscribed` when nothing is missed any more, or `Rejected`. Messages go to the queue.
-    Listen { listen: Listen, heard: Arc<Heard>, ticket: Ticket },
+    Listen { listen: Listen, heard: Arc<ListenerQueue>, ticket: Ticket },
     /// Nobody listens there any more.
-    Unlisten(Arc<Heard>),
+    Unlisten(Arc<ListenerQueue>),
     /// So many messages were taken from a listener's queue.
     Taken { listener: ListenerId, messages: u32 },
     /// Answered with `Timer` when that much time has passed: handles have no clock of their own.

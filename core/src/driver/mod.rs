@@ -38,13 +38,13 @@ pub use alarm::{Alarm, Timer};
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
 pub use client::group::{Group, Subscription};
 pub use client::job::{Job, Receipt};
+#[cfg(feature = "serde")]
+pub use client::json::{AnsweringJson, CallJsonError, Typed};
 #[cfg(feature = "lists")]
 pub use client::list::{List, Mail, Mails};
 pub use client::run::{Batch, Batches, Each, Run, Spawned, Stopper};
 pub use client::service::{Answering, IntoAnswer, Request, Service};
 pub use client::topic::Topic;
-#[cfg(feature = "serde")]
-pub use client::typed::{AnsweringJson, CallJsonError, Typed};
 pub use client::verdict::{HandlerResult, IntoVerdict, Reject};
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};
 pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use futures_core::Stream;
 
 use self::queue::Batch;
-pub(crate) use self::queue::Heard;
+pub(crate) use self::queue::ListenerQueue;
 use super::job::body_text;
 use super::topic::Topic;
 use super::verdict::Reject;
 use super::{Client, Error};
-use crate::driver::message::{Completion, Message as Order};
+use crate::driver::message::{Completion, Message as DriverMessage};
 use crate::id::BrokerId;
 use crate::name::MessageId;
 use crate::op::{Listen, Stored};
@@ -187,18 +187,18 @@ impl Broadcast {
     ///
     /// If the channel name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Listener, Error> {
-        let (drops, most) = match self.overflow {
+        let (drop_oldest, most) = match self.overflow {
             Overflow::Block => (false, Some(self.buffer)),
             Overflow::DropOldest => (true, None),
         };
         let listen = Listen { channel: self.topic.spec()?, most };
-        let heard = Heard::new(self.buffer, drops);
+        let queue = ListenerQueue::new(self.buffer, drop_oldest);
         let channel = Arc::clone(self.topic.shared_name());
         // The listener exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
-        let listener = Listener { client: self.topic.client().clone(), channel, heard, batch: None };
-        let heard = Arc::clone(&listener.heard);
-        let order = |ticket| Order::Listen { listen, heard, ticket };
-        match listener.client.inbox().push_with_ticket(order).await {
+        let listener = Listener { client: self.topic.client().clone(), channel, queue, batch: None };
+        let heard = Arc::clone(&listener.queue);
+        let request = |ticket| DriverMessage::Listen { listen, heard, ticket };
+        match listener.client.inbox().push_with_ticket(request).await {
             Ok(Completion::Subscribed) => Ok(listener),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
             _ => Err(Error::Stopped),
@@ -213,7 +213,7 @@ impl Broadcast {
 pub struct Listener {
     client: Client,
     channel: Arc<str>,
-    heard: Arc<Heard>,
+    queue: Arc<ListenerQueue>,
     /// The batch that is being delivered.
     batch: Option<Batch>,
 }
@@ -228,13 +228,13 @@ impl Listener {
     /// brokers. Before Redis 7.0, brokers do not count unread messages, so any number of them counts as 1.
     #[must_use]
     pub fn lag(&self) -> u64 {
-        self.heard.lag().saturating_add(self.batch.as_ref().map_or(0, |batch| u64::from(batch.left())))
+        self.queue.lag().saturating_add(self.batch.as_ref().map_or(0, |batch| u64::from(batch.remaining())))
     }
 
     /// Returns how many messages [`Overflow::DropOldest`] has dropped.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        self.heard.dropped()
+        self.queue.dropped()
     }
 
     /// Returns how many times the listener missed, or may have missed, messages that a broker trimmed or lost.
@@ -243,7 +243,7 @@ impl Listener {
     /// broker, position and size of each gap.
     #[must_use]
     pub fn gaps(&self) -> u64 {
-        self.heard.gaps()
+        self.queue.gaps()
     }
 }
 
@@ -252,15 +252,15 @@ impl Stream for Listener {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Published>> {
         loop {
-            if let Some((of, index)) = self.batch.as_mut().and_then(Batch::next) {
+            if let Some((read, index)) = self.batch.as_mut().and_then(Batch::next) {
                 let channel = Arc::clone(&self.channel);
-                return Poll::Ready(Some(Published { of, index, channel }));
+                return Poll::Ready(Some(Published { read, index, channel }));
             }
             let used = self.batch.take().map_or(0, |batch| batch.len());
-            let (next, taken) = self.heard.poll_batch(cx, used);
+            let (next, taken) = self.queue.poll_batch(cx, used);
             if let Some((listener, messages)) = taken {
                 // If the driver has stopped, it needs no more credit.
-                let _ = self.client.inbox().push(Order::Taken { listener, messages });
+                let _ = self.client.inbox().push(DriverMessage::Taken { listener, messages });
             }
             match ready!(next) {
                 Some(batch) => self.batch = Some(batch),
@@ -273,7 +273,7 @@ impl Stream for Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         // If the driver has stopped, the subscription has already ended.
-        let _ = self.client.inbox().push(Order::Unlisten(Arc::clone(&self.heard)));
+        let _ = self.client.inbox().push(DriverMessage::Unlisten(Arc::clone(&self.queue)));
     }
 }
 
@@ -288,7 +288,7 @@ impl fmt::Debug for Listener {
 /// It shares its buffer with the other messages of the same read; see [`into_owned`](Self::into_owned).
 #[derive(Clone)]
 pub struct Published {
-    of: Arc<output::Heard>,
+    read: Arc<output::Heard>,
     index: usize,
     channel: Arc<str>,
 }
@@ -300,7 +300,7 @@ impl Published {
     /// as `{"order_id":"91204","total":"4900"}`; [`fields`](Self::fields) returns their exact bytes.
     #[must_use]
     pub fn body(&self) -> &[u8] {
-        self.of.batch.body(self.index, Writer::Sender)
+        self.read.batch.body(self.index, Writer::Sender)
     }
 
     /// Returns the body as a string.
@@ -315,7 +315,7 @@ impl Published {
     /// Returns the body as [`Bytes`] that can outlive the message. They keep the buffer of the whole read in memory.
     #[must_use]
     pub fn body_bytes(&self) -> Bytes {
-        self.of.batch.body_bytes(self.index, Writer::Sender)
+        self.read.batch.body_bytes(self.index, Writer::Sender)
     }
 
     /// Returns the message id. Empty if the entry has no id.
@@ -344,7 +344,7 @@ impl Published {
 
     /// Iterates over the headers' names and values in the order they were published. Skips names that are not UTF-8.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.of.batch.headers(self.index)
+        self.read.batch.headers(self.index)
     }
 
     /// Returns the value of the first header with this name.
@@ -368,32 +368,32 @@ impl Published {
     /// Returns the broker that stores the message. [`Client::fleet`] has its address.
     #[must_use]
     pub fn broker(&self) -> BrokerId {
-        self.of.broker
+        self.read.broker
     }
 
     /// Returns the Redis stream entry id. It is unique only within one broker.
     #[must_use]
     pub fn entry(&self) -> StreamId {
-        self.of.batch.id(self.index)
+        self.read.batch.id(self.index)
     }
 
     /// Iterates over the stream entry's field names and values as the publisher wrote them.
     pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.of.batch.sent_fields(self.index, Writer::Sender).into_iter()
+        self.read.batch.sent_fields(self.index, Writer::Sender).into_iter()
     }
 
     /// Returns the value of a stream entry field, including one that Flota does not use.
     #[must_use]
     pub fn field(&self, name: &[u8]) -> Option<&[u8]> {
-        self.of.batch.field(self.index, name)
+        self.read.batch.field(self.index, name)
     }
 
     /// Copies the message into its own buffer, so that the buffer of the whole read can be freed.
     #[must_use]
     pub fn into_owned(self) -> Self {
-        let batch = Arc::new(self.of.batch.single(self.index));
-        let of = output::Heard { batch, first: 0, count: 1, ..(*self.of).clone() };
-        Self { of: Arc::new(of), index: 0, channel: self.channel }
+        let batch = Arc::new(self.read.batch.single(self.index));
+        let read = output::Heard { batch, first: 0, count: 1, ..(*self.read).clone() };
+        Self { read: Arc::new(read), index: 0, channel: self.channel }
     }
 }
 

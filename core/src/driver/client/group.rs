@@ -249,7 +249,7 @@ impl Group {
     ///
     /// If the topic or group name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Subscription, Error> {
-        let bounds = self.capacity.of_stream();
+        let bounds = self.capacity.for_stream();
         let source = self.sub(bounds.in_flight)?.into();
         Ok(Subscription { jobs: Jobs::open(self.topic.client(), source, bounds, self.origin()).await? })
     }
@@ -271,11 +271,11 @@ impl Group {
     }
 
     pub(super) fn run_plan(&self) -> Plan {
-        self.plan(self.capacity.of_run())
+        self.plan(self.capacity.for_run())
     }
 
     pub(super) fn batch_plan(&self, max: usize) -> Plan {
-        self.plan(self.capacity.of_batches(u32::try_from(max).unwrap_or(u32::MAX)))
+        self.plan(self.capacity.for_batches(u32::try_from(max).unwrap_or(u32::MAX)))
     }
 
     fn plan(&self, bounds: Bounds) -> Plan {

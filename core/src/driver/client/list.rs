@@ -246,7 +246,7 @@ impl List {
 
     fn op<T: Serialize + ?Sized>(&self, message: &T, when: When) -> Result<Op, Error> {
         let (list, id) = (self.spec()?, self.client.sender().id());
-        let body = envelope::seal(id, &self.from, message, self.gzip);
+        let body = envelope::encode(id, &self.from, message, self.gzip);
         let body = body.map_err(|error| Error::Encode(error.to_string()))?;
         Ok(Push { list, id, body, when, policy: self.policy, wait: self.wait }.into())
     }
@@ -257,7 +257,7 @@ impl List {
     ///
     /// If the queue name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Mails, Error> {
-        let bounds = self.capacity.of_stream();
+        let bounds = self.capacity.for_stream();
         let source = self.sub(bounds.in_flight)?.into();
         Ok(Mails { jobs: Jobs::open(&self.client, source, bounds, self.origin()).await? })
     }
@@ -271,7 +271,7 @@ impl List {
         H: FnMut(Mail) -> F,
         F: Future<Output: IntoVerdict>,
     {
-        let bounds = self.capacity.of_run();
+        let bounds = self.capacity.for_run();
         let plan = Plan {
             client: self.client.clone(),
             source: self.sub(bounds.in_flight).map(Source::List),

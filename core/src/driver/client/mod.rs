@@ -3,13 +3,13 @@
 pub(super) mod broadcast;
 pub(super) mod group;
 pub(super) mod job;
+#[cfg(feature = "serde")]
+pub(super) mod json;
 #[cfg(feature = "lists")]
 pub(crate) mod list;
 pub(super) mod run;
 pub(super) mod service;
 pub(super) mod topic;
-#[cfg(feature = "serde")]
-pub(super) mod typed;
 pub(super) mod verdict;
 
 use alloc::boxed::Box;
@@ -173,8 +173,8 @@ impl Client {
     ///
     /// If the broker is unavailable, the connection is lost, or the broker replies with an error.
     pub async fn command(&self, broker: BrokerId, command: Command) -> Result<Reply, Error> {
-        let answer = self.submit(Call { broker, command }.into()).await;
-        match answer.map_or(Err(Error::Stopped), Completion::into_outcome)? {
+        let completion = self.submit(Call { broker, command }.into()).await;
+        match completion.map_or(Err(Error::Stopped), Completion::into_outcome)? {
             Outcome::Reply(reply) => Ok(reply),
             Outcome::Stored(_) => unreachable!("a command cannot complete as stored"),
         }
@@ -240,8 +240,8 @@ impl Client {
 
     /// Subscribes and returns the feed that receives the deliveries.
     pub(crate) async fn feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> Result<Feed, Error> {
-        let (feed, answer) = self.open_feed(sub, prefetch);
-        match answer.await {
+        let (feed, receipt) = self.open_feed(sub, prefetch);
+        match receipt.await {
             Ok(Completion::Subscribed) => Ok(feed),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
             _ => Err(Error::Stopped),
@@ -254,8 +254,8 @@ impl Client {
         let feed = Feed { queue: Queue::new(), client: self.clone(), stopped: false };
         let queue = Arc::clone(&feed.queue);
         let sub = Box::new(sub.into());
-        let answer = self.handle.push_with_ticket(|ticket| Message::Subscribe { sub, prefetch, queue, ticket });
-        (feed, answer)
+        let receipt = self.handle.push_with_ticket(|ticket| Message::Subscribe { sub, prefetch, queue, ticket });
+        (feed, receipt)
     }
 }
 
@@ -306,8 +306,8 @@ impl Drop for Feed {
 }
 
 /// Converts the completion of a send or push. `None` means that the driver has stopped.
-pub(super) fn stored(answer: Option<Completion>) -> Result<Stored, Error> {
-    match answer.map_or(Err(Error::Stopped), Completion::into_outcome)? {
+pub(super) fn stored(completion: Option<Completion>) -> Result<Stored, Error> {
+    match completion.map_or(Err(Error::Stopped), Completion::into_outcome)? {
         Outcome::Stored(stored) => Ok(stored),
         Outcome::Reply(_) => unreachable!("a send cannot complete with a command reply"),
     }
@@ -487,12 +487,12 @@ pub struct InUse {
 impl fmt::Display for InUse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Keeps the message to about one line.
-        const NAMED: usize = 5;
+        const MAX_LISTED: usize = 5;
         write!(f, "{} is being consumed by ", self.topic)?;
-        for (n, (group, name)) in self.consumers.iter().take(NAMED).enumerate() {
+        for (n, (group, name)) in self.consumers.iter().take(MAX_LISTED).enumerate() {
             write!(f, "{}{name} (group {group})", if n > 0 { ", " } else { "" })?;
         }
-        match self.consumers.len().saturating_sub(NAMED) {
+        match self.consumers.len().saturating_sub(MAX_LISTED) {
             0 => Ok(()),
             more => write!(f, " and {more} more"),
         }

@@ -38,7 +38,7 @@ pub use spawned::Spawned;
 pub use stop::Stopper;
 
 /// The most handler polls before the runner yields, so that it cannot starve the driver or other tasks.
-const POLLS: usize = 128;
+const POLL_BUDGET: usize = 128;
 
 impl Group {
     /// Returns a runner that calls `handler` for each message, up to [`concurrency`](Self::concurrency) at once. The
@@ -140,13 +140,13 @@ impl Group {
 }
 
 /// Passes deliveries to handlers, either singly or in batches.
-pub(super) trait Work<F> {
+pub(super) trait Dispatch<F> {
     /// The input of one handler call.
     type Input;
 
     /// Returns how many deliveries to take from the queue, given the free handler slots and the deliveries already
     /// waiting.
-    fn room(&self, free: usize, waiting: usize) -> usize;
+    fn wanted(&self, free: usize, waiting: usize) -> usize;
 
     /// Returns whether the input for the next handler is complete.
     fn is_due(&mut self, cx: &mut Context<'_>, inbox: &Arc<Mailbox>, waiting: usize) -> bool;
@@ -163,10 +163,10 @@ pub(super) trait Work<F> {
 #[derive(Debug)]
 pub struct Each<H>(pub(super) H);
 
-impl<H: FnMut(Job) -> F, F> Work<F> for Each<H> {
+impl<H: FnMut(Job) -> F, F> Dispatch<F> for Each<H> {
     type Input = Delivery;
 
-    fn room(&self, free: usize, waiting: usize) -> usize {
+    fn wanted(&self, free: usize, waiting: usize) -> usize {
         free.saturating_sub(waiting)
     }
 
@@ -216,7 +216,7 @@ impl<H: FnMut(Job) -> F, F> Work<F> for Each<H> {
 /// The runner resolves with an error if it cannot subscribe, or with [`Error::Stopped`] if the client is closed.
 #[must_use = "a runner does nothing unless you await or spawn it"]
 pub struct Run<W, F> {
-    work: W,
+    dispatch: W,
     handlers: Handlers<F>,
     client: Client,
     /// Taken when the runner subscribes.
@@ -242,10 +242,10 @@ pub struct Run<W, F> {
 enum Phase {
     New,
     Joining(Receipt<Message, Completion>),
-    Working,
+    Running,
     /// Unsubscribing. Holds the runner's eventual result.
     Leaving(Receipt<Message, Completion>, Result<(), Error>),
-    Over,
+    Done,
 }
 
 /// Whether the subscription's queue can yield more deliveries.
@@ -256,10 +256,10 @@ enum Queue {
 }
 
 impl<W, F> Run<W, F> {
-    pub(super) fn new(plan: Plan, work: W) -> Self {
+    pub(super) fn new(plan: Plan, dispatch: W) -> Self {
         let handler_timeout = plan.source.as_ref().map_or(Duration::ZERO, Source::handler_timeout);
         Self {
-            work,
+            dispatch,
             handlers: Handlers::new(),
             client: plan.client,
             source: Some(plan.source),
@@ -302,13 +302,13 @@ impl<W, F> Run<W, F> {
     }
 
     /// Releases the deliveries whose handlers have not started.
-    fn give_back_waiting(&mut self) {
+    fn release_waiting(&mut self) {
         let unstarted = self.waiting.drain(..).map(|delivery| delivery.delivery);
         self.verdicts.extend(unstarted.map(|id| (id, Verdict::Release { started: false })));
     }
 
     /// Releases waiting deliveries that were fenced, which an incomplete batch may still hold.
-    fn give_back_fenced(&mut self) {
+    fn release_fenced(&mut self) {
         for id in self.fenced.drain(..) {
             if let Some(at) = self.waiting.iter().position(|delivery| delivery.delivery == id) {
                 self.waiting.remove(at);
@@ -324,47 +324,47 @@ impl<W, F> Run<W, F> {
     }
 
     fn leave(&mut self, result: Result<(), Error>) {
-        self.give_back_waiting();
+        self.release_waiting();
         self.flush();
         self.phase = match &mut self.feed {
             Some(feed) => Phase::Leaving(feed.begin_stop(self.grace), result),
-            None => Phase::Over,
+            None => Phase::Done,
         };
     }
 
     /// Resolves the runner. Any remaining handlers have used up their grace period and are dropped.
     fn finish(&mut self, result: Result<(), Error>) -> Poll<Result<(), Error>> {
-        self.phase = Phase::Over;
+        self.phase = Phase::Done;
         self.handlers.clear();
         self.feed = None;
         Poll::Ready(result)
     }
 }
 
-// The bounds are on each method because `Work` is private and `Run` is public.
+// The bounds are on each method because `Dispatch` is private and `Run` is public.
 impl<W, F> Run<W, F> {
     fn drive(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>>
     where
-        W: Work<F>,
+        W: Dispatch<F>,
         F: Future<Output: IntoVerdict>,
     {
         loop {
             match &mut self.phase {
                 Phase::New => match self.source.take() {
                     Some(Ok(source)) => {
-                        let (feed, answer) = self.client.open_feed(source, self.prefetch);
+                        let (feed, receipt) = self.client.open_feed(source, self.prefetch);
                         self.feed = Some(feed);
-                        self.phase = Phase::Joining(answer);
+                        self.phase = Phase::Joining(receipt);
                     }
                     Some(Err(error)) => return self.finish(Err(error)),
                     None => return self.finish(Err(Error::Stopped)),
                 },
-                Phase::Joining(answer) => match ready!(Pin::new(answer).poll(cx)) {
-                    Ok(Completion::Subscribed) => self.phase = Phase::Working,
+                Phase::Joining(receipt) => match ready!(Pin::new(receipt).poll(cx)) {
+                    Ok(Completion::Subscribed) => self.phase = Phase::Running,
                     Ok(Completion::Rejected(why)) => return self.finish(Err(Error::Rejected(why))),
                     _ => return self.finish(Err(Error::Stopped)),
                 },
-                Phase::Working => {
+                Phase::Running => {
                     if self.stopper.poll_stopped(cx) {
                         self.leave(Ok(()));
                     } else if self.turn(cx) == Queue::Ended {
@@ -373,16 +373,16 @@ impl<W, F> Run<W, F> {
                         return Poll::Pending;
                     }
                 }
-                Phase::Leaving(left, _) => {
-                    if let Poll::Ready(answer) = Pin::new(left).poll(cx) {
-                        let Phase::Leaving(_, result) = mem::replace(&mut self.phase, Phase::Over) else { continue };
-                        let told = matches!(answer, Ok(Completion::Unsubscribed));
-                        return self.finish(if told { result } else { Err(Error::Stopped) });
+                Phase::Leaving(receipt, _) => {
+                    if let Poll::Ready(completion) = Pin::new(receipt).poll(cx) {
+                        let Phase::Leaving(_, result) = mem::replace(&mut self.phase, Phase::Done) else { continue };
+                        let confirmed = matches!(completion, Ok(Completion::Unsubscribed));
+                        return self.finish(if confirmed { result } else { Err(Error::Stopped) });
                     }
-                    self.last_turn(cx);
+                    self.shutdown_turn(cx);
                     return Poll::Pending;
                 }
-                Phase::Over => panic!("`Run` polled after completion"),
+                Phase::Done => panic!("`Run` polled after completion"),
             }
         }
     }
@@ -390,18 +390,18 @@ impl<W, F> Run<W, F> {
     /// Polls woken handlers, starts new ones up to the concurrency limit, and reports to the driver.
     fn turn(&mut self, cx: &mut Context<'_>) -> Queue
     where
-        W: Work<F>,
+        W: Dispatch<F>,
         F: Future<Output: IntoVerdict>,
     {
-        let mut budget = POLLS;
+        let mut budget = POLL_BUDGET;
         self.poll_woken(cx, &mut budget);
         // Reserve some budget, so that constantly woken handlers cannot keep new ones from starting.
         let more_woken = budget == 0;
-        budget = budget.max(POLLS / 8);
+        budget = budget.max(POLL_BUDGET / 8);
         let mut queue = Queue::Open;
         loop {
             let free = self.concurrency.saturating_sub(self.handlers.running());
-            let moved = self.look(cx, self.work.room(free, self.waiting.len()));
+            let moved = self.poll_queue(cx, self.dispatch.wanted(free, self.waiting.len()));
             self.drop_overdue();
             let started = self.start(cx, &mut budget);
             match moved {
@@ -420,14 +420,14 @@ impl<W, F> Run<W, F> {
     }
 
     /// Polls woken handlers during shutdown, and starts no new ones.
-    fn last_turn(&mut self, cx: &mut Context<'_>)
+    fn shutdown_turn(&mut self, cx: &mut Context<'_>)
     where
         F: Future<Output: IntoVerdict>,
     {
-        let mut budget = POLLS;
+        let mut budget = POLL_BUDGET;
         self.poll_woken(cx, &mut budget);
         // Handlers still time out during shutdown. The queue registers the waker only once it has nothing to report.
-        while self.look(cx, 0) == Poll::Ready(true) {
+        while self.poll_queue(cx, 0) == Poll::Ready(true) {
             self.drop_overdue();
         }
         if budget == 0 {
@@ -436,11 +436,11 @@ impl<W, F> Run<W, F> {
         self.flush();
     }
 
-    fn look(&mut self, cx: &mut Context<'_>, room: usize) -> Poll<bool> {
+    fn poll_queue(&mut self, cx: &mut Context<'_>, wanted: usize) -> Poll<bool> {
         match &self.feed {
             Some(feed) => {
-                let moved = feed.queue().poll_batch(cx, room, &mut self.waiting, &mut self.overdue, &mut self.fenced);
-                self.give_back_fenced();
+                let moved = feed.queue().poll_batch(cx, wanted, &mut self.waiting, &mut self.overdue, &mut self.fenced);
+                self.release_fenced();
                 moved
             }
             None => Poll::Ready(false),
@@ -451,7 +451,7 @@ impl<W, F> Run<W, F> {
     where
         F: Future<Output: IntoVerdict>,
     {
-        self.handlers.hear(cx.waker());
+        self.handlers.collect_woken(cx.waker());
         while *budget > 0 && self.handlers.poll_next_woken(&mut self.verdicts) {
             *budget -= 1;
         }
@@ -459,18 +459,18 @@ impl<W, F> Run<W, F> {
 
     fn start(&mut self, cx: &mut Context<'_>, budget: &mut usize) -> bool
     where
-        W: Work<F>,
+        W: Dispatch<F>,
         F: Future<Output: IntoVerdict>,
     {
         let before = *budget;
         // Call `is_due` even if no slot is free, because a batch's timer starts with its first message.
         while *budget > 0
-            && self.work.is_due(cx, &self.origin.inbox, self.waiting.len())
+            && self.dispatch.is_due(cx, &self.origin.inbox, self.waiting.len())
             && self.handlers.running() < self.concurrency
-            && let Some((ids, input)) = self.work.take(&mut self.waiting)
+            && let Some((ids, input)) = self.dispatch.take(&mut self.waiting)
         {
             *budget -= 1;
-            let call = || self.work.call(input, &self.origin);
+            let call = || self.dispatch.call(input, &self.origin);
             self.handlers.start(ids, call, &mut self.verdicts, &mut self.started);
         }
         *budget < before
@@ -503,7 +503,7 @@ impl<W, F> Drop for Run<W, F> {
             self.verdicts.push((id, Verdict::Release { started: true }));
         }
         self.handlers.clear();
-        self.give_back_waiting();
+        self.release_waiting();
         self.flush();
         if !matches!(self.phase, Phase::Leaving(..)) {
             drop(feed.begin_stop(Duration::ZERO));

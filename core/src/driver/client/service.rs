@@ -140,18 +140,18 @@ impl Service {
         let weight = ask.content.body.len();
         let inbox = self.client.inbox();
         let mut submit = inbox.submit(weight, move |ticket| Message::Ask { ask: ask.into(), ticket });
-        let mut patience = None;
-        let ended = poll_fn(|cx| {
-            let ended = Pin::new(&mut submit).poll(cx);
-            if ended.is_pending() && submit.is_in_line() {
+        let mut backlog_timer = None;
+        let completion = poll_fn(|cx| {
+            let completion = Pin::new(&mut submit).poll(cx);
+            if completion.is_pending() && submit.is_in_line() {
                 let after = self.timeout;
                 let wake = |ticket| Message::WakeAt { after, ticket };
-                let patience = patience.get_or_insert_with(|| inbox.push_with_ticket(wake));
-                return Pin::new(patience).poll(cx).map(|_| Ok(Completion::Rejected(Reject::BacklogFull)));
+                let backlog_timer = backlog_timer.get_or_insert_with(|| inbox.push_with_ticket(wake));
+                return Pin::new(backlog_timer).poll(cx).map(|_| Ok(Completion::Rejected(Reject::BacklogFull)));
             }
-            ended
+            completion
         });
-        match ended.await {
+        match completion.await {
             Ok(Completion::Answered(result)) => result.map_err(Error::Call),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
             _ => Err(Error::Stopped),
@@ -175,7 +175,7 @@ impl Service {
     }
 
     pub(super) fn plan(&self) -> Plan {
-        let bounds = self.capacity.of_run();
+        let bounds = self.capacity.for_run();
         let serve = |service| Serve { service, in_flight: bounds.in_flight, handler_timeout: self.handler_timeout };
         let (inbox, topic) = (Arc::clone(self.client.inbox()), Arc::clone(&self.name));
         Plan {

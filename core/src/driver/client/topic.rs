@@ -56,12 +56,12 @@ impl Client {
     /// Submits the operations in order, and returns their results in the same order.
     pub(super) async fn store_all(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
         let mut results = Vec::new();
-        let mut under_way: VecDeque<Receipt<message::Message, Completion>> = VecDeque::with_capacity(WINDOW);
+        let mut unconfirmed: VecDeque<Receipt<message::Message, Completion>> = VecDeque::with_capacity(WINDOW);
         for op in ops {
             let op = match op {
                 Ok(op) => op,
                 Err(error) => {
-                    for receipt in under_way.drain(..) {
+                    for receipt in unconfirmed.drain(..) {
                         results.push(stored(receipt.await.ok()));
                     }
                     results.push(Err(error));
@@ -71,20 +71,20 @@ impl Client {
             let bytes = op.weight();
             let mut make = |ticket| message::Message::Submit { op, ticket };
             loop {
-                if under_way.len() < WINDOW {
+                if unconfirmed.len() < WINDOW {
                     match self.inbox().try_submit(bytes, make) {
-                        Ok(receipt) => break under_way.push_back(receipt),
+                        Ok(receipt) => break unconfirmed.push_back(receipt),
                         Err(Refused::Full(unused) | Refused::Closed(unused)) => make = unused,
                     }
                 }
-                match under_way.pop_front() {
+                match unconfirmed.pop_front() {
                     Some(receipt) => results.push(stored(receipt.await.ok())),
                     // Other senders have filled the backlog, so queue up behind them.
                     None => break results.push(stored(self.inbox().submit(bytes, make).await.ok())),
                 }
             }
         }
-        for receipt in under_way {
+        for receipt in unconfirmed {
             results.push(stored(receipt.await.ok()));
         }
         results

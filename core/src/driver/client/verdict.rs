@@ -164,8 +164,8 @@ pub(crate) fn retry(reason: &str) -> Verdict {
 /// Returns the verdict for a handler that panicked with `payload`.
 pub(super) fn panicked(payload: &(dyn Any + Send)) -> Verdict {
     let literal = payload.downcast_ref::<&str>().copied();
-    let said = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    retry(&format!("handler panicked: {}", said.unwrap_or("(the panic payload is not a string)")))
+    let message = literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+    retry(&format!("handler panicked: {}", message.unwrap_or("(the panic payload is not a string)")))
 }
 
 /// Returns the verdict for a handler that exceeded its timeout.

@@ -16,7 +16,7 @@ use self::failures::Failures;
 use self::receipts::{Receipts, Target};
 use super::routes::Routes;
 use crate::call::Ask;
-use crate::driver::client::broadcast::Heard;
+use crate::driver::client::broadcast::ListenerQueue;
 use crate::driver::client::{BrokerInfo, Client, Inspection};
 use crate::driver::diagnostics::Reporter;
 use crate::driver::inbox::{Completions, Taken, Ticket};
@@ -71,7 +71,7 @@ struct Subscriber {
 
 /// Somebody who listens to a channel, or waits until that is certain.
 struct Ears {
-    heard: Arc<Heard>,
+    heard: Arc<ListenerQueue>,
     ticket: Option<Ticket>,
 }
 
@@ -315,7 +315,7 @@ impl Front {
         }
     }
 
-    fn listen(&mut self, engine: &mut Engine, now: Now, listen: Listen, heard: Arc<Heard>, ticket: Ticket) {
+    fn listen(&mut self, engine: &mut Engine, now: Now, listen: Listen, heard: Arc<ListenerQueue>, ticket: Ticket) {
         match engine.listen(now, listen) {
             Ok(listener) => {
                 heard.opened(listener);

@@ -11,7 +11,7 @@ use crate::sync::{Arc, Mutex};
 
 /// One listener's buffered messages and counters, shared with the driver.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct ListenerQueue {
     state: Mutex<State>,
 }
 
@@ -22,8 +22,8 @@ struct State {
     /// The number of messages in `batches`.
     waiting: u64,
     /// The capacity in messages.
-    buffer: u32,
-    drops: bool,
+    capacity: u32,
+    drop_oldest: bool,
     /// Messages consumed since the last report to the engine.
     taken: u32,
     behind: u64,
@@ -35,37 +35,37 @@ struct State {
 
 /// A batch whose messages are delivered one at a time.
 pub(super) struct Batch {
-    of: Arc<output::Heard>,
+    read: Arc<output::Heard>,
     next: u32,
 }
 
 impl Batch {
     pub(super) fn next(&mut self) -> Option<(Arc<output::Heard>, usize)> {
-        if self.next == self.of.count {
+        if self.next == self.read.count {
             return None;
         }
-        let index = self.of.first + self.next;
+        let index = self.read.first + self.next;
         self.next += 1;
-        Some((Arc::clone(&self.of), index as usize))
+        Some((Arc::clone(&self.read), index as usize))
     }
 
     pub(super) fn len(&self) -> u32 {
-        self.of.count
+        self.read.count
     }
 
-    pub(super) fn left(&self) -> u32 {
-        self.of.count - self.next
+    pub(super) fn remaining(&self) -> u32 {
+        self.read.count - self.next
     }
 }
 
-impl Heard {
-    pub(super) fn new(buffer: u32, drops: bool) -> Arc<Self> {
+impl ListenerQueue {
+    pub(super) fn new(capacity: u32, drop_oldest: bool) -> Arc<Self> {
         let state = State {
             listener: None,
             batches: VecDeque::new(),
             waiting: 0,
-            buffer,
-            drops,
+            capacity,
+            drop_oldest,
             taken: 0,
             behind: 0,
             dropped: 0,
@@ -88,16 +88,16 @@ impl Heard {
         used: u32,
     ) -> (Poll<Option<Batch>>, Option<(ListenerId, u32)>) {
         let mut state = self.state.lock();
-        if !state.drops {
+        if !state.drop_oldest {
             state.taken = state.taken.saturating_add(used);
         }
         let next = state.batches.pop_front();
         // Always report when the buffer is empty: otherwise the listener and the engine would wait for each other.
-        let is_due = !state.drops && state.taken > 0 && (next.is_none() || state.taken >= state.buffer / 4);
+        let is_due = !state.drop_oldest && state.taken > 0 && (next.is_none() || state.taken >= state.capacity / 4);
         let taken = state.listener.filter(|_| is_due).map(|listener| (listener, mem::take(&mut state.taken)));
         if let Some(next) = next {
             state.waiting -= u64::from(next.count);
-            return (Poll::Ready(Some(Batch { of: Arc::new(next), next: 0 })), taken);
+            return (Poll::Ready(Some(Batch { read: Arc::new(next), next: 0 })), taken);
         }
         if state.ended {
             return (Poll::Ready(None), taken);
@@ -137,7 +137,7 @@ impl Heard {
         state.behind = heard.behind;
         state.waiting += u64::from(heard.count);
         state.batches.push_back(heard);
-        let old = if state.drops { state.make_room() } else { VecDeque::new() };
+        let old = if state.drop_oldest { state.drop_excess() } else { VecDeque::new() };
         let waker = state.waker.take();
         drop(state);
         wake(waker);
@@ -164,9 +164,9 @@ impl Heard {
 
 impl State {
     /// Drops the oldest messages beyond the capacity. Returns the emptied batches, to be freed outside the lock.
-    fn make_room(&mut self) -> VecDeque<output::Heard> {
+    fn drop_excess(&mut self) -> VecDeque<output::Heard> {
         let mut old = VecDeque::new();
-        while let Some(excess) = self.waiting.checked_sub(u64::from(self.buffer)).filter(|excess| *excess > 0) {
+        while let Some(excess) = self.waiting.checked_sub(u64::from(self.capacity)).filter(|excess| *excess > 0) {
             let Some(first) = self.batches.front_mut() else { break };
             let dropped = u32::try_from(excess).unwrap_or(u32::MAX).min(first.count);
             first.first += dropped;

@@ -15,11 +15,11 @@ use serde_json::value::RawValue;
 use crate::name::MessageId;
 
 /// The size limit after decompression, against decompression bombs. It equals the default of `Limits::body_bytes`.
-const MOST: u64 = 16 << 20;
+const MAX_BYTES: u64 = 16 << 20;
 
 /// An envelope to write. The fields are in the order that `@imqueue/core` uses.
 #[derive(Serialize)]
-struct Sealed<'a, T: ?Sized> {
+struct Outgoing<'a, T: ?Sized> {
     id: String,
     message: &'a T,
     from: &'a str,
@@ -27,7 +27,7 @@ struct Sealed<'a, T: ?Sized> {
 
 /// An envelope as read. Other producers may omit a field or use another type; both count as absent.
 #[derive(Deserialize)]
-struct Found<'a> {
+struct Incoming<'a> {
     #[serde(borrow, default)]
     id: Option<&'a RawValue>,
     #[serde(borrow, default)]
@@ -46,25 +46,25 @@ pub(crate) struct Envelope {
 }
 
 /// Wraps a message in an envelope, and optionally compresses it.
-pub(super) fn seal<T: Serialize + ?Sized>(
+pub(super) fn encode<T: Serialize + ?Sized>(
     id: MessageId,
     from: &str,
     message: &T,
     gzip: bool,
 ) -> Result<Bytes, serde_json::Error> {
-    let json = serde_json::to_vec(&Sealed { id: id.to_string(), message, from })?;
+    let json = serde_json::to_vec(&Outgoing { id: id.to_string(), message, from })?;
     Ok(if gzip { compress(&json) } else { json }.into())
 }
 
 /// Decodes an envelope, decompressing it if necessary.
-pub(crate) fn open(bytes: &Bytes) -> Result<Envelope, String> {
+pub(crate) fn decode(bytes: &Bytes) -> Result<Envelope, String> {
     let json = if bytes.starts_with(COMPRESSED) { decompress(bytes)?.into() } else { bytes.clone() };
     let text = core::str::from_utf8(&json).map_err(|error| format!("not UTF-8: {error}"))?;
     // serde would accept an array as the struct's fields in order.
     if text.trim_start().starts_with('[') {
         return Err("expected a JSON object, found an array".into());
     }
-    let Found { id, message, from } = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let Incoming { id, message, from } = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let message = message.map(|message| json.slice_ref(message.get().as_bytes()));
     let text = |value: Option<&RawValue>| serde_json::from_str::<String>(value?.get()).ok();
     Ok(Envelope {
@@ -90,9 +90,13 @@ fn decompress(bytes: &[u8]) -> Result<Vec<u8>, String> {
     let packed: Result<Vec<u8>, _> = text.chars().map(|c| u8::try_from(u32::from(c))).collect();
     let packed = packed.map_err(|_| "compressed data has characters outside Latin-1")?;
     let mut json = Vec::new();
-    let read = MultiGzDecoder::new(&*packed).take(MOST + 1).read_to_end(&mut json);
+    let read = MultiGzDecoder::new(&*packed).take(MAX_BYTES + 1).read_to_end(&mut json);
     read.map_err(|error| format!("cannot decompress: {error}"))?;
-    if json.len() as u64 > MOST { Err(format!("larger than {MOST} bytes after decompression")) } else { Ok(json) }
+    if json.len() as u64 > MAX_BYTES {
+        Err(format!("larger than {MAX_BYTES} bytes after decompression"))
+    } else {
+        Ok(json)
+    }
 }
 
 #[cfg(all(test, not(loom)))]
@@ -102,50 +106,50 @@ mod tests {
     const ID: MessageId = MessageId([0x7d; 16]);
 
     #[test]
-    fn an_envelope_is_written_as_the_other_clients_write_it() {
+    fn an_envelope_is_written_in_the_imqueue_format() {
         let message = serde_json::json!({"hello": "wörld", "n": 1});
-        let sealed = seal(ID, "Alpha", &message, false).unwrap();
+        let encoded = encode(ID, "Alpha", &message, false).unwrap();
         let id = "7d7d7d7d-7d7d-7d7d-7d7d-7d7d7d7d7d7d";
         let expected = format!(r#"{{"id":"{id}","message":{{"hello":"wörld","n":1}},"from":"Alpha"}}"#);
-        assert_eq!(sealed, expected.as_bytes());
-        let opened = open(&sealed).unwrap();
-        assert_eq!((&*opened.id, &*opened.from), (id, "Alpha"));
-        assert_eq!(opened.message, r#"{"hello":"wörld","n":1}"#.as_bytes());
+        assert_eq!(encoded, expected.as_bytes());
+        let decoded = decode(&encoded).unwrap();
+        assert_eq!((&*decoded.id, &*decoded.from), (id, "Alpha"));
+        assert_eq!(decoded.message, r#"{"hello":"wörld","n":1}"#.as_bytes());
     }
 
     #[test]
     fn an_array_is_no_envelope() {
-        assert!(open(&Bytes::from_static(br#" ["id", "message", "from"]"#)).is_err());
+        assert!(decode(&Bytes::from_static(br#" ["id", "message", "from"]"#)).is_err());
     }
 
     #[test]
-    fn what_is_of_another_type_is_not_there() {
-        let opened = open(&Bytes::from_static(br#"{"id":7,"from":["x"],"message":{"n":1}}"#)).unwrap();
-        assert_eq!(opened, Envelope { message: Bytes::from_static(br#"{"n":1}"#), ..Envelope::default() });
+    fn a_field_of_the_wrong_type_counts_as_absent() {
+        let decoded = decode(&Bytes::from_static(br#"{"id":7,"from":["x"],"message":{"n":1}}"#)).unwrap();
+        assert_eq!(decoded, Envelope { message: Bytes::from_static(br#"{"n":1}"#), ..Envelope::default() });
     }
 
     #[test]
     fn compressed_bytes_travel_as_characters() {
         let message = "ä".repeat(1_000);
-        let sealed = seal(ID, "Alpha", &message, true).unwrap();
-        assert!(sealed.starts_with(&[0x1f, 0xc2, 0x8b, 0x08]), "{:x?}", &sealed[..8]);
-        assert!(core::str::from_utf8(&sealed).is_ok() && sealed.len() < 300, "{} bytes", sealed.len());
-        assert_eq!(open(&sealed).unwrap().message, format!("\"{message}\"").as_bytes());
+        let encoded = encode(ID, "Alpha", &message, true).unwrap();
+        assert!(encoded.starts_with(&[0x1f, 0xc2, 0x8b, 0x08]), "{:x?}", &encoded[..8]);
+        assert!(core::str::from_utf8(&encoded).is_ok() && encoded.len() < 300, "{} bytes", encoded.len());
+        assert_eq!(decode(&encoded).unwrap().message, format!("\"{message}\"").as_bytes());
     }
 
     #[test]
-    fn what_others_leave_out_is_empty_and_what_is_no_envelope_is_said() {
-        let opened = open(&Bytes::from_static(br#"{"id":null,"extra":[1]}"#)).unwrap();
-        assert_eq!(opened, Envelope { message: Bytes::from_static(b"null"), ..Envelope::default() });
+    fn missing_fields_are_empty_and_an_invalid_envelope_is_an_error() {
+        let decoded = decode(&Bytes::from_static(br#"{"id":null,"extra":[1]}"#)).unwrap();
+        assert_eq!(decoded, Envelope { message: Bytes::from_static(b"null"), ..Envelope::default() });
         for bad in ["null", "\"text\"", "[", "", "\u{1f}\u{8b}\u{8}x", "\u{1f}\u{8b}\u{8}\u{100}"] {
-            assert!(open(&Bytes::from_static(bad.as_bytes())).is_err(), "{bad:?}");
+            assert!(decode(&Bytes::from_static(bad.as_bytes())).is_err(), "{bad:?}");
         }
-        assert!(open(&Bytes::from_static(b"\x1f\xc2\x8b\x08\xff")).is_err());
+        assert!(decode(&Bytes::from_static(b"\x1f\xc2\x8b\x08\xff")).is_err());
     }
 
     #[test]
-    fn a_few_bytes_cannot_fill_the_memory() {
-        let zeros = seal(ID, "a", &"0".repeat(MOST as usize), true).unwrap();
-        assert!(open(&zeros).unwrap_err().contains("larger"), "{} bytes", zeros.len());
+    fn a_decompression_bomb_is_refused() {
+        let zeros = encode(ID, "a", &"0".repeat(MAX_BYTES as usize), true).unwrap();
+        assert!(decode(&zeros).unwrap_err().contains("larger"), "{} bytes", zeros.len());
     }
 }

@@ -28,7 +28,7 @@ pub struct Mail {
 
 impl Mail {
     pub(super) fn new(job: Job) -> Self {
-        let envelope = envelope::open(&job.value());
+        let envelope = envelope::decode(&job.value());
         Self { job, envelope }
     }
 

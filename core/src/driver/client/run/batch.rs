@@ -9,7 +9,7 @@ use core::slice;
 use core::task::Context;
 use core::time::Duration;
 
-use super::Work;
+use super::Dispatch;
 use super::handlers::Ids;
 use crate::driver::client::job::{Job, Origin};
 use crate::driver::inbox::Receipt;
@@ -77,11 +77,11 @@ impl<H> Batches<H> {
     }
 }
 
-impl<H: FnMut(Batch) -> F, F> Work<F> for Batches<H> {
+impl<H: FnMut(Batch) -> F, F> Dispatch<F> for Batches<H> {
     type Input = Vec<Delivery>;
 
     /// Ignores the free slots, so that the next batch fills while all handlers are busy.
-    fn room(&self, _: usize, waiting: usize) -> usize {
+    fn wanted(&self, _: usize, waiting: usize) -> usize {
         self.max.saturating_sub(waiting)
     }
 

@@ -9,9 +9,9 @@ use crate::op::Prefetch;
 use crate::sync::Arc;
 
 /// More than one read returns, so that the next read overlaps with running handlers.
-const IN_FLIGHT_OF_RUN: u32 = 256;
+const RUN_IN_FLIGHT: u32 = 256;
 /// Enough for a loop that handles one message at a time.
-const IN_FLIGHT_OF_STREAM: u32 = 64;
+const STREAM_IN_FLIGHT: u32 = 64;
 
 /// The application's settings.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,35 +31,35 @@ pub(in crate::driver) struct Bounds {
 
 impl Capacity {
     /// Bounds for one handler per message.
-    pub(in crate::driver) fn of_run(self) -> Bounds {
+    pub(in crate::driver) fn for_run(self) -> Bounds {
         match self.concurrency.or(self.in_flight) {
-            Some(handlers) => self.bounds(handlers, 1, IN_FLIGHT_OF_RUN),
+            Some(handlers) => self.bounds(handlers, 1, RUN_IN_FLIGHT),
             // The application did not ask for this many handlers, so the byte budget limits them too.
             None => Bounds {
-                in_flight: IN_FLIGHT_OF_RUN,
-                concurrency: IN_FLIGHT_OF_RUN,
+                in_flight: RUN_IN_FLIGHT,
+                concurrency: RUN_IN_FLIGHT,
                 prefetch: self.with_bytes(Prefetch::eager(1)),
             },
         }
     }
 
     /// Bounds for batches of `max` messages. A whole batch always fits.
-    pub(in crate::driver) fn of_batches(self, max: u32) -> Bounds {
-        let bounds = self.bounds(self.concurrency.unwrap_or(1), max, IN_FLIGHT_OF_RUN);
+    pub(in crate::driver) fn for_batches(self, max: u32) -> Bounds {
+        let bounds = self.bounds(self.concurrency.unwrap_or(1), max, RUN_IN_FLIGHT);
         Bounds { in_flight: bounds.in_flight.max(max), ..bounds }
     }
 
     /// Initial bounds for the application's own loop; see [`Jobs`].
-    pub(in crate::driver) fn of_stream(self) -> Bounds {
-        self.bounds(self.concurrency.unwrap_or(1), 1, IN_FLIGHT_OF_STREAM)
+    pub(in crate::driver) fn for_stream(self) -> Bounds {
+        self.bounds(self.concurrency.unwrap_or(1), 1, STREAM_IN_FLIGHT)
     }
 
-    fn bounds(self, concurrency: u32, per_handler: u32, least: u32) -> Bounds {
+    fn bounds(self, concurrency: u32, per_handler: u32, min_in_flight: u32) -> Bounds {
         let concurrency = concurrency.max(1);
         let running = concurrency.saturating_mul(per_handler);
         let (in_flight, prefetch) = match self.in_flight {
             Some(in_flight) => (in_flight, Prefetch::eager(running)),
-            None => (running.saturating_mul(2).max(least), Prefetch::adaptive(running)),
+            None => (running.saturating_mul(2).max(min_in_flight), Prefetch::adaptive(running)),
         };
         Bounds { in_flight, concurrency, prefetch: self.with_bytes(prefetch) }
     }

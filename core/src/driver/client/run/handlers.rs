@@ -23,7 +23,7 @@ pub(in crate::driver) type Ids = SmallVec<[DeliveryId; 1]>;
 /// first poll reuse one slot and allocate nothing.
 pub(super) struct Handlers<F> {
     ready: ReadySet,
-    places: Vec<Place<F>>,
+    slots: Vec<Slot<F>>,
     free: Vec<u32>,
     running: usize,
     woken: Vec<u32>,
@@ -31,7 +31,7 @@ pub(super) struct Handlers<F> {
     to_poll: VecDeque<u32>,
 }
 
-struct Place<F> {
+struct Slot<F> {
     waker: Waker,
     ids: Ids,
     handler: Pin<Box<Option<F>>>,
@@ -41,7 +41,7 @@ impl<F> Handlers<F> {
     pub(super) fn new() -> Self {
         Self {
             ready: ReadySet::new(),
-            places: Vec::new(),
+            slots: Vec::new(),
             free: Vec::new(),
             running: 0,
             woken: Vec::new(),
@@ -55,42 +55,42 @@ impl<F> Handlers<F> {
     }
 
     /// Queues the woken handlers for polling, and registers `waker` for the next wake-up.
-    pub(super) fn hear(&mut self, waker: &Waker) {
+    pub(super) fn collect_woken(&mut self, waker: &Waker) {
         self.ready.take(&mut self.woken, waker);
         self.to_poll.extend(self.woken.drain(..));
     }
 
     /// Iterates over the deliveries of all running handlers.
     pub(super) fn ids(&self) -> impl Iterator<Item = DeliveryId> {
-        self.places.iter().flat_map(|place| place.ids.iter().copied())
+        self.slots.iter().flat_map(|slot| slot.ids.iter().copied())
     }
 
     /// Drops all handlers.
     pub(super) fn clear(&mut self) {
-        for place in &mut self.places {
-            place.clear();
+        for slot in &mut self.slots {
+            slot.clear();
         }
-        self.free = (0..self.places.len() as u32).collect();
+        self.free = (0..self.slots.len() as u32).collect();
         self.running = 0;
         self.to_poll.clear();
     }
 
     /// Drops the handler of `delivery`, if it is still running, and settles all its deliveries with `verdict`.
     pub(super) fn abort(&mut self, delivery: DeliveryId, verdict: &Verdict, verdicts: &mut Vec<(DeliveryId, Verdict)>) {
-        let found = self.places.iter_mut().zip(0u32..).find(|(place, _)| place.ids.contains(&delivery));
-        if let Some((place, index)) = found {
-            settle(&mut place.ids, verdict.clone(), verdicts);
-            place.clear();
+        let found = self.slots.iter_mut().zip(0u32..).find(|(slot, _)| slot.ids.contains(&delivery));
+        if let Some((slot, index)) = found {
+            settle(&mut slot.ids, verdict.clone(), verdicts);
+            slot.clear();
             self.free.push(index);
             self.running -= 1;
         }
     }
 
-    fn place(&mut self) -> u32 {
+    fn free_slot(&mut self) -> u32 {
         self.free.pop().unwrap_or_else(|| {
-            let index = self.places.len() as u32;
+            let index = self.slots.len() as u32;
             let waker = self.ready.waker(index);
-            self.places.push(Place { waker, ids: Ids::new(), handler: Box::pin(None) });
+            self.slots.push(Slot { waker, ids: Ids::new(), handler: Box::pin(None) });
             index
         })
     }
@@ -105,18 +105,18 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
         verdicts: &mut Vec<(DeliveryId, Verdict)>,
         started: &mut Vec<DeliveryId>,
     ) {
-        let index = self.place();
-        let Some(place) = self.places.get_mut(index as usize) else { return };
-        place.ids = ids;
+        let index = self.free_slot();
+        let Some(slot) = self.slots.get_mut(index as usize) else { return };
+        slot.ids = ids;
         self.running += 1;
         // A panic can leave only the handler's own state inconsistent, not the runner's.
-        let called = catch_unwind(AssertUnwindSafe(|| place.handler.as_mut().set(Some(call()))));
+        let called = catch_unwind(AssertUnwindSafe(|| slot.handler.as_mut().set(Some(call()))));
         let polled = match called {
-            Ok(()) => place.poll(),
+            Ok(()) => slot.poll(),
             Err(payload) => Poll::Ready(panicked(&*payload)),
         };
         match polled {
-            Poll::Pending => started.extend_from_slice(&place.ids),
+            Poll::Pending => started.extend_from_slice(&slot.ids),
             Poll::Ready(verdict) => self.end(index, verdict, verdicts),
         }
     }
@@ -125,9 +125,9 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
     pub(super) fn poll_next_woken(&mut self, verdicts: &mut Vec<(DeliveryId, Verdict)>) -> bool {
         let Some(index) = self.to_poll.pop_front() else { return false };
         // The slot is empty if its handler was dropped after it was woken.
-        if let Some(place) = self.places.get_mut(index as usize)
-            && place.handler.is_some()
-            && let Poll::Ready(verdict) = place.poll()
+        if let Some(slot) = self.slots.get_mut(index as usize)
+            && slot.handler.is_some()
+            && let Poll::Ready(verdict) = slot.poll()
         {
             self.end(index, verdict, verdicts);
         }
@@ -135,14 +135,14 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
     }
 
     fn end(&mut self, index: u32, verdict: Verdict, verdicts: &mut Vec<(DeliveryId, Verdict)>) {
-        let Some(place) = self.places.get_mut(index as usize) else { return };
-        settle(&mut place.ids, verdict, verdicts);
+        let Some(slot) = self.slots.get_mut(index as usize) else { return };
+        settle(&mut slot.ids, verdict, verdicts);
         self.free.push(index);
         self.running -= 1;
     }
 }
 
-impl<F> Place<F> {
+impl<F> Slot<F> {
     /// Drops the handler, and ignores a panic in its destructor.
     fn clear(&mut self) {
         self.ids.clear();
@@ -150,7 +150,7 @@ impl<F> Place<F> {
     }
 }
 
-impl<F: Future<Output: IntoVerdict>> Place<F> {
+impl<F: Future<Output: IntoVerdict>> Slot<F> {
     /// Polls the handler, and drops it when it returns a verdict or panics.
     fn poll(&mut self) -> Poll<Verdict> {
         let Self { waker, handler, .. } = self;

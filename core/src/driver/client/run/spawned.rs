@@ -31,12 +31,12 @@ where
     F: Future<Output: IntoVerdict> + Send + 'static,
 {
     let shared = Arc::new(Mutex::new(Shared::default()));
-    let ending = Ending(Arc::clone(&shared));
+    let guard = TaskGuard(Arc::clone(&shared));
     let task = async move {
-        let ending = ending;
+        let guard = guard;
         let mut handler = pin!(handler);
         let verdict = poll_fn(|cx| {
-            if ending.is_aborted(cx.waker()) {
+            if guard.is_aborted(cx.waker()) {
                 return Poll::Ready(None);
             }
             let handler = handler.as_mut();
@@ -44,16 +44,16 @@ where
             polled.unwrap_or_else(|payload| Poll::Ready(panicked(&*payload))).map(Some)
         });
         if let Some(verdict) = verdict.await {
-            ending.finish(verdict);
+            guard.finish(verdict);
         }
     };
     (Box::pin(task), Spawned(shared))
 }
 
 /// The task's side of the shared state. If it is dropped before the handler finishes, the message is retried.
-struct Ending(Arc<Mutex<Shared>>);
+struct TaskGuard(Arc<Mutex<Shared>>);
 
-impl Ending {
+impl TaskGuard {
     fn is_aborted(&self, task: &Waker) -> bool {
         let mut shared = self.0.lock();
         let replaced = refresh(&mut shared.task, task);
@@ -75,7 +75,7 @@ impl Ending {
     }
 }
 
-impl Drop for Ending {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         self.finish(retry("the handler's task was dropped by its runtime"));
     }

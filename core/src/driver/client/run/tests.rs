@@ -20,12 +20,12 @@ use crate::rng::Seed;
 use core::future::{pending, poll_fn, ready};
 use core::task::Waker;
 
-/// Plays the driver: takes what handles say, and answers by script.
+/// A fake driver: it records the handles' messages and replies as the test directs.
 struct Script {
     inbox: Arc<Mailbox>,
     queue: Option<Arc<Deliveries>>,
     next: u32,
-    /// Each message's verdicts, as text.
+    /// The verdicts in each message to the driver, as text.
     settled: Vec<Vec<String>>,
     started: Vec<Vec<u32>>,
     timers: Vec<(Duration, Ticket)>,
@@ -55,7 +55,7 @@ fn script() -> (Script, Group) {
 }
 
 impl Script {
-    /// Polls the run and hears what it says.
+    /// Polls the runner and records the messages that it sends.
     fn poll<R: Future<Output = Result<(), Error>> + Unpin>(&mut self, run: &mut R) -> Poll<Result<(), Error>> {
         self.wakes.take();
         let polled = Pin::new(run).poll(&mut Context::from_waker(&self.waker));
@@ -63,7 +63,7 @@ impl Script {
         polled
     }
 
-    /// Until it has joined.
+    /// Polls the runner until it has subscribed.
     fn join<R: Future<Output = Result<(), Error>> + Unpin>(&mut self, run: &mut R) {
         assert!(self.poll(run).is_pending());
         assert!(self.queue.is_some(), "it did not subscribe");
@@ -109,7 +109,7 @@ impl Script {
         self.queue.as_ref().unwrap()
     }
 
-    /// Delivers messages, numbered from 0 on, whose bodies are their numbers.
+    /// Delivers messages whose bodies are their sequence numbers, starting at 0.
     fn deliver(&mut self, messages: u32) {
         let first = self.next;
         self.next += messages;
@@ -162,7 +162,7 @@ fn text(id: DeliveryId, verdict: &Verdict) -> String {
     }
 }
 
-/// A handler's gate: each message waits until its number is opened.
+/// Holds each handler until the test opens the gate for its message number.
 #[derive(Clone, Default)]
 struct Gate(Rc<RefCell<Gates>>);
 
@@ -206,7 +206,7 @@ fn number(job: &Job) -> u32 {
 }
 
 #[test]
-fn results_become_verdicts_in_one_message_of_the_turn() {
+fn the_verdicts_of_one_turn_are_sent_together() {
     let (mut script, group) = script();
     let mut run = group.run(|job: Job| async move {
         match number(&job) {
@@ -236,7 +236,7 @@ fn results_become_verdicts_in_one_message_of_the_turn() {
 }
 
 #[test]
-fn a_handler_that_panics_before_its_future_is_there_is_a_retry() {
+fn a_panic_before_the_handler_returns_its_future_is_a_retry() {
     let (mut script, group) = script();
     let mut run = group.run(|_| -> core::future::Ready<()> { panic!("at once") });
     script.join(&mut run);
@@ -308,21 +308,21 @@ fn no_more_handlers_than_allowed_and_the_rest_stays_in_the_queue() {
 }
 
 #[test]
-fn after_many_polls_others_run() {
+fn the_runner_yields_when_its_poll_budget_is_spent() {
     let (mut script, group) = script();
     let mut run = group.run(|_| ready(()));
     script.join(&mut run);
     script.deliver(200);
     assert!(script.poll(&mut run).is_pending());
-    assert_eq!(script.take_settled()[0].len(), POLLS);
+    assert_eq!(script.take_settled()[0].len(), POLL_BUDGET);
     assert_eq!(script.wakes.take(), 1, "it goes on by itself");
     assert!(script.poll(&mut run).is_pending());
-    assert_eq!(script.take_settled()[0].len(), 200 - POLLS);
+    assert_eq!(script.take_settled()[0].len(), 200 - POLL_BUDGET);
     assert_eq!(script.wakes.take(), 0);
 }
 
 #[test]
-fn handlers_that_are_woken_all_the_time_let_others_begin() {
+fn constantly_woken_handlers_do_not_starve_new_ones() {
     let (mut script, group) = script();
     let busy = |cx: &mut Context<'_>| {
         cx.waker().wake_by_ref();
@@ -339,7 +339,7 @@ fn handlers_that_are_woken_all_the_time_let_others_begin() {
 }
 
 #[test]
-fn a_stopped_run_lets_handlers_finish_and_gives_back_the_rest() {
+fn a_stopped_run_lets_handlers_finish_and_releases_the_rest() {
     let (mut script, group) = script();
     let gate = Gate::default();
     let mut run = group.grace(Duration::from_secs(3)).run(|job| gate.clone().pass(job));
@@ -355,7 +355,7 @@ fn a_stopped_run_lets_handlers_finish_and_gives_back_the_rest() {
     gate.open(0);
     assert!(script.poll(&mut run).is_pending());
     assert_eq!(script.take_settled(), [["0 done"]]);
-    // The other one has had its grace: the engine has given its message back.
+    // The other handler's grace period has ended, and the engine has released its message.
     script.left();
     assert_eq!(script.poll(&mut run), Poll::Ready(Ok(())));
     assert!(script.take_settled().is_empty());
@@ -367,14 +367,14 @@ fn a_dropped_run_loses_no_message() {
     let gate = Gate::default();
     let mut run = group.run(|job| gate.clone().pass(job));
     script.join(&mut run);
-    (0..POLLS as u32 - 1).for_each(|n| gate.open(n));
-    script.deliver(POLLS as u32 + 2);
+    (0..POLL_BUDGET as u32 - 1).for_each(|n| gate.open(n));
+    script.deliver(POLL_BUDGET as u32 + 2);
     assert!(script.poll(&mut run).is_pending());
-    assert_eq!(script.take_settled().concat().len(), POLLS - 1);
+    assert_eq!(script.take_settled().concat().len(), POLL_BUDGET - 1);
     drop(run);
     script.hear();
-    // One was running, the budget did not reach two.
-    let [running, first, second] = [0, 1, 2].map(|n| n + POLLS as u32 - 1);
+    // One handler was running. The poll budget ran out before two others started.
+    let [running, first, second] = [0, 1, 2].map(|n| n + POLL_BUDGET as u32 - 1);
     let rest = [format!("{running} release true"), format!("{first} release false"), format!("{second} release false")];
     assert_eq!(script.take_settled(), [rest]);
     assert_eq!(script.leaving.len(), 1);
@@ -418,7 +418,7 @@ fn numbers(batch: &Batch) -> Vec<u32> {
 }
 
 #[test]
-fn a_batch_is_handed_over_when_it_is_full_or_its_time_is_over() {
+fn a_batch_is_delivered_when_it_is_full_or_its_wait_ends() {
     let (mut script, group) = script();
     let seen = Rc::new(RefCell::new(Vec::new()));
     let mut run = group.run_batch(3, Duration::from_millis(50), |batch: Batch| {
@@ -527,7 +527,7 @@ fn one_batch_at_a_time_and_a_settled_message_keeps_its_own_verdict() {
 }
 
 #[test]
-fn what_waits_in_the_queue_follows_when_a_full_batch_has_left() {
+fn queued_messages_fill_the_batch_after_a_full_one() {
     let (mut script, group) = script();
     let open = Rc::new(RefCell::new(None));
     let seen = Rc::new(RefCell::new(Vec::new()));
@@ -573,7 +573,7 @@ fn spawned_handlers_settle_through_the_run() {
     for _ in 0..3 {
         assert!(spawned.pop_front().unwrap().as_mut().poll(&mut cx).is_ready());
     }
-    // The runtime lost one, another takes too long.
+    // The runtime dropped one task, and another times out.
     let mut late = spawned.pop_front().unwrap();
     assert!(late.as_mut().poll(&mut cx).is_pending());
     drop(spawned);
@@ -594,7 +594,7 @@ fn poll<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
 }
 
 #[test]
-fn a_loop_of_its_own_settles_one_by_one_and_a_dropped_job_comes_again() {
+fn a_subscription_settles_each_job_and_retries_a_dropped_one() {
     let (mut script, group) = script();
     let mut joining = Box::pin(group.subscribe());
     assert!(poll(&mut joining).is_pending());

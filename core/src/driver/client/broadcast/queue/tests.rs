@@ -23,13 +23,13 @@ fn heard(batch: &Arc<Entries>, first: u32, count: u32) -> output::Heard {
     output::Heard { listener: listener(), broker, batch: Arc::clone(batch), first, count, behind: 0 }
 }
 
-/// All that can be taken now, by their ids, and what the engine is told.
-fn take(queue: &Heard) -> (Vec<u64>, Vec<u32>) {
-    let (mut ids, mut told, mut used) = (Vec::new(), Vec::new(), 0);
+/// Drains the queue. Returns the entry ids, and the counts reported to the engine.
+fn take(queue: &ListenerQueue) -> (Vec<u64>, Vec<u32>) {
+    let (mut ids, mut reported, mut used) = (Vec::new(), Vec::new(), 0);
     loop {
         let (next, taken) = queue.poll_batch(&mut Context::from_waker(Waker::noop()), used);
-        told.extend(taken.map(|(_, taken)| taken));
-        let Poll::Ready(Some(mut batch)) = next else { return (ids, told) };
+        reported.extend(taken.map(|(_, taken)| taken));
+        let Poll::Ready(Some(mut batch)) = next else { return (ids, reported) };
         used = batch.len();
         while let Some((of, index)) = batch.next() {
             ids.push(of.batch.id(index).ms);
@@ -38,8 +38,8 @@ fn take(queue: &Heard) -> (Vec<u64>, Vec<u32>) {
 }
 
 #[test]
-fn the_oldest_give_way_and_are_counted() {
-    let queue = Heard::new(3, true);
+fn the_oldest_messages_are_dropped_and_counted() {
+    let queue = ListenerQueue::new(3, true);
     queue.opened(listener());
     let batch = entries(10);
     queue.push(heard(&batch, 0, 2));
@@ -47,15 +47,15 @@ fn the_oldest_give_way_and_are_counted() {
     assert_eq!((queue.dropped(), queue.lag()), (1, 3));
     queue.push(heard(&batch, 4, 2));
     assert_eq!(take(&queue), ([4, 5, 6].to_vec(), Vec::new()));
-    // More than fits at once: its end is what is kept.
+    // A batch larger than the buffer keeps its newest messages.
     queue.push(heard(&batch, 0, 10));
     assert_eq!(take(&queue).0, [8, 9, 10]);
     assert_eq!((queue.dropped(), queue.lag()), (10, 0));
 }
 
 #[test]
-fn what_was_taken_is_told_in_parts_and_never_kept_back_at_the_end() {
-    let queue = Heard::new(16, false);
+fn consumption_is_reported_in_steps_and_when_the_queue_empties() {
+    let queue = ListenerQueue::new(16, false);
     queue.opened(listener());
     let batch = entries(10);
     for first in 0..7 {
@@ -67,7 +67,7 @@ fn what_was_taken_is_told_in_parts_and_never_kept_back_at_the_end() {
 
 #[test]
 fn a_listener_that_drops_may_take_any_number_of_messages() {
-    let queue = Heard::new(3, true);
+    let queue = ListenerQueue::new(3, true);
     queue.opened(listener());
     for _ in 0..3 {
         let (next, taken) = queue.poll_batch(&mut Context::from_waker(Waker::noop()), u32::MAX);
@@ -76,8 +76,8 @@ fn a_listener_that_drops_may_take_any_number_of_messages() {
 }
 
 #[test]
-fn whatever_brokers_count_the_lag_is_a_number() {
-    let queue = Heard::new(3, false);
+fn the_lag_saturates() {
+    let queue = ListenerQueue::new(3, false);
     queue.opened(listener());
     queue.push(output::Heard { behind: u64::MAX, ..heard(&entries(1), 0, 1) });
     assert_eq!(queue.lag(), u64::MAX);

@@ -26,3 +26,12 @@ mod testing {
     #[doc = include_str!("../../docs/testing.md")]
     struct Testing;
 }
+
+#[cfg(doctest)]
+mod packages {
+    #[doc = include_str!("../../runtime-tokio/README.md")]
+    struct Tokio;
+
+    #[doc = include_str!("../../runtime-async-std/README.md")]
+    struct AsyncStd;
+}

@@ -309,7 +309,6 @@ impl<T: Into<Bytes>> From<T> for Message {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::format;
     use alloc::string::ToString;
 
     #[test]
@@ -337,34 +336,5 @@ mod tests {
         assert_eq!(fnv1a(b""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(fnv1a(b"a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(fnv1a(b"foobar"), 0x8594_4171_f739_67e8);
-    }
-
-    /// Returns the cells of the table in `docs/wire.md` whose header line is `head`.
-    fn table(head: &str) -> Vec<Vec<String>> {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/wire.md");
-        let page = std::fs::read_to_string(page).expect("the description of the wire format");
-        let rows = page.lines().skip_while(|line| *line != head).skip(2).take_while(|line| line.starts_with('|'));
-        let cells = |row: &str| row.trim_matches('|').split('|').map(|cell| cell.trim().replace('`', "")).collect();
-        rows.map(cells).collect()
-    }
-
-    #[test]
-    fn partitions_of_keys_are_those_that_are_written_down() {
-        let rows = table("| bytes | FNV-1a | mod 3 | mod 16 |");
-        assert!(rows.len() >= 4, "{rows:?}");
-        for row in rows {
-            let hash = fnv1a(if row[0] == "(none)" { b"" } else { row[0].as_bytes() });
-            let expected = [format!("{hash:016x}"), (hash % 3).to_string(), (hash % 16).to_string()];
-            assert_eq!(row[1..], expected, "{}", row[0]);
-        }
-    }
-
-    #[test]
-    fn ids_of_names_are_those_that_are_written_down() {
-        let rows = table("| name | message id |");
-        assert!(rows.len() >= 2, "{rows:?}");
-        for row in rows {
-            assert_eq!(MessageId::of(row[0].as_bytes()).to_string(), row[1], "{}", row[0]);
-        }
     }
 }

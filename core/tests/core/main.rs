@@ -3,6 +3,8 @@
 mod announce_corpus;
 mod fleet_model;
 mod layering;
+mod packages;
 mod public_paths;
 mod resp_corpus;
 mod runtime_crates;
+mod wire_vectors;

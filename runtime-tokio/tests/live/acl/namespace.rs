@@ -105,7 +105,7 @@ async fn use_every_pattern(client: &Client) {
 }
 
 /// Leaves messages of every kind that a drain moves.
-async fn leave_backlog(client: &Client, body: &'static str) {
+async fn leave_backlog(client: &Client, servers: &[Redis], body: &'static str) {
     let (topic, list) = (client.topic("jobs"), client.list("todo"));
     let mut jobs = ok(topic.group("g").subscribe()).await;
     let mut mails = ok(list.subscribe()).await;
@@ -119,6 +119,10 @@ async fn leave_backlog(client: &Client, body: &'static str) {
     }
     ok(jobs.close(Duration::ZERO)).await;
     ok(mails.close(Duration::ZERO)).await;
+    // A drain moves nothing while the server still lists the read connection of a consumer.
+    let has_reader =
+        |server: &Redis| [":jobs:g", ":todo:reader:"].map(|name| server.ask(&["CLIENT", "LIST"])[0].contains(name));
+    eventually(|| servers.iter().flat_map(has_reader).any(|listed| listed), |listed| !listed).await;
     for message in [Message::new(body), Message::new(body).delay(HOUR)] {
         assert!(within(topic.send_all([message.clone(), message])).await.iter().all(Result::is_ok));
     }
@@ -176,7 +180,7 @@ async fn every_admin_call_stays_inside_the_namespace() {
         return;
     }
     let (servers, client) = limited(&[]).await;
-    leave_backlog(&client, "x").await;
+    leave_backlog(&client, &servers, "x").await;
     ok(client.publish("news", "hi")).await;
     let admin = client.admin();
     let topics = ok(admin.topics(None)).await;
@@ -260,7 +264,7 @@ async fn namespaces_on_one_server_do_not_list_move_or_delete_each_others_message
     let mut clients = Vec::new();
     for name in [None, Some("shop"), Some("shop:prod"), Some("shopping")] {
         let client = client(config(&servers), name).await;
-        leave_backlog(&client, name.unwrap_or("none")).await;
+        leave_backlog(&client, &servers, name.unwrap_or("none")).await;
         clients.push((client, name));
     }
     assert_eq!(

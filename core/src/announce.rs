@@ -346,13 +346,13 @@ impl fmt::Display for EncodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::EmptyName => f.write_str("cannot announce under an empty fleet name: set one, such as imq-broker"),
-            Self::TabInName => f.write_str("cannot announce under a fleet name that holds a TAB: remove it"),
+            Self::TabInName => f.write_str("cannot announce under a fleet name that contains a TAB: remove it"),
             Self::BadHost => f.write_str(
                 "cannot announce this host: use an IP address, or a host name of letters, digits and inner hyphens",
             ),
             Self::TooLong { bytes } => write!(
                 f,
-                "cannot announce in a datagram of {bytes} bytes, at most {EMITTED_BYTES_MAX} are sent: shorten the \
+                "the announcement is {bytes} bytes long, over the limit of {EMITTED_BYTES_MAX}: shorten the \
                  fleet name or the host name",
             ),
         }

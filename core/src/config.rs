@@ -47,7 +47,7 @@ impl FromStr for Network {
 
     /// `10.0.0.0/8`, `fd00::/8`, or a single address.
     fn from_str(text: &str) -> Result<Self, ConfigError> {
-        let bad = || ConfigError::new("allow", text, "not a network like 10.0.0.0/8 or fd00::/8");
+        let bad = || ConfigError::new("allow", text, "expected a network such as 10.0.0.0/8 or fd00::/8");
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),
             None => (text, None),
@@ -185,34 +185,36 @@ impl Config {
             return Err(ConfigError::new("brokers", "", "no broker is configured and discovery is off"));
         }
         if self.placement == Placement::Strict && self.discovery.is_some() {
-            let must = "Strict needs a fixed fleet: state `brokers` and leave `discovery` out";
+            let must = "strict placement needs a fixed fleet: list the brokers and turn discovery off";
             return Err(ConfigError::new("placement", "Strict", must));
         }
         if let Some(service) = &self.service
             && !(service.len() <= 40 && crate::name::is_name(service))
         {
-            return Err(ConfigError::new("service", service, "must be 1 to 40 of A-Z a-z 0-9 . _ -"));
+            return Err(ConfigError::new("service", service, "must be 1 to 40 characters from A-Z a-z 0-9 . _ -"));
         }
         if let Some(announce) = &self.announce {
             if self.brokers.len() != 1 || self.discovery.is_some() {
                 return Err(ConfigError::new(
                     "announce",
                     "",
-                    "an announcer speaks for one configured broker and listens to none",
+                    "an announcer needs exactly one configured broker, with discovery off",
                 ));
             }
             if announce.interval < Duration::from_millis(1) || announce.interval > Duration::from_secs(60) {
-                return Err(ConfigError::new("announce.interval", "", "must lie between 1 ms and 60 s"));
+                return Err(ConfigError::new("announce.interval", "", "must be between 1 ms and 60 s"));
             }
             announce.check().map_err(|why| match why {
                 EncodeError::EmptyName => ConfigError::new("announce.name", &announce.name, "must not be empty"),
-                EncodeError::TabInName => ConfigError::new("announce.name", &announce.name, "must not hold a TAB"),
-                EncodeError::TooLong { .. } => {
-                    ConfigError::new("announce.name", &announce.name, "name and address do not fit into 255 bytes")
-                }
+                EncodeError::TabInName => ConfigError::new("announce.name", &announce.name, "must not contain a TAB"),
+                EncodeError::TooLong { .. } => ConfigError::new(
+                    "announce.name",
+                    &announce.name,
+                    "too long: the announcement would exceed 255 bytes",
+                ),
                 EncodeError::BadHost => {
                     let advertise = announce.advertise.to_string();
-                    ConfigError::new("announce.advertise", &advertise, "not an address that listeners accept")
+                    ConfigError::new("announce.advertise", &advertise, "expected an IP address or a valid host name")
                 }
             })?;
         }
@@ -339,7 +341,7 @@ impl Timing {
             return Err(ConfigError::new("timing.backoff_cap", "", "must not be below timing.backoff_base"));
         }
         if self.lease_ttl < LEAST_LEASE || self.lease_ttl > LONGEST_LEASE {
-            return Err(ConfigError::new("timing.lease_ttl", "", "must lie between 3 s and 10 min"));
+            return Err(ConfigError::new("timing.lease_ttl", "", "must be between 3 s and 10 min"));
         }
         Ok(())
     }

@@ -179,11 +179,11 @@ pub struct PartitionsDiffer {
 impl fmt::Display for PartitionsDiffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic, broker, ours, theirs } = self;
-        write!(f, "topic {topic} has {theirs} partitions on {broker}, and this service says {ours}: ")?;
+        write!(f, "topic {topic} has {theirs} partitions on {broker}, but this service declares {ours}: ")?;
         if ours > theirs {
-            write!(f, "say {theirs} or none, or let it grow first (`flota topic grow {topic} {ours}`)")
+            write!(f, "declare {theirs}, omit the count, or run `flota topic grow {topic} {ours}` first")
         } else {
-            write!(f, "say {theirs} or none; a topic does not shrink")
+            write!(f, "declare {theirs} or omit the count; a topic cannot shrink")
         }
     }
 }
@@ -191,17 +191,15 @@ impl fmt::Display for PartitionsDiffer {
 impl fmt::Display for OpError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotSent(NotSent::NoBroker) => {
-                f.write_str("not sent: no broker was ready in time (Client::events says why)")
-            }
-            Self::NotSent(NotSent::NotReady) => f.write_str("not sent: that broker is not ready"),
-            Self::NotSent(NotSent::Cancelled) => f.write_str("not sent: cancelled before it left"),
+            Self::NotSent(NotSent::NoBroker) => f.write_str("not sent: no broker was ready in time"),
+            Self::NotSent(NotSent::NotReady) => f.write_str("not sent: the broker is not ready"),
+            Self::NotSent(NotSent::Cancelled) => f.write_str("not sent: the operation was cancelled"),
             Self::NotSent(NotSent::Stopping) => f.write_str("not sent: the client is closing"),
             Self::Ambiguous(broker) => {
-                write!(f, "ambiguous: the connection to {broker} died before its answer; it may have been stored")
+                write!(f, "ambiguous: no reply from {broker}; the message may have been stored")
             }
             Self::Refused(refused) => write!(f, "refused by {}: {}", refused.broker, refused.error.text()),
-            Self::Unanswered(broker) => write!(f, "{broker} answered something that is no answer to the command"),
+            Self::Unanswered(broker) => write!(f, "unexpected reply from {broker}"),
             Self::Partitions(differ) => write!(f, "not sent: {differ}"),
         }
     }
@@ -263,23 +261,25 @@ impl fmt::Display for Reject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BodyTooLarge(most) => write!(f, "the body is larger than {most} bytes (limits.body_bytes)"),
-            Self::TooManyHeaders(most) => write!(f, "more than {most} headers (limits.headers)"),
-            Self::EmptyHeaderName => f.write_str("a header has no name"),
-            Self::BacklogFull => f.write_str("too much already waits for a broker (limits.backlog_ops, backlog_bytes)"),
-            Self::NotReady => f.write_str("that broker is not ready"),
+            Self::TooManyHeaders(most) => write!(f, "the message has more than {most} headers (limits.headers)"),
+            Self::EmptyHeaderName => f.write_str("a header name is empty"),
+            Self::BacklogFull => f.write_str("the send backlog is full (limits.backlog_ops, limits.backlog_bytes)"),
+            Self::NotReady => f.write_str("the broker is not ready"),
             Self::NotOneAnswer => f.write_str(
-                "that command has not exactly one answer, or changes what others mean: the connection is shared; use one of \
-                 your own",
+                "the command cannot run on a shared connection: it changes the connection's state or does not have \
+                 exactly one reply; use a separate Redis connection",
             ),
             Self::TooManySubscriptions => f.write_str("too many subscriptions (limits.subscriptions)"),
             Self::NoCredit => f.write_str("in_flight must be at least 1"),
-            Self::BadGroup => f.write_str("the group's name must be 1 to 100 of A-Z a-z 0-9 . _ -"),
-            Self::OrderNeedsPartitions => f.write_str("an order needs exclusive partitions (Mode::Partitioned)"),
+            Self::BadGroup => f.write_str("invalid group name: use 1 to 100 characters from A-Z a-z 0-9 . _ -"),
+            Self::OrderNeedsPartitions => {
+                f.write_str("ordered delivery requires exclusive partitions (Mode::Partitioned)")
+            }
             Self::GroupOnChannel => {
                 f.write_str("a channel has no groups, retries or dead letters: every subscriber gets every message")
             }
-            Self::NotAChannel => f.write_str("only a channel can be listened to; a topic is consumed by groups"),
-            Self::TimedBroadcast => f.write_str("a message for a channel can have neither a delay nor an expiry"),
+            Self::NotAChannel => f.write_str("not a broadcast channel: consume a topic with a consumer group"),
+            Self::TimedBroadcast => f.write_str("a broadcast message cannot have a delay or an expiry"),
             Self::Stopping => f.write_str("the client is closing"),
         }
     }
@@ -472,7 +472,7 @@ pub struct Stale;
 
 impl fmt::Display for Stale {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("that id names nothing any more")
+        f.write_str("stale id: the operation, subscription or delivery has already ended")
     }
 }
 

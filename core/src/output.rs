@@ -382,7 +382,9 @@ impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { channel, broker, after, before, count, forgotten, .. } = self;
         match (forgotten, count) {
-            (true, _) => write!(f, "{broker} has lost data, maybe messages of channel {channel} that were not read, ")?,
+            (true, _) => {
+                write!(f, "{broker} has lost data, possibly including unread messages of channel {channel}, ")?
+            }
             (false, Some(count)) => {
                 write!(f, "{count} messages of channel {channel} on {broker} were removed before they were read, ")?;
             }

@@ -59,5 +59,5 @@ fn what_is_kept_of_a_topic_is_said_once_for_everybody() {
         assert_eq!(server.ask(&["XLEN", &stream_of("t")]), "5");
     }
     let rule = run(&at(&addresses, &["topic", "retain", "t"]), b"").succeeded().text();
-    assert_eq!(rule.matches("handled or not, at most 5 messages a partition").count(), 2, "{rule}");
+    assert_eq!(rule.matches("handled or not, at most 5 messages per partition").count(), 2, "{rule}");
 }

@@ -43,7 +43,7 @@ fn a_message_for_programs_says_who_sent_it() {
 fn a_name_that_is_none_is_said() {
     let said = run(&["push", "a b", "x", "--broker", "127.0.0.1:1"], b"");
     assert_ne!(said.code(), 0);
-    assert!(said.err.contains("cannot name a list queue"), "{said:?}");
+    assert!(said.err.contains("invalid list queue name"), "{said:?}");
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn the_first_number_holds_and_another_is_refused_with_both() {
         let said = run(&at(&addresses, &["send", "t", "hello", "--partitions", number]), b"");
         assert_eq!(said.code(), 1, "{said:?}");
         let both =
-            ["has 4 partitions", &format!("this service says {number}")].iter().all(|what| said.err.contains(what));
+            ["has 4 partitions", &format!("this service declares {number}")].iter().all(|what| said.err.contains(what));
         assert!(both, "{said:?}");
     }
     for server in &servers {

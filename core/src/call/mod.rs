@@ -79,8 +79,8 @@ pub struct BadServiceName(pub Arc<str>);
 
 impl fmt::Display for BadServiceName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = "it must be A-Z a-z 0-9 . _ - and colons between them, and not too long";
-        write!(f, "{:?} cannot name a service: {why}", self.0)
+        let why = "use 1 to 200 characters from A-Z a-z 0-9 . _ - with single colons as separators";
+        write!(f, "invalid service name {:?}: {why}", self.0)
     }
 }
 
@@ -166,15 +166,15 @@ impl fmt::Display for CallError {
             Self::Ambiguous(broker) => {
                 write!(
                     f,
-                    "ambiguous: the connection to {broker} died before the answer; the request may have been handled"
+                    "ambiguous: the connection to {broker} was lost before the reply; the request may have been handled"
                 )
             }
             Self::Refused(refused) => write!(f, "refused by {}: {}", refused.broker, refused.error.text()),
             Self::Timeout(broker) => {
-                write!(f, "no answer in time through {broker}: nobody serves it, or the answer takes longer")
+                write!(f, "timed out waiting for a reply through {broker}: no server is running, or it is too slow")
             }
             Self::Failed(failed) => write!(f, "the server {} failed: {}", failed.server, failed.error),
-            Self::Unreadable(broker) => write!(f, "the answer through {broker} cannot be read: it is no JSON object"),
+            Self::Unreadable(broker) => write!(f, "invalid reply through {broker}: not a JSON object"),
         }
     }
 }

@@ -93,7 +93,7 @@ pub(super) fn bad_broker(text: &str) -> ConfigError {
     let must = if text.contains("://") {
         "expected HOST:PORT; connect to a URL with connect_url or Options::from_url"
     } else {
-        "not HOST:PORT with a port from 1 to 65535"
+        "expected HOST:PORT with a port from 1 to 65535"
     };
     ConfigError::new("brokers", &redact(text), must)
 }

@@ -46,7 +46,7 @@ impl From<&PartitionEvent> for Diagnostic {
             PartitionChange::Acquired(token) => {
                 Self::info("partition_acquired", format!("acquired {partition}, token {token}"))
             }
-            PartitionChange::Lost(_) => Self::info("partition_lost", format!("gave up {partition}")),
+            PartitionChange::Lost(_) => Self::info("partition_lost", format!("no longer owns {partition}")),
         }
         .with_broker(event.broker.clone())
     }
@@ -62,16 +62,16 @@ impl From<&Warning> for Diagnostic {
     fn from(warning: &Warning) -> Self {
         match warning {
             // Any host can send datagrams, so these must not fill a log at the default level.
-            Warning::NotAdmitted { why, count, example } => Self::info(
-                "datagrams_rejected",
-                format!("{count} datagrams were not admitted: {why}, such as {example}"),
-            ),
+            Warning::NotAdmitted { why, count, example } => {
+                Self::info("datagrams_rejected", format!("rejected {count} datagrams ({why}), such as {example}"))
+            }
             Warning::Risky { broker, what } => Self::warning("risky_setting", what).with_broker(broker.clone()),
             Warning::Partitions(differ) => {
                 Self::warning("partitions_differ", differ.to_string()).with_broker(differ.broker.clone())
             }
             Warning::Grown { topic, broker, from, to } => {
-                let text = format!("topic {topic} has grown from {from} to {to} partitions: most keys move");
+                let text =
+                    format!("topic {topic} has grown from {from} to {to} partitions: most keys change partition");
                 Self::warning("topic_grown", text).with_broker(broker.clone())
             }
             Warning::Paused { topic, group, .. } => {

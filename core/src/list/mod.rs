@@ -42,18 +42,21 @@ impl ListSpec {
         let bad = |what: &str, why| Err(BadListName { name: what.into(), why });
         for (what, most) in [(prefix, 50), (name, 200)] {
             if !is_written_plainly(what, most) {
-                return bad(what, "it must be A-Z a-z 0-9 . _ - and colons between them, and not too long");
+                return bad(
+                    what,
+                    "use A-Z a-z 0-9 . _ - with single colons as separators, at most 200 characters (50 in a prefix)",
+                );
             }
         }
         if ["stream", "streaming", "req", "chan"].contains(&prefix.split(':').next().unwrap_or(prefix)) {
             return bad(
                 prefix,
-                "keys of topics and requests begin like that, and clients that tidy up would delete them",
+                "the prefix is reserved for topics and requests, whose keys @imqueue's cleanup would delete",
             );
         }
         let mut parts = name.split(':');
         if name == "watch:lock" || parts.clone().next_back() == Some("delayed") || parts.any(|part| part == "worker") {
-            return bad(name, "keys of that name mean something else to other clients");
+            return bad(name, "@imqueue reserves watch:lock, a last part `delayed` and any part `worker`");
         }
         let queue = format!("{prefix}:{name}");
         Ok(Arc::new(Self { name: name.into(), delayed: format!("{queue}:delayed").into(), queue: queue.into() }))
@@ -137,7 +140,7 @@ pub struct BadListName {
 
 impl fmt::Display for BadListName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} cannot name a list queue: {}", self.name, self.why)
+        write!(f, "invalid list queue name or prefix {:?}: {}", self.name, self.why)
     }
 }
 

@@ -346,9 +346,8 @@ impl<'a> EntriesBuilder<'a> {
 
     /// One entry of a reply that is known already.
     fn add(&mut self, id: View<'a>, deliveries: u32, fields: View<'a>) -> Result<(), UnexpectedShape> {
-        const ID: UnexpectedShape = UnexpectedShape { expected: "the id of an entry as two numbers and a dash" };
-        const FIELDS: UnexpectedShape =
-            UnexpectedShape { expected: "the fields of an entry, names and values in turn" };
+        const ID: UnexpectedShape = UnexpectedShape { expected: "an entry id such as 1700000000000-0" };
+        const FIELDS: UnexpectedShape = UnexpectedShape { expected: "the fields of an entry as name-value pairs" };
         let id = id.as_bytes().and_then(StreamId::parse).ok_or(ID)?;
         let first = self.built.texts.len() as u32;
         let mut texts = Entry::DELETED;
@@ -374,11 +373,11 @@ impl<'a> EntriesBuilder<'a> {
 
     /// Ranges mean nothing in another reply's buffer.
     fn belongs(&mut self, view: View<'a>) -> Result<(), UnexpectedShape> {
-        const TREE: UnexpectedShape = UnexpectedShape { expected: "entries, found a value without any" };
+        const TREE: UnexpectedShape = UnexpectedShape { expected: "entries, found a scalar" };
         let tree = view.tree().ok_or(TREE)?;
         match self.tree {
             Some(known) if known.same(tree) => Ok(()),
-            Some(_) => Err(UnexpectedShape { expected: "values of one and the same reply" }),
+            Some(_) => Err(UnexpectedShape { expected: "values from a single reply" }),
             None => {
                 self.tree = Some(tree);
                 self.built.bytes = tree.bytes().clone();

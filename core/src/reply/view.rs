@@ -273,7 +273,7 @@ impl fmt::Debug for View<'_> {
 
 impl fmt::Display for UnexpectedShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the reply has another shape than the command's: expected {}", self.expected)
+        write!(f, "unexpected reply: expected {}", self.expected)
     }
 }
 

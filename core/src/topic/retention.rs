@@ -112,12 +112,12 @@ impl fmt::Display for Retention {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.acked { "until every group has handled them" } else { "handled or not" })?;
         if let Some(most) = self.max_len {
-            write!(f, ", at most {most} messages a partition")?;
+            write!(f, ", at most {most} messages per partition")?;
         }
         match self.max_age_ms {
             Some(ms) if ms % 1_000 == 0 => write!(f, ", for at most {} s", ms / 1_000),
             Some(ms) => write!(f, ", for at most {ms} ms"),
-            None if !self.acked && self.max_len.is_none() => f.write_str(", for ever"),
+            None if !self.acked && self.max_len.is_none() => f.write_str(", forever"),
             None => Ok(()),
         }
     }
@@ -264,8 +264,8 @@ mod tests {
     #[test]
     fn it_says_what_it_means() {
         assert_eq!(Retention::acked().to_string(), "until every group has handled them");
-        assert_eq!(Retention::forever().to_string(), "handled or not, for ever");
+        assert_eq!(Retention::forever().to_string(), "handled or not, forever");
         let both = Retention::max_len(9).and_max_age(Duration::from_secs(60));
-        assert_eq!(both.to_string(), "handled or not, at most 9 messages a partition, for at most 60 s");
+        assert_eq!(both.to_string(), "handled or not, at most 9 messages per partition, for at most 60 s");
     }
 }

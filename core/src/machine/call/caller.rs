@@ -251,7 +251,7 @@ impl Caller {
             desk.rests_until = Some(until);
             cx.timers.arm_no_later(self.timer, until);
             let (broker, error) = (desk.at.clone(), error.text().into());
-            let what = "waiting for answers";
+            let what = "reading replies";
             return cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
         // Who waits is told the list first.

@@ -210,7 +210,7 @@ impl Post {
     /// Nobody will hear what came of verdicts there.
     pub(super) fn stop_telling(self, cx: &mut Cx<'_>) {
         for word in self.words.into_iter().chain(self.said.into_values().flatten()) {
-            tell(word.told, Settled::Lost("its broker is gone".into()), cx);
+            tell(word.told, Settled::Lost("the broker left the fleet".into()), cx);
         }
     }
 
@@ -363,14 +363,14 @@ impl Server {
         let (Some(reply_to), Some(body)) = (envelope.reply_to.filter(answerable), envelope.body) else {
             post.words.push(Word { what: What::Drop, request: request.clone(), told: None });
             let shown = request.get(..request.len().min(100)).unwrap_or_default().escape_ascii();
-            return self.complain(format!("a request names no list for its answer, or has no body: {shown}"), cx);
+            return self.complain(format!("dropped a request without a valid reply_to list or body: {shown}"), cx);
         };
         let date = envelope.date.unwrap_or_default();
         let ahead_ms = date.0.saturating_sub(cx.now.wall.0);
         if fresh && envelope.date.is_some() && ahead_ms.saturating_abs() > SKEW_MS {
             let seconds = ahead_ms / 1_000;
             self.complain(
-                format!("a caller's clock differs from ours by {seconds} s; beyond 60 s requests are lost"),
+                format!("a caller's clock differs from this server's by {seconds} s; requests are lost beyond 60 s"),
                 cx,
             );
         }
@@ -410,7 +410,7 @@ impl Server {
         let broker = post.broker;
         if class != ErrorClass::Oom {
             let (broker, error) = (post.session.endpoint().clone(), error.text().into());
-            let what = "taking requests";
+            let what = "reading requests";
             cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
         let rest = if class == ErrorClass::Oom { REST_FULL } else { REST };
@@ -474,7 +474,7 @@ impl Server {
             Reply::Error(error) if error.class().is_transient() => return post.words.extend(words),
             Reply::Error(error) => {
                 let (broker, error) = (post.session.endpoint().clone(), error.text().to_string());
-                let what = "answering requests";
+                let what = "sending replies";
                 cx.event(Event::Warning(Warning::Refused { broker, what, error: error.clone() }.into()));
                 Settled::Lost(error)
             }
@@ -498,7 +498,7 @@ impl Server {
         post.lost = Lost::Nothing;
         if let Reply::Error(error) = reply {
             let (broker, error) = (post.session.endpoint().clone(), error.text().into());
-            let what = "giving back requests whose delivery was lost";
+            let what = "requeueing requests after a lost read";
             cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
     }

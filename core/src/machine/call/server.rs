@@ -147,7 +147,7 @@ impl Servers {
         let too_large = match verdict {
             // No broker would take it, however often it is told.
             Verdict::Answer(content) if content.body.len() > most as usize => {
-                Some(format!("the answer is larger than {most} bytes (limits.body_bytes of who serves)"))
+                Some(format!("the reply is larger than {most} bytes (the server's limits.body_bytes)"))
             }
             _ => None,
         };
@@ -383,7 +383,7 @@ impl Server {
         *(if what == What::Back { &mut cx.stats.released } else { &mut cx.stats.answered }) += 1;
         match self.posts.iter_mut().find(|post| post.broker == held.broker) {
             Some(post) => post.words.push(Word { what, request: held.request, told }),
-            None => tell(told, Settled::Lost("its broker is gone".into()), cx),
+            None => tell(told, Settled::Lost("the broker left the fleet".into()), cx),
         }
     }
 

@@ -276,7 +276,7 @@ impl Fleet {
     /// A ready member's memory is full, or no longer. It stays ready for everything but sends.
     pub(crate) fn on_memory(&mut self, broker: BrokerId, full: bool, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get(broker).filter(|member| member.ready) else { return };
-        let detail = "its memory is full: no sends there, reads go on".into();
+        let detail = "memory is full: sends are paused, reads continue".into();
         let oom = BrokerChange::Unready(Unready { reason: UnreadyReason::Oom, detail });
         tell(broker, member, if full { oom } else { BrokerChange::Ready }, cx);
     }
@@ -284,7 +284,7 @@ impl Fleet {
     /// It is being emptied for good, or not any more.
     pub(crate) fn on_draining(&mut self, broker: BrokerId, draining: bool, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get(broker).filter(|member| member.ready) else { return };
-        let detail = "it is being emptied (`flota drain`): no sends there, reads go on".into();
+        let detail = "marked by `flota drain`: sends are stopped, reads continue".into();
         let why = BrokerChange::Unready(Unready { reason: UnreadyReason::Draining, detail });
         tell(broker, member, if draining { why } else { BrokerChange::Ready }, cx);
     }

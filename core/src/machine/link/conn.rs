@@ -420,8 +420,8 @@ pub(crate) fn risks(facts: &Facts) -> [Option<String>; 2] {
     let saved = |saved_s: i64| saved_s.saturating_mul(1_000) > facts.started_ms.saturating_add(2_000);
     let forgets = !facts.logs && facts.saved_s.is_some_and(|at| !saved(at));
     let forgets = forgets.then(|| {
-        "it keeps no append-only file and has written no snapshot since it started: when it dies, every message sent \
-         since then is lost; set appendonly yes"
+        "the server has no append-only file and has written no snapshot since it started: a crash loses every message \
+         sent since then; set appendonly yes"
             .into()
     });
     [evicts, forgets]
@@ -448,7 +448,7 @@ pub(crate) fn objection(facts: &Facts) -> Option<Unready> {
         return no(UnreadyReason::Loading, "the server is loading its data".into());
     }
     if facts.replica {
-        return no(UnreadyReason::Replica, "the server is a replica; announce its master".into());
+        return no(UnreadyReason::Replica, "the server is a replica, not a primary".into());
     }
     let mut parts = facts.version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
     let version = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));

@@ -46,8 +46,8 @@ impl Links {
 /// Why a dial has timed out.
 pub(super) fn timeout_detail(stage: DialStage) -> &'static str {
     match stage {
-        DialStage::Resolving => "the host name was not resolved within the deadline; check the DNS servers",
-        DialStage::Connecting => "no connection within the deadline",
+        DialStage::Resolving => "the host name lookup timed out; check the DNS servers",
+        DialStage::Connecting => "the connection attempt timed out",
         // A plaintext server waits for the end of what it takes for an inline command.
         DialStage::Tls => {
             "connected, but the TLS handshake got no reply; if this port is plaintext, use the TLS port or turn TLS off"

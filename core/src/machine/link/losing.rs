@@ -126,8 +126,10 @@ impl Links {
 
     /// Closes everything to a broker and dials it at once: another process is expected there.
     pub(crate) fn restart(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        let why =
-            Unready { reason: UnreadyReason::Closed, detail: "another server process is expected there".to_string() };
+        let why = Unready {
+            reason: UnreadyReason::Closed,
+            detail: "reconnecting because the server process or its address changed".to_string(),
+        };
         self.hang_up_all(broker, &why, cx);
         let Some(link) = self.links.get_mut(broker) else { return };
         link.backoff = Backoff::default();

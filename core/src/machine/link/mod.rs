@@ -389,15 +389,10 @@ impl Links {
                 self.fail(id, UnreadyReason::Timeout, detail, cx);
             }
             (Phase::ExpectHello | Phase::ExpectFacts, _) => {
-                self.fail(
-                    id,
-                    UnreadyReason::Timeout,
-                    "connected, and no answer to the handshake within the deadline",
-                    cx,
-                );
+                self.fail(id, UnreadyReason::Timeout, "connected, but the handshake timed out", cx);
             }
             (Phase::Ready | Phase::ExpectProof, _) => {
-                self.fail(id, UnreadyReason::Timeout, "no answer within the deadline", cx)
+                self.fail(id, UnreadyReason::Timeout, "timed out waiting for a reply", cx)
             }
         }
     }

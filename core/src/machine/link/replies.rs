@@ -43,12 +43,12 @@ impl Links {
             Some(matched) => {
                 cx.stats.misshapen += 1;
                 cx.effect(Effect::Orphan { broker, route: matched.route, sent: true });
-                self.fail(id, UnreadyReason::NotRedis, "an answer of another shape than its command can have", cx);
+                self.fail(id, UnreadyReason::NotRedis, "unexpected reply to a command", cx);
                 None
             }
             None => {
                 cx.stats.misshapen += 1;
-                self.fail(id, UnreadyReason::NotRedis, "an answer that nothing had asked for", cx);
+                self.fail(id, UnreadyReason::NotRedis, "received a reply with no command pending", cx);
                 None
             }
         }

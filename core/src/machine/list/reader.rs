@@ -343,7 +343,7 @@ impl Consumer {
         // A wait takes memory; to take what is there does not.
         reader.found = true;
         if !is_full {
-            let what = "taking messages of a list queue";
+            let what = "reading a list queue";
             let warning = Warning::Refused {
                 broker: reader.session.endpoint().clone(),
                 what,
@@ -378,7 +378,7 @@ impl Consumer {
                     // To say it again does no harm where the message lies under its name. One that lay only here may be there
                     // now, and would be there twice.
                     if sent && matches!(word.place, Place::Here(_)) {
-                        tell_of(word.told, Settled::Lost("the connection died before the answer".into()), cx);
+                        tell_of(word.told, Settled::Lost("the connection was lost before the reply".into()), cx);
                     } else {
                         reader.words.push_back(word.repeated());
                     }

@@ -182,7 +182,7 @@ impl Consumer {
             Reply::Error(error) if error.class().is_transient() => return reader.words.extend(words),
             Reply::Error(error) => {
                 let (broker, error) = (reader.session.endpoint().clone(), error.text().to_string());
-                let what = "saying what became of messages of a list queue";
+                let what = "settling messages of a list queue";
                 let warning = Warning::Refused { broker, what, error: error.clone() };
                 cx.event(Event::Warning(warning.into()));
                 Settled::Lost(error)
@@ -204,7 +204,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let words = reader.words.iter_mut().chain(reader.said.values_mut().flatten());
         for delivery in words.filter_map(|word| word.told.take()) {
-            let result = Settled::Lost("its broker is gone".into());
+            let result = Settled::Lost("the broker left the fleet".into());
             cx.event(Event::Settled { delivery, result });
         }
     }
@@ -225,7 +225,7 @@ impl Consumer {
             let is_over = |word: &Word| word.names().last().is_some_and(|name| !name.holds_at(server_ms));
             let (over, rest): (VecDeque<Word>, _) = core::mem::take(&mut reader.words).into_iter().partition(is_over);
             reader.words = rest;
-            over.into_iter().for_each(|word| tell_of(word.told, Settled::Lost("its broker is gone".into()), cx));
+            over.into_iter().for_each(|word| tell_of(word.told, Settled::Lost("the broker left the fleet".into()), cx));
         }
     }
 

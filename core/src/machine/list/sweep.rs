@@ -193,8 +193,8 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize).filter(|_| is_there) else { return };
         if !core::mem::replace(&mut reader.sweep.apart, true) {
             let what = format!(
-                "a client of @imqueue/core before version 3 has been here: when it leaves the fleet it deletes the queues it \
-                 consumes ({}{} is one if it does), with what is in them; update it",
+                "a client of @imqueue/core before version 3 has used this broker: when it leaves the fleet, it \
+                 deletes the queues that it consumes (possibly {}{}) and their messages; upgrade it",
                 reader.session.key_prefix(),
                 self.spec.list.queue().as_str()
             );

@@ -97,7 +97,7 @@ pub(super) struct Full {
 pub(super) fn read(reply: &Reply) -> Result<Answer, UnexpectedShape> {
     let shape = |expected| UnexpectedShape { expected };
     let mut items = reply.view().items().ok_or(shape("an array"))?;
-    let word = items.next().and_then(View::as_str).ok_or(shape("a word first"))?;
+    let word = items.next().and_then(View::as_str).ok_or(shape("a status as the first element"))?;
     let answer = match word {
         "stale" => Some(Answer::Stale),
         "same" => read_same(&mut items),
@@ -105,7 +105,7 @@ pub(super) fn read(reply: &Reply) -> Result<Answer, UnexpectedShape> {
         _ => None,
     };
     // More than is known may come one day, at the end.
-    answer.ok_or(shape("stale, same or full, and what goes with it"))
+    answer.ok_or(shape("stale, same or full, followed by its fields"))
 }
 
 fn read_same(items: &mut Items<'_>) -> Option<Answer> {

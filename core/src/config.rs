@@ -1,4 +1,7 @@
-//! Configuration: what the application decides, checked once, before anything runs.
+//! Configuration: brokers, discovery, timeouts and limits. It is validated once, when the engine is created.
+//!
+//! Start with [`Config::brokers`] or [`Config::discover`]. URLs, TLS and namespaces are set on
+//! [`Options`](crate::options::Options).
 
 mod announce;
 mod endpoint;
@@ -17,7 +20,7 @@ use crate::announce::EncodeError;
 use crate::mutant::Mutant;
 pub use crate::redact::redact;
 
-/// A network in CIDR notation: which announced addresses may be dialled.
+/// An IP network in CIDR notation, for [`Discovery::allow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     address: IpAddr,
@@ -25,7 +28,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Whether the address lies in this network. An IPv4-mapped IPv6 address counts as its IPv4 address.
+    /// Whether the network contains `address`. An IPv4-mapped IPv6 address is treated as its IPv4 address.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         match (self.address, address.to_canonical()) {
@@ -45,7 +48,7 @@ impl Network {
 impl FromStr for Network {
     type Err = ConfigError;
 
-    /// `10.0.0.0/8`, `fd00::/8`, or a single address.
+    /// Parses `10.0.0.0/8`, `fd00::/8` or a single address.
     fn from_str(text: &str) -> Result<Self, ConfigError> {
         let bad = || ConfigError::new("allow", text, "expected a network such as 10.0.0.0/8 or fd00::/8");
         let (address, prefix) = match text.split_once('/') {
@@ -59,19 +62,24 @@ impl FromStr for Network {
     }
 }
 
-/// Which announcements to listen for, and which to believe. Announcements carry no signature: everything here is
-/// about what a stranger on the segment can make this process do.
+/// Settings for discovering brokers through their UDP announcements.
+///
+/// Announcements are not authenticated, so any host on the network segment can send one. These settings restrict the
+/// addresses that an announcement can make this process connect to.
 #[derive(Clone, Debug)]
 pub struct Discovery {
     /// The UDP address to listen on. Default `0.0.0.0:63000`.
     pub listen: SocketAddr,
-    /// The fleet's name; `None` accepts any, which merges every fleet on the segment. Default `imq-broker`.
+    /// Accepts only announcements with this fleet name. `None` accepts any name, which merges all fleets on the
+    /// segment. Default `imq-broker`.
     pub name: Option<String>,
-    /// Networks an announced address may lie in; empty allows all.
+    /// Accepts only addresses in these networks. The default, an empty list, accepts all addresses.
     pub allow: Vec<Network>,
-    /// Accept host names besides IP literals. A host name is resolved, so it can lead outside `allow`. Default no.
+    /// Accepts host names as well as IP addresses. A host name can resolve to an address outside `allow`. Default
+    /// `false`.
     pub host_names: bool,
-    /// Require the sender's address to be the announced one. Breaks announcers behind NAT. Default no.
+    /// Accepts an announcement only if it comes from the IP address that it announces. This rejects announcers behind
+    /// NAT. Default `false`.
     pub same_sender: bool,
 }
 
@@ -87,26 +95,26 @@ impl Default for Discovery {
     }
 }
 
-/// What to announce, when this process speaks for a broker.
+/// Settings for announcing a broker to the services that use [`Discovery`].
 #[derive(Clone, Debug)]
 pub struct Announce {
-    /// The fleet's name, without TAB.
+    /// The fleet name. It must not be empty or contain a TAB.
     pub name: String,
-    /// The address services should dial.
+    /// The address that services should connect to.
     pub advertise: Endpoint,
-    /// Time between two announcements, also the deadline scale that listeners apply: they drop the broker
-    /// `interval + 5 s` after the last one.
+    /// The time between announcements, from 1 ms to 60 s. Services expire the broker `interval + 5 s` after its last
+    /// announcement.
     pub interval: Duration,
-    /// Where the datagrams go.
+    /// The destinations of the datagrams, usually broadcast addresses.
     pub to: Vec<SocketAddr>,
-    /// The transport marker, informational: no listener decides by it.
+    /// The transport marker in the datagram. It is informational and never turns TLS on or off.
     pub transport: crate::announce::Transport,
 }
 
-/// User name and password for every broker of the fleet.
+/// The user name and password for the fleet's brokers. `Debug` hides the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The ACL user; empty for `requirepass` alone.
+    /// The ACL user name. Leave it empty for a server that only has `requirepass`.
     pub user: String,
     /// The password.
     pub password: String,
@@ -118,34 +126,36 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Everything an engine needs to know before it starts.
+/// The configuration of an engine or client. Either `discovery` or `brokers` must be set.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// Listen for announcements; `None` uses `brokers` alone.
+    /// Discovers brokers through UDP announcements. The default, `None`, uses only `brokers`.
     pub discovery: Option<Discovery>,
-    /// Brokers that are always members and never expire. A host name with several servers behind it stands for all of them
-    /// and is resolved again every 5 s.
+    /// Fixed brokers, which are always in the fleet and never expire. A host name stands for all the servers that it
+    /// resolves to, and is resolved again every 5 s.
     pub brokers: Vec<Endpoint>,
-    /// Sent in the handshake with every broker.
+    /// The credentials for every broker that has none in its URL. The default, `None`, does not authenticate.
     pub credentials: Option<Arc<Credentials>>,
-    /// Announce a broker: the announcer's role. Needs exactly one entry in `brokers`.
+    /// Makes this process announce a broker. It requires exactly one entry in `brokers`, and no `discovery`. Default
+    /// `None`.
     pub announce: Option<Announce>,
-    /// Where messages of a key go when their broker is away. Default [`Placement::Rehome`].
+    /// Where keyed messages go while their key's broker is unavailable. Default [`Placement::Rehome`].
     pub placement: Placement,
-    /// Names this service in connection and consumer names. `[A-Za-z0-9._-]{1,40}`; default `flota`.
+    /// The service name used in connection and consumer names, matching `[A-Za-z0-9._-]{1,40}`. The default, `None`,
+    /// uses `flota`.
     pub service: Option<String>,
-    /// Durations.
+    /// Timeouts and intervals.
     pub timing: Timing,
-    /// Sizes.
+    /// Limits on sizes and counts.
     pub limits: Limits,
-    /// A planted fault. None, except where a test shows that a fault is noticed.
+    /// The mutant (deliberate bug) to enable. Tests use it to prove that they detect the bug.
     #[cfg(feature = "mutants")]
     #[doc(hidden)]
     pub mutant: Option<Mutant>,
 }
 
 impl Config {
-    /// Whether this fault is planted; without the feature `mutants` that is `false` when it is compiled.
+    /// Whether this mutant is enabled. Without the feature `mutants`, this is `false` at compile time.
     #[inline(always)]
     pub(crate) fn is_mutant(&self, mutant: Mutant) -> bool {
         #[cfg(feature = "mutants")]
@@ -157,29 +167,29 @@ impl Config {
         }
     }
 
-    /// A fleet found by its announcements on the usual port.
+    /// Creates a configuration that discovers the fleet `imq-broker` on UDP port 63000.
     #[must_use]
     pub fn discover() -> Self {
         Self { discovery: Some(Discovery::default()), ..Self::default() }
     }
 
-    /// A fixed fleet: members that never expire. A host without a port gets port 6379. For URLs, use
+    /// Creates a configuration with a fixed list of brokers. A host without a port gets port 6379. For URLs, use
     /// `Options::from_url`.
     ///
     /// # Errors
     ///
-    /// When an address is neither `HOST` nor `HOST:PORT`.
+    /// An address is neither `HOST` nor `HOST:PORT`.
     pub fn brokers<T: AsRef<str>>(addresses: impl IntoIterator<Item = T>) -> Result<Self, ConfigError> {
         let parse = |text: &str| Endpoint::with_default_port(text).ok_or_else(|| bad_broker(text));
         let brokers = addresses.into_iter().map(|address| parse(address.as_ref())).collect::<Result<Vec<_>, _>>()?;
         Ok(Self { brokers, ..Self::default() })
     }
 
-    /// Refuses what cannot work, naming the field.
+    /// Checks the configuration. Creating an engine or client also does this.
     ///
     /// # Errors
     ///
-    /// The first field that is wrong, with its value and what it must be.
+    /// Returns the first invalid field, with its value and the requirement that it violates.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.discovery.is_none() && self.brokers.is_empty() {
             return Err(ConfigError::new("brokers", "", "no broker is configured and discovery is off"));
@@ -223,75 +233,91 @@ impl Config {
     }
 }
 
-/// Where messages of a key go when the broker that has the key is away.
+/// Where keyed messages go while their key's broker is unavailable.
 ///
-/// Under either, a key's messages go to one partition of one broker, in the order in which they were submitted.
+/// In both modes, the messages of a key go to one partition of one broker, in the order in which they were submitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Placement {
-    /// They wait for it for [`Timing::rehome_after`], then they go to another broker, and back when it has been there for
-    /// as long. So a key keeps its order while the fleet is steady; what is left on the old broker may be handled after
-    /// what went to the new one.
+    /// Messages wait for [`Timing::rehome_after`], then the key moves to another broker. It moves back once its broker
+    /// has been available for the same time.
+    ///
+    /// A key keeps its order while the fleet is stable. After a move, messages left on the old broker may be handled
+    /// after those on the new one.
     #[default]
     Rehome,
-    /// They wait for it, each until it gives up, and never go elsewhere: a key keeps its order always. Its broker is chosen
-    /// over [`Config::brokers`], by their addresses as they are written there, so all services need the same list, and
-    /// discovery must be off. Of each key one message at a time is under way: a key has one message per round trip, any
-    /// number of keys go side by side.
+    /// A key never moves, so it always keeps its order. Each message waits for the key's broker until its send times
+    /// out.
+    ///
+    /// The broker is chosen by hashing the addresses exactly as they are written in [`Config::brokers`]. All services
+    /// must therefore use the same list, and discovery must be off. Each key sends one message per round trip;
+    /// different keys send concurrently.
     Strict,
 }
 
-/// The shortest time that a silent member may keep its partitions: five ticks, and an answer or two that are lost.
+/// The minimum lease TTL. It must span five ticks, so that one or two lost replies do not end the lease.
 pub(crate) const LEAST_LEASE: Duration = Duration::from_secs(3);
-/// The longest.
+/// The maximum lease TTL.
 pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(600);
 
-/// Every duration of the core, with the reason for its default.
+/// Timeouts and intervals. The defaults suit brokers on the same network as the service.
+///
+/// `connect`, `block`, `response`, `idle_ping`, `backoff_base`, `alternative_after` and `oom_probe` must be at least 1
+/// ms.
 #[derive(Clone, Debug)]
 pub struct Timing {
-    /// From the dial to a finished handshake, including TLS. A slow DNS lookup does not count. Default 2 s: a broker on the
-    /// same network answers in milliseconds.
+    /// The timeout for connecting to a broker, including TLS and the handshake. Time spent on a slow DNS lookup is not
+    /// counted. Default 2 s; a broker on the same network responds in milliseconds.
     pub connect: Duration,
-    /// The longest a blocking read waits on the server. Default 2 s, so that a dead connection shows within three.
+    /// The maximum time that a blocking read waits on the server. Default 2 s. With `block_margin`, a dead read
+    /// connection is detected within 3 s.
     pub block: Duration,
-    /// How much later than `block` a reply may come. Default 1 s: servers round timeouts up to their next tick.
+    /// The extra time allowed for the reply to a blocking read. Default 1 s, because servers round timeouts up to their
+    /// next tick.
     pub block_margin: Duration,
-    /// The longest the oldest unanswered command may wait. Default 5 s: a script may run that long before a server
-    /// answers `BUSY` for it.
+    /// How long the oldest unanswered command may wait before its connection is closed. Default 5 s, the time that a
+    /// script may run before the server replies `BUSY`.
     pub response: Duration,
-    /// A silent command connection is asked for a sign of life this often. Default 15 s: it finds half-open
-    /// connections that nothing else uses, and costs an idle fleet almost nothing.
+    /// The interval between `PING`s on an idle command connection. They detect half-open connections at almost no cost.
+    /// Default 15 s.
     pub idle_ping: Duration,
-    /// First and longest reconnect delay, and how long a connection must have been ready before the delay starts
-    /// over. Defaults 100 ms, 30 s, 10 s.
+    /// The first reconnect delay. It grows with each failure, up to `backoff_cap`. Default 100 ms.
     pub backoff_base: Duration,
-    /// See `backoff_base`.
+    /// The maximum reconnect delay. It must not be below `backoff_base`. Default 30 s.
     pub backoff_cap: Duration,
-    /// See `backoff_base`.
+    /// How long a connection must stay ready before the reconnect delay is reset to `backoff_base`. Default 10 s.
     pub stable_after: Duration,
-    /// Added to an announcer's interval before its silence counts. Default 5 s: what every other listener of these
-    /// announcements applies.
+    /// How long an announcement may be overdue before its broker expires. Default 5 s, as in other clients of this
+    /// discovery protocol.
     pub grace: Duration,
-    /// Announced intervals are clamped to at most this. Default 60 s: a stranger must not make a member immortal.
+    /// The upper limit applied to announced intervals, so that a forged announcement cannot keep a broker in the fleet
+    /// forever. Default 60 s.
     pub interval_cap: Duration,
-    /// How long an operation waits for a broker before it fails as not sent. Default 30 s.
+    /// How long an operation waits for a ready broker before it fails with
+    /// [`NotSent::NoBroker`](crate::op::NotSent::NoBroker). Default 30 s.
     pub send_init: Duration,
-    /// A departed broker is read until it has been empty this long. Default 60 s.
+    /// How long a broker that has left the fleet must be empty before consumers stop reading it. Default 60 s.
     pub drain: Duration,
-    /// A departed broker that closed while it still held messages is redialled for this long. Default 10 min.
+    /// How long the engine keeps reconnecting to a broker that has left the fleet and disconnected while it still held
+    /// messages. Default 10 min.
     pub forget: Duration,
-    /// How long a member's own address may be unready before an alternative address is tried. Default 3 s.
+    /// How long a broker may be unavailable at its current address before the engine tries another address that it
+    /// announced. Default 3 s.
     pub alternative_after: Duration,
-    /// The answer to "is this still the same server process?" after a new GUID on a known address, and to whatever a
-    /// command connection asked before a fresh connection was answered. Default 1 s: the server is known to be well.
+    /// The reply timeout for a server that is known to be up. Default 1 s.
+    ///
+    /// It applies to the identity check after a known address is announced with a new GUID, and to commands still
+    /// pending on the command connection after the server has answered on a newer connection.
     pub identity: Duration,
-    /// While memory is full, one send is let through this often to see whether it still is. Default 250 ms.
+    /// The interval at which one send is let through to a broker whose memory is full, to detect its recovery. Default
+    /// 250 ms.
     pub oom_probe: Duration,
-    /// How long messages of a key wait for their broker before they go to another one, and how long it must have been back
-    /// before they return. Default 6 s: longer than a restart, and than the grace of an announcer that has fallen silent.
+    /// With [`Placement::Rehome`], how long a broker must be unavailable before its keys move to other brokers, and
+    /// available again before they move back. Default 6 s, which is longer than a typical restart and than `grace`.
     pub rehome_after: Duration,
-    /// How long a broker keeps the partitions of a consumer that it does not hear of. Default 15 s, so that it is heard of
-    /// five times and a lost answer or two cost nothing; at least 3 s, at most 10 min. All consumers of a group should
-    /// have the same.
+    /// How long an unresponsive consumer keeps its exclusive partitions, from 3 s to 10 min. Use the same value for all
+    /// consumers of a group.
+    ///
+    /// Default 15 s. A consumer renews its leases five times in this period, so one or two lost replies do no harm.
     pub lease_ttl: Duration,
 }
 
@@ -328,7 +354,7 @@ impl Timing {
             ("timing.response", self.response),
             ("timing.idle_ping", self.idle_ping),
             ("timing.backoff_base", self.backoff_base),
-            // What is done again after no time at all never ends.
+            // A timer that repeats with a zero interval would never let the engine wait.
             ("timing.alternative_after", self.alternative_after),
             ("timing.oom_probe", self.oom_probe),
         ];
@@ -347,30 +373,38 @@ impl Timing {
     }
 }
 
-/// Every bound of the core. Beyond one of them there is a refusal by name, or an event; never unbounded growth.
+/// Limits on the engine's queues and tables.
+///
+/// No queue grows without a bound. Exceeding a limit causes a [`Reject`](crate::op::Reject) or a warning.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Members, departed ones included. Default 10,000. A full table refuses newcomers and keeps the living.
+    /// The maximum number of brokers, including those that have left but are still read. At the limit, new brokers are
+    /// rejected and known ones are kept. At least 1. Default 10,000.
     pub brokers: u32,
-    /// GUIDs remembered per address. Default 4: module and sidecar, before and after a restart.
+    /// The number of announcement GUIDs remembered per address. At least 1. Default 4, which covers a server module and
+    /// a sidecar announcer, before and after a restart.
     pub guids_per_address: u32,
-    /// Addresses remembered per member besides its own. Default 4.
+    /// The number of alternative addresses remembered per broker. Default 4.
     pub alternatives: u32,
-    /// Newcomers accepted per sending address and second. Default 100. Re-arming a member is never limited.
+    /// The number of new brokers accepted per second from one source address. Announcements of known brokers are never
+    /// limited. At least 1. Default 100.
     pub newcomers_per_second: u32,
-    /// Newcomers one sender may introduce at once. Default 1,024.
+    /// The number of new brokers accepted in one burst from one source address. At least 1. Default 1,024.
     pub newcomers_burst: u32,
-    /// Operations that may wait for a broker, and calls that may be under way. Default 65,536.
+    /// The maximum number of operations that wait for a broker, and separately of service calls in progress. Default
+    /// 65,536.
     pub backlog_ops: u32,
-    /// Bytes of their bodies. Default 64 MiB.
+    /// The maximum total size of the bodies counted by `backlog_ops`, in bytes. Default 64 MiB.
     pub backlog_bytes: u64,
-    /// Unanswered commands per connection, beyond which a broker counts as having no room. Default 16,384.
+    /// The number of unanswered commands on a connection at which its broker counts as having no capacity for more
+    /// sends. At least 1. Default 16,384.
     pub pipeline: u32,
-    /// A message body. Default 16 MiB, refused at the send.
+    /// The maximum size of a message body, in bytes. A larger message is rejected when it is sent. Default 16 MiB.
     pub body_bytes: u32,
-    /// Headers of one message. Default 100.
+    /// The maximum number of headers in a message. Default 100.
     pub headers: u32,
-    /// Subscriptions at once. Default 1,024.
+    /// The maximum number of concurrent subscriptions of each kind (topic, list queue, service, channel).
+    /// Default 1,024.
     pub subscriptions: u32,
 }
 
@@ -410,19 +444,19 @@ impl Limits {
     }
 }
 
-/// A configuration that cannot work: which field, its value, and what it must be.
+/// An invalid setting, with its value and the requirement that it violates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The field as it is written in [`Config`].
+    /// The name of the setting, usually its path in [`Config`], such as `timing.lease_ttl`.
     pub field: &'static str,
-    /// What it was set to; empty when that says nothing.
+    /// The invalid value, or an empty string if it is not shown.
     pub value: String,
-    /// What it must be.
+    /// A description of the requirement.
     pub must: &'static str,
 }
 
 impl ConfigError {
-    /// For adapters that check fields of their own.
+    /// Creates an error. Runtime adapters can use this for their own settings.
     #[must_use]
     pub fn new(field: &'static str, value: &str, must: &'static str) -> Self {
         Self { field, value: value.to_string(), must }

@@ -1,4 +1,7 @@
-//! The engine: its public methods, and the routing of effects between machines. Nothing clever happens here.
+//! The [`Engine`]: Flota's protocol logic as a state machine without I/O.
+//!
+//! The engine owns one smaller state machine for each concern, such as the fleet, the connections and the consumers. It
+//! passes each input to one of them and routes the resulting effects to the others.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
@@ -66,11 +69,16 @@ use crate::stats::Stats;
 use crate::time::{Mono, Now};
 use crate::timers::{TimerSlot, Timers};
 
-/// One process start: part of connection and consumer names, so that no two lives are ever taken for one.
+/// A number that identifies one run of a process. It is part of connection and consumer names, so choose a random value
+/// at every start: two runs with the same value would be mistaken for one consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incarnation(pub u64);
 
-/// The state machine. See the [crate docs](crate) for the contract.
+/// The protocol state machine. It performs no I/O.
+///
+/// Pass it inputs through the `handle_*` methods and the application's operations. After every call that takes `now`,
+/// call [`poll_output`](Self::poll_output) until it returns [`Output::Wait`]. The [crate docs](crate#the-contract) give
+/// the full contract and an example loop.
 pub struct Engine {
     config: Config,
     key_prefix: Option<Arc<str>>,
@@ -91,7 +99,7 @@ pub struct Engine {
     stalls: Stalls,
     diagnostics: diagnostic::Queue,
     life: Life,
-    /// Something was put in since the last flush.
+    /// Whether an input has arrived since the last flush.
     unflushed: bool,
 }
 
@@ -108,40 +116,43 @@ struct Brokers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Life {
     Running,
-    /// Until the grace ends.
+    /// Shutting down until this timer fires or all work has finished.
     Stopping(TimerSlot),
     Stopped,
 }
 
-/// A member of the fleet, for looking at.
+/// A read-only view of one broker, from [`Engine::fleet`].
 #[derive(Clone, Copy, Debug)]
 pub struct BrokerView<'a> {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// Its newest GUID; none for a configured broker that nobody announces.
+    /// The GUID of the broker's latest announcement. `None` for a configured broker that is not announced.
     pub guid: Option<Guid>,
-    /// The address it is dialled at.
+    /// The address that the engine connects to.
     pub address: &'a Endpoint,
-    /// Whether it can be used.
+    /// Whether the broker is connected and usable.
     pub ready: bool,
-    /// Why it cannot be used, as far as is known.
+    /// The reason why the broker is not ready, if it is known.
     pub unready: Option<&'a Unready>,
-    /// It has left: no sends there, its messages are still read.
+    /// Whether the broker has left the fleet. It then gets no sends, but its messages are still read.
     pub leaving: bool,
-    /// Accepted announcements.
+    /// The number of announcements accepted for the broker.
     pub announcements: u64,
-    /// Since when it is a member.
+    /// The time at which the broker joined the fleet.
     pub joined: Mono,
-    /// Configured: it never expires.
+    /// Whether the broker is configured rather than discovered. A configured broker never expires.
     pub is_static: bool,
 }
 
 impl Engine {
-    /// An engine for this configuration.
+    /// Creates an engine. In production, take `who` and `seed` from a secure random source.
+    ///
+    /// The engine starts connecting to configured brokers immediately, so drain [`poll_output`](Self::poll_output)
+    /// next.
     ///
     /// # Errors
     ///
-    /// The first field of the configuration that cannot work.
+    /// Returns the first invalid field of the configuration.
     pub fn new(config: Config, who: Incarnation, seed: Seed, now: Now) -> Result<Self, ConfigError> {
         Self::with_options(config, who, seed, now)
     }
@@ -209,9 +220,10 @@ impl Engine {
         Ok(engine)
     }
 
-    // ---- the world speaks ----
+    // ---- inputs from the network and the clock ----
 
-    /// A datagram arrived on the announcement socket.
+    /// Handles a datagram. Call it for each datagram that arrives on the [discovery
+    /// socket](crate::config::Discovery::listen).
     pub fn handle_datagram(&mut self, now: Now, from: SocketAddr, datagram: &[u8]) {
         self.with(now, |engine, _| {
             let (fleet, mut cx) = engine.lend_fleet();
@@ -219,7 +231,7 @@ impl Engine {
         });
     }
 
-    /// A dial succeeded, TLS included.
+    /// Reports that an [`Output::Dial`] succeeded. If the connection uses TLS, call it after the TLS handshake.
     pub fn handle_connected(&mut self, now: Now, conn: ConnId) {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
@@ -227,8 +239,10 @@ impl Engine {
         });
     }
 
-    /// The stream accepted this many more commands whole; 0 if it has taken only a part of a large one: the connection is
-    /// alive, however long the rest takes.
+    /// Reports that the socket has accepted `commands` more whole commands.
+    ///
+    /// The engine uses the count to tell unsent commands from ambiguous ones if the connection is lost. Pass 0 if the
+    /// socket has accepted only part of a command of 4 KiB or more; this postpones the response timeout.
     pub fn handle_sent(&mut self, now: Now, conn: ConnId, commands: u64) {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
@@ -238,7 +252,7 @@ impl Engine {
         });
     }
 
-    /// A reply arrived.
+    /// Handles a complete reply or push message. Pass those of one connection in the order in which they arrived.
     pub fn handle_reply(&mut self, now: Now, conn: ConnId, reply: Reply) {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
@@ -248,7 +262,8 @@ impl Engine {
         });
     }
 
-    /// A part of a reply arrived: the connection is alive, however long the rest takes.
+    /// Reports that bytes of an incomplete reply have arrived. This postpones the response timeout, so that a large
+    /// reply on a slow network does not time out.
     pub fn handle_partial(&mut self, now: Now, conn: ConnId) {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
@@ -256,7 +271,10 @@ impl Engine {
         });
     }
 
-    /// A connection failed, ended, or never came about.
+    /// Reports that a connection closed or that an [`Output::Dial`] failed.
+    ///
+    /// First report the commands that were written with [`handle_sent`](Self::handle_sent). Otherwise the engine treats
+    /// them as unsent and may send them again.
     pub fn handle_closed(&mut self, now: Now, conn: ConnId, why: Closed) {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
@@ -264,7 +282,8 @@ impl Engine {
         });
     }
 
-    /// Time has passed. Early, late or twice is harmless.
+    /// Fires the timers that are due at `now`. Call it at the deadline of [`Output::Wait`], after passing in the
+    /// replies and datagrams that have already arrived. Calling it early, late or twice is harmless.
     pub fn handle_timeout(&mut self, now: Now) {
         self.with(now, |engine, _| {
             if engine.life != Life::Stopped {
@@ -273,13 +292,13 @@ impl Engine {
         });
     }
 
-    // ---- the application speaks ----
+    // ---- inputs from the application ----
 
-    /// Accepts an operation; [`Event::Done`] follows exactly once.
+    /// Starts an operation. Exactly one [`Event::Done`] with the returned id follows.
     ///
     /// # Errors
     ///
-    /// Why it cannot be accepted, with the operation.
+    /// Returns the reason and the operation if the engine cannot accept it.
     pub fn submit(&mut self, now: Now, op: impl Into<Op>) -> Result<OpId, Rejected<Op>> {
         self.with(now, |engine, _| match op.into() {
             Op::Send(send) => {
@@ -303,11 +322,12 @@ impl Engine {
         })
     }
 
-    /// Resolves an operation at once: not sent if it still waits, else ambiguous, and its answer is ignored.
+    /// Finishes an operation immediately. Its [`Event::Done`] reports it as not sent if it was still waiting for a
+    /// broker, and as ambiguous otherwise. A later reply is ignored.
     ///
     /// # Errors
     ///
-    /// It is finished already.
+    /// The operation has already finished.
     pub fn cancel(&mut self, now: Now, op: OpId) -> Result<(), Stale> {
         self.with(now, |engine, _| {
             if engine.config.is_mutant(Mutant::CancelRemovesSlot) {
@@ -318,11 +338,12 @@ impl Engine {
         })
     }
 
-    /// Starts a consumer; deliveries follow.
+    /// Starts a consumer of a topic. Its messages arrive as [`Event::Delivery`], and the caller must
+    /// [`settle`](Self::settle) each one.
     ///
     /// # Errors
     ///
-    /// Why it cannot be accepted, with the subscription.
+    /// Returns the reason and the subscription if the engine cannot accept it.
     pub fn subscribe(&mut self, now: Now, sub: Sub) -> Result<SubId, Rejected<Sub>> {
         self.with(now, |engine, _| {
             let (consumers, mut cx) = engine.lend_consumers();
@@ -330,11 +351,12 @@ impl Engine {
         })
     }
 
-    /// Starts a consumer of a list queue; deliveries follow. Everything else about it is said as of other subscriptions.
+    /// Starts a consumer of a list queue. Deliveries, settling and unsubscribing work as for
+    /// [`subscribe`](Self::subscribe).
     ///
     /// # Errors
     ///
-    /// Why it cannot be accepted, with the subscription.
+    /// Returns the reason and the subscription if the engine cannot accept it.
     pub fn subscribe_list(&mut self, now: Now, sub: ListSub) -> Result<SubId, Rejected<ListSub>> {
         self.with(now, |engine, _| {
             let (lists, mut cx) = engine.lend_lists();
@@ -342,11 +364,11 @@ impl Engine {
         })
     }
 
-    /// Calls a service; [`Event::Answered`] follows exactly once.
+    /// Calls a service. Exactly one [`Event::Answered`] with the returned id follows.
     ///
     /// # Errors
     ///
-    /// Why it cannot be accepted, with the call.
+    /// Returns the reason and the call if the engine cannot accept it.
     pub fn ask(&mut self, now: Now, ask: Ask) -> Result<CallId, Rejected<Ask>> {
         self.with(now, |engine, _| {
             let (caller, mut cx) = engine.lend_caller();
@@ -354,11 +376,12 @@ impl Engine {
         })
     }
 
-    /// Starts to serve a service; requests follow as deliveries. Everything else about it is said as of other subscriptions.
+    /// Starts serving a service. Requests arrive as [`Event::Delivery`]; reply by settling with [`Verdict::Answer`].
+    /// Unsubscribing works as for [`subscribe`](Self::subscribe).
     ///
     /// # Errors
     ///
-    /// Why it cannot be accepted, with the subscription.
+    /// Returns the reason and the subscription if the engine cannot accept it.
     pub fn serve(&mut self, now: Now, serve: Serve) -> Result<SubId, Rejected<Serve>> {
         self.with(now, |engine, _| {
             let (servers, mut cx) = engine.lend_servers();
@@ -366,12 +389,12 @@ impl Engine {
         })
     }
 
-    /// Ends a consumer: running handlers have `grace`, then their messages are given back.
-    /// [`Event::Unsubscribed`] follows.
+    /// Stops a consumer or server. Running handlers have `grace` to finish, after which their messages are released.
+    /// Keep driving the engine until [`Event::Unsubscribed`] arrives.
     ///
     /// # Errors
     ///
-    /// It has ended already.
+    /// The subscription has already ended.
     pub fn unsubscribe(&mut self, now: Now, sub: SubId, grace: Duration) -> Result<(), Stale> {
         self.with(now, |engine, _| {
             if engine.lists.has(sub) {
@@ -387,11 +410,11 @@ impl Engine {
         })
     }
 
-    /// A handler started on a delivery: its time runs from now.
+    /// Reports that a handler has started on a delivery. This starts its `handler_timeout`.
     ///
     /// # Errors
     ///
-    /// The delivery is settled, or was taken back.
+    /// The delivery is already settled, or the engine has released it.
     pub fn started(&mut self, now: Now, delivery: DeliveryId) -> Result<(), Stale> {
         self.with(now, |engine, _| {
             if engine.lists.holds(delivery) {
@@ -407,17 +430,22 @@ impl Engine {
         })
     }
 
-    /// Everything in hand of a subscription counts as started: for a caller that hands messages out without knowing what
-    /// becomes of them. Their time does not run. What no handler has seen is to be given back before.
+    /// Marks all unsettled deliveries of a topic subscription as started, without starting their handler timeouts.
+    ///
+    /// Use it before [`unsubscribe`](Self::unsubscribe) if you cannot tell when handlers start, so that a message whose
+    /// handler never returns counts towards the delivery limit. First release the deliveries that no handler has seen.
     pub fn all_started(&mut self, now: Now, sub: SubId) {
         self.with(now, |engine, _| engine.consumers.all_started(sub));
     }
 
-    /// What became of a delivery. With `tell`, [`Event::Settled`] says what the broker made of it.
+    /// Applies the application's verdict to a delivery. Settle every delivery: it counts against `in_flight` until
+    /// then.
+    ///
+    /// If `tell` is `true`, an [`Event::Settled`] later reports the result on the broker.
     ///
     /// # Errors
     ///
-    /// The delivery is settled, or was taken back.
+    /// The delivery is already settled, or the engine has released it.
     pub fn settle(&mut self, now: Now, delivery: DeliveryId, verdict: Verdict, tell: bool) -> Result<(), Stale> {
         self.with(now, |engine, _| {
             if engine.lists.holds(delivery) {
@@ -433,12 +461,12 @@ impl Engine {
         })
     }
 
-    /// Listens to a channel: [`Event::Heard`] brings what is published from now on, by anybody, and [`Event::Listening`] says
-    /// from when on that is certain.
+    /// Starts a listener on a broadcast channel. Its messages arrive as [`Event::Heard`]. Delivery is guaranteed for
+    /// messages published after [`Event::Listening`].
     ///
     /// # Errors
     ///
-    /// Why it cannot be accepted, with the subscription.
+    /// Returns the reason and the subscription if the engine cannot accept it.
     pub fn listen(&mut self, now: Now, listen: Listen) -> Result<ListenerId, Rejected<Listen>> {
         self.with(now, |engine, _| {
             let (broadcasts, mut cx) = engine.lend_broadcasts();
@@ -446,11 +474,11 @@ impl Engine {
         })
     }
 
-    /// Ends a listener, at once: nothing of it is left anywhere.
+    /// Stops a listener immediately. It leaves no state on the brokers.
     ///
     /// # Errors
     ///
-    /// It has ended already.
+    /// The listener has already ended.
     pub fn unlisten(&mut self, now: Now, listener: ListenerId) -> Result<(), Stale> {
         self.with(now, |engine, _| {
             let (broadcasts, mut cx) = engine.lend_broadcasts();
@@ -458,15 +486,16 @@ impl Engine {
         })
     }
 
-    /// The application has taken so many more of the messages that a listener has brought: there is room for others (see
-    /// [`Listen::most`]).
+    /// Reports that the application has consumed this many more of a listener's messages, which frees capacity. A
+    /// listener with [`Listen::most`] stops receiving messages without this call.
     pub fn taken(&mut self, now: Now, listener: ListenerId, messages: u32) {
         self.with(now, |engine, _| engine.broadcasts.taken(listener, messages));
     }
 
-    // ---- the engine speaks ----
+    // ---- outputs ----
 
-    /// The next thing to do. Drain it until [`Output::Wait`].
+    /// Returns the next output, in constant time if one is queued. Call it after every input, until it returns
+    /// [`Output::Wait`].
     pub fn poll_output(&mut self) -> Output {
         if let Some(output) = self.out.pop_front() {
             return output;
@@ -481,13 +510,15 @@ impl Engine {
         Output::Wait(if is_over { None } else { self.timers.next() })
     }
 
-    /// What is to be done because of the inputs so far, without deciding what follows from them all: for a driver that may
-    /// have more of them at once. [`poll_output`](Self::poll_output) has to be drained all the same.
+    /// Returns the next output that is already queued, without planning new sends, acknowledgements or reads.
+    ///
+    /// A driver can use it to deliver a message and pass in its verdict first, so that the acknowledgement and the next
+    /// read are written together. It must still drain [`poll_output`](Self::poll_output) afterwards.
     pub fn poll_said(&mut self) -> Option<Output> {
         self.out.pop_front()
     }
 
-    /// Why [`Output::Wait`] names the time it names.
+    /// Returns the purpose of the deadline in [`Output::Wait`].
     #[must_use]
     pub fn wait_reason(&self) -> WaitReason {
         match self.timers.next_what() {
@@ -513,9 +544,9 @@ impl Engine {
         }
     }
 
-    // ---- looking without touching ----
+    // ---- read-only accessors ----
 
-    /// The members, departed ones included, in no particular order.
+    /// Returns the brokers in no particular order, including those that have left but are still read.
     pub fn fleet(&self) -> impl Iterator<Item = BrokerView<'_>> {
         self.brokers.fleet.iter().map(|(id, member)| BrokerView {
             id,
@@ -530,28 +561,28 @@ impl Engine {
         })
     }
 
-    /// What it has done so far.
+    /// Returns the engine's counters.
     #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.stats
     }
 
-    /// Whether this fault is planted: the driver asks for its own.
+    /// Whether this mutant is enabled. The driver has mutants of its own.
     #[cfg(feature = "std")]
     #[inline(always)]
     pub(crate) fn is_mutant(&self, mutant: Mutant) -> bool {
         self.config.is_mutant(mutant)
     }
 
-    /// Whether messages go to so many brokers that few leave together.
+    /// Whether the fleet is large enough for the router to batch consecutive messages onto one broker.
     #[cfg(feature = "std")]
     pub(crate) fn has_many_brokers(&self) -> bool {
         self.brokers.placement.has_many_brokers()
     }
 
-    // ---- one input ----
+    // ---- processing one input ----
 
-    /// Runs one input and what it causes. What is due stays due: only `handle_timeout` lets time pass.
+    /// Processes one input and routes its effects. It fires no timers; only `handle_timeout` does.
     fn with<T>(&mut self, now: Now, input: impl FnOnce(&mut Self, Now) -> T) -> T {
         let result = self.take_in(now, input);
         if let Life::Stopping(_) = self.life {
@@ -564,7 +595,7 @@ impl Engine {
         let now = self.clamp(now);
         self.now = now;
         if self.life == Life::Stopped {
-            // The machines refuse what an application asks for; whatever else they say is for nobody.
+            // The stopped machines reject the application's requests. Any other output is discarded.
             let said = self.out.len();
             let result = input(self, now);
             self.out.truncate(said);
@@ -593,7 +624,7 @@ impl Engine {
         }
     }
 
-    /// A monotonic clock that goes back is held where it was, and counted.
+    /// Keeps the monotonic time from going backwards, and counts each attempt.
     fn clamp(&mut self, now: Now) -> Now {
         if now.mono < self.now.mono {
             self.stats.clock_reversals += 1;
@@ -602,7 +633,10 @@ impl Engine {
         now
     }
 
-    /// Decides what a burst of inputs has made possible: placements, then acknowledgements, claims and reads.
+    /// Plans the work that the inputs since the last flush allow: sends, then acknowledgements, claims and reads.
+    ///
+    /// This runs just before `Wait`, so a batch of acknowledgements holds exactly what one burst of inputs settled,
+    /// without a timer or a size threshold.
     fn flush(&mut self) {
         if self.config.is_mutant(Mutant::RotationRestarts) {
             self.brokers.placement.restart();

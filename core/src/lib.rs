@@ -1,42 +1,86 @@
-//! The sans-IO core of Flota: a fleet of plain Redis or Valkey servers as one message layer.
+//! The sans-IO core of Flota, which turns a fleet of plain Redis or Valkey servers (*brokers*) into one message layer.
 //!
-//! [`Engine`] turns datagrams, replies, operations of the application and the passing of time into one queue of
-//! outputs: commands to send, a deadline to wait for, events. It has no clock, socket, thread, environment or global,
-//! and this crate without features is `no_std` with `alloc`. With the feature `std` it also has the `driver`: the
-//! loop that carries outputs to sockets, RESP, and the client that applications hold.
+//! [`Engine`] is a state machine with a single owner. Its inputs are datagrams, replies, the application's operations
+//! and the current time. Its output is one queue of commands to send, events, and a deadline to wait for. It has no
+//! clock, sockets, threads, environment or global state.
 //!
-//! # Where to begin
+//! With the feature `std`, the crate also has the `driver` module: the loop that performs the engine's I/O, a RESP
+//! codec, and the client that applications use.
 //!
-//! | you have | take |
+//! # Where to start
+//!
+//! | You have | Use |
 //! | --- | --- |
-//! | an application on tokio, async-std or smol | a runtime crate instead of this one: `flota-tokio`, `flota-async-std` |
-//! | another async runtime | `driver::connect` with your `driver::net::Net`, and `driver::conformance` to test it |
-//! | an event loop, or none | [`Engine`], and a `driver::Connection` for each socket |
-//! | no operating system | [`Engine`], and your own bytes: [`Command::args`](command::Command::args), [`ReplyBuilder`](reply::ReplyBuilder) |
+//! | an application on tokio, async-std or smol | `flota-tokio` or `flota-async-std` instead of this crate |
+//! | another async runtime | `driver::connect` with your own `driver::net::Net`, and `driver::conformance` to test it |
+//! | your own event loop, or blocking sockets | [`Engine`], and a `driver::Connection` for each socket |
+//! | no operating system | [`Engine`], and your own codec built on [`Command::args`](command::Command::args) and [`ReplyBuilder`](reply::ReplyBuilder) |
 //!
-//! `docs/embedding.md` in the repository goes through the last three, with programs that run.
+//! `docs/embedding.md` in the repository covers the last three cases with complete programs.
+//!
+//! # Features
+//!
+//! No feature is on by default. The crate is then `no_std` and needs only `alloc`.
+//!
+//! | Feature | Adds |
+//! | --- | --- |
+//! | `std` | the driver, RESP and the client |
+//! | `serde` | typed messages with JSON bodies |
+//! | `lists` | the client for list queues compatible with `@imqueue/core` |
+//! | `tls` | TLS with rustls and the `ring` crypto provider |
+//! | `tls-no-provider` | TLS with the rustls provider that the application installs |
+//! | `conformance` | a test suite for runtime adapters |
 //!
 //! # The contract
 //!
-//! 1. After any call that takes `now`, drain [`Engine::poll_output`] until it returns [`Output::Wait`].
-//! 2. `Wait(Some(t))` means that there is nothing to do before `t` unless something happens.
-//!    [`Engine::handle_timeout`] may be called early, late or twice without harm.
-//! 3. The `Send`s of one connection are written in the order in which they come out; [`Engine::handle_sent`] counts
-//!    those that the kernel has taken. Pass 0 when it has taken only a part of a large command (4 KiB or more); this
-//!    postpones the response timeout on a slow link. Do not report parts of smaller commands: the kernel takes them even
-//!    if the broker is frozen.
-//! 4. An input that carries a dead [`ConnId`](id::ConnId) is ignored, because sockets report late by nature.
-//! 5. Nothing that a peer or a socket does makes a method fail. What the application asks for is refused at once, with
-//!    its argument given back, or answered later exactly once.
-//! 6. Only [`Engine::handle_timeout`] lets time pass: it fires what is due at `now`. Every other call handles its input and
-//!    leaves what is due to the next `handle_timeout`, which `Wait` asks for at once.
-//! 7. Before a driver lets time pass it reads what has arrived, within its budget: announcements and replies. So a
-//!    process that was suspended evicts no broker whose announcement lies in the socket, and gives up no connection whose
-//!    reply does. It reports `handle_sent` before the `handle_closed` of a connection.
+//! The loop that calls the engine (the *driver*) and the engine follow these rules.
+//!
+//! 1. After any call that takes `now`, call [`Engine::poll_output`] until it returns [`Output::Wait`].
+//! 2. `Wait(Some(t))` means that the engine has nothing to do before `t` unless a new input arrives. Calling
+//!    [`Engine::handle_timeout`] early, late or twice is harmless.
+//! 3. Write each connection's [`Output::Send`] commands in the order in which they are returned. Report to
+//!    [`Engine::handle_sent`] how many whole commands the kernel has accepted. Pass 0 if it has accepted only part of a
+//!    large command (4 KiB or more); this postpones the response timeout on a slow link. Do not report parts of smaller
+//!    commands: the kernel accepts them even if the broker is frozen.
+//! 4. The engine ignores an input for a closed [`ConnId`](id::ConnId), because sockets can report late.
+//! 5. No behaviour of a peer or a socket makes a method fail. A request of the application is either rejected
+//!    immediately, which returns its argument, or completed later exactly once.
+//! 6. Only [`Engine::handle_timeout`] fires timers: those that are due at `now`. Every other call handles only its own
+//!    input. If a timer is due, the next `Wait` asks for `handle_timeout` immediately.
+//! 7. Before calling `handle_timeout`, read the announcements and replies that have already arrived, within your I/O
+//!    budget. A process that was suspended then does not expire a broker whose announcement is waiting in the socket,
+//!    or close a connection whose reply is. Call `handle_sent` before [`Engine::handle_closed`] for the same
+//!    connection.
+//! 8. Call [`Engine::handle_partial`] when bytes of a reply have arrived but the reply is incomplete. This counts as
+//!    progress, so a large reply on a slow network does not time out. Writing a small command does not count as
+//!    progress.
+//!
+//! Timers stay inside the engine, which exposes only the earliest deadline. Timers handed to a runtime would fire late
+//! and out of order.
+//!
+//! # Errors
+//!
+//! The way in which an error is reported depends on its cause.
+//!
+//! | Cause | Reported as |
+//! | --- | --- |
+//! | invalid configuration | [`ConfigError`](config::ConfigError), when the engine is created |
+//! | a request that cannot be accepted, or an id that has ended | [`Rejected`](op::Rejected) or [`Stale`](op::Stale), immediately |
+//! | a peer or the network | broker state, [events](output::Event) and [diagnostics](diagnostic), never an `Err` from a method |
+//! | an accepted operation that failed | [`OpError`](op::OpError) or [`CallError`](call::CallError), in its result |
+//! | a bug in Flota | a panic: assertions stay on in release builds |
+//!
+//! Flota's own build profiles also keep overflow checks on, so the code that is tested is the code that runs.
+//!
+//! # Determinism
+//!
+//! The same inputs and the same [`Seed`](rng::Seed) give the same outputs, so a simulation can replay any failure. The
+//! engine uses no floating point and no `std` hash maps, breaks ties by sequence number, and takes time and randomness
+//! as arguments.
 //!
 //! # The loop
 //!
-//! What an engine says, and what to do about it. With sockets it is a page long: see the guide.
+//! This example shows how to dispatch each output. `docs/embedding.md` has the same loop with real sockets.
 //!
 //! ```
 //! use flota_core::config::{Config, Endpoint};
@@ -47,30 +91,30 @@
 //! use flota_core::rng::Seed;
 //! use flota_core::time::{Mono, Now, Wall};
 //!
-//! /// What an adapter does for an engine.
-//! trait World {
+//! /// The I/O that a driver performs for the engine.
+//! trait Io {
 //!     fn dial(&mut self, conn: ConnId, to: &Endpoint);
 //!     fn send(&mut self, conn: ConnId, command: &Command);
 //!     fn hang_up(&mut self, conn: ConnId);
-//!     fn tell(&mut self, event: Event);
+//!     fn emit(&mut self, event: Event);
 //! }
 //!
-//! /// Carries out everything the engine wants now; returns when it wants to be called again.
-//! fn drain(engine: &mut Engine, world: &mut impl World) -> Option<Mono> {
+//! /// Performs all pending outputs and returns the time at which to call `handle_timeout`.
+//! fn drain(engine: &mut Engine, io: &mut impl Io) -> Option<Mono> {
 //!     loop {
 //!         match engine.poll_output() {
-//!             Output::Dial { conn, to } => world.dial(conn, &to),
-//!             Output::Send { conn, command } => world.send(conn, &command),
-//!             Output::Hangup(conn) => world.hang_up(conn),
-//!             Output::Datagram { .. } => {} // only announcers send any
-//!             Output::Event(event) => world.tell(event),
+//!             Output::Dial { conn, to } => io.dial(conn, &to),
+//!             Output::Send { conn, command } => io.send(conn, &command),
+//!             Output::Hangup(conn) => io.hang_up(conn),
+//!             Output::Datagram { .. } => {} // only announcers send datagrams
+//!             Output::Event(event) => io.emit(event),
 //!             Output::Wait(until) => return until,
 //!         }
 //!     }
 //! }
 //!
-//! struct Paper;
-//! impl World for Paper {
+//! struct Printer;
+//! impl Io for Printer {
 //!     fn dial(&mut self, conn: ConnId, to: &Endpoint) {
 //!         println!("{conn:?}: connect to {to}, then call handle_connected or handle_closed");
 //!     }
@@ -80,7 +124,7 @@
 //!     fn hang_up(&mut self, conn: ConnId) {
 //!         println!("{conn:?}: close");
 //!     }
-//!     fn tell(&mut self, event: Event) {
+//!     fn emit(&mut self, event: Event) {
 //!         println!("{event:?}");
 //!     }
 //! }
@@ -88,10 +132,12 @@
 //! let now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000) };
 //! let config = Config::brokers(["10.0.0.5:6379"])?;
 //! let mut engine = Engine::new(config, Incarnation(1), Seed::from_u64(7), now)?;
-//! let until = drain(&mut engine, &mut Paper);
-//! assert!(until.is_some(), "the dial has a deadline");
+//! let until = drain(&mut engine, &mut Printer);
+//! assert!(until.is_some(), "the connection attempt has a timeout");
 //! # Ok::<(), flota_core::config::ConfigError>(())
 //! ```
+// `--no-default-features` would still build if a dependency linked std. The crate in `no-std-proof/` has its own panic
+// handler and would not; `.ci/run no-std` checks it.
 #![no_std]
 
 extern crate alloc;

@@ -5,37 +5,41 @@ use core::fmt;
 
 use crate::time::Wall;
 
-/// Whether a topic, group or service name is `[A-Za-z0-9._-]{1,100}`.
+/// Whether a topic, group or service name matches `[A-Za-z0-9._-]{1,100}`.
 ///
-/// No `:`, because key names are joined with it, and no leading `@`, which is reserved for consumers that nobody is.
+/// `:` is excluded because it separates the parts of key names. `@` is reserved for internal consumer names such as
+/// `@free`.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     (1..=100).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
 }
 
-/// Identifies a message everywhere, on whichever broker it lies: a UUIDv7, so it holds the time it was made; or a UUIDv5
-/// that stands for a [name of the sender's](Self::of).
+/// The id of a message, which is the same on every broker.
+///
+/// By default it is a UUIDv7, which contains its creation time. [`MessageId::of`] derives a UUIDv5 from a name that the
+/// sender chooses.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId(pub [u8; 16]);
 
 impl MessageId {
-    /// A new id from a wall clock and ten random bytes (RFC 9562 §5.7).
+    /// Creates a UUIDv7 from a wall-clock time and ten random bytes (RFC 9562 §5.7).
     #[must_use]
     pub fn new(wall: Wall, random: [u8; 10]) -> Self {
         let ms = u64::try_from(wall.0.max(0)).unwrap_or(0);
         Self(*uuid::Builder::from_unix_timestamp_millis(ms, &random).as_uuid().as_bytes())
     }
 
-    /// The id that always belongs to this name: a UUIDv5 (RFC 9562 §5.5) in a namespace of Flota's,
-    /// `6b3f1d5e-2a94-4c1f-9d0e-7c5a8e21f0b4`.
+    /// Derives an id from a name. Equal names give equal ids.
+    ///
+    /// The id is a UUIDv5 (RFC 9562 §5.5) in Flota's namespace, `6b3f1d5e-2a94-4c1f-9d0e-7c5a8e21f0b4`.
     #[must_use]
     pub fn of(name: &[u8]) -> Self {
         const NAMES: uuid::Uuid = uuid::Uuid::from_u128(0x6b3f_1d5e_2a94_4c1f_9d0e_7c5a_8e21_f0b4);
         Self(*uuid::Uuid::new_v5(&NAMES, name).as_bytes())
     }
 
-    /// Reads the 36-character form.
+    /// Parses the hyphenated 36-character form. Returns `None` for any other text.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text.len() == 36 { uuid::Uuid::try_parse(text).ok().map(|id| Self(*id.as_bytes())) } else { None }
@@ -54,7 +58,7 @@ impl fmt::Debug for MessageId {
     }
 }
 
-/// FNV-1a, 64 bits: which partition a key belongs to, the same in every language.
+/// The 64-bit FNV-1a hash. It maps a message key to a partition, and is easy to reproduce in any language.
 #[must_use]
 pub fn fnv1a(bytes: &[u8]) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
@@ -62,19 +66,22 @@ pub fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(OFFSET, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
 }
 
-/// The name of a consumer's own connection: who reads what. Topics, groups and consumers have no colon in their names.
+/// The name of a consumer's read connection. The parts cannot contain colons, so the name can be parsed again.
 pub(crate) fn reader_name(consumer: &str, topic: &str, group: &str) -> String {
     alloc::format!("flota.{consumer}:{topic}:{group}")
 }
 
-/// The consumer, topic and group of a connection by its name; none for any other.
+/// Parses a [`reader_name`] into consumer, topic and group. Returns `None` for other connection names.
 pub(crate) fn parse_reader_name(name: &str) -> Option<(&str, &str, &str)> {
     let mut parts = name.strip_prefix("flota.")?.split(':');
     let (consumer, topic, group) = (parts.next()?, parts.next()?, parts.next()?);
     if parts.next().is_none() { Some((consumer, topic, group)) } else { None }
 }
 
-/// The rendezvous hash weight of a key on a broker, from the hashes of the store id and of the key. The highest weight wins.
+/// The rendezvous hash weight of a key on a broker, from the hashes of the store id and of the key. The highest weight
+/// wins.
+///
+/// The store id is used because it survives restarts and address changes, and is the same in every process.
 pub(crate) fn weigh(seed: u64, key: u64) -> u64 {
     fnv1a(&(seed ^ key.rotate_left(32)).to_le_bytes())
 }

@@ -1,4 +1,4 @@
-//! What an application asks for, and what it gets.
+//! Operations and subscriptions that an application submits to the engine, and their results and errors.
 
 mod prefetch;
 
@@ -22,15 +22,17 @@ pub use self::prefetch::Prefetch;
 pub use crate::send::{NotSent, Policy, Refused};
 pub use crate::topic::retention::Retention;
 
-/// An operation: accepted and answered exactly once, or refused at once with its argument. Sends are what most of them are,
-/// and no others make them larger.
+/// An operation for [`Engine::submit`](crate::Engine::submit). The engine either rejects it immediately and returns it,
+/// or accepts it and reports its result exactly once.
+///
+/// Most operations are sends, so the other variants are boxed to keep the type small.
 #[derive(Clone, Debug)]
 pub enum Op {
-    /// Store a message on one broker.
+    /// Stores a message in a topic or channel on one broker.
     Send(Send),
-    /// Store a message in a list queue on one broker.
+    /// Stores a message in a list queue on one broker.
     Push(Box<Push>),
-    /// Run a command on one broker, for administration.
+    /// Runs an administrative command on one broker.
     Call(Box<Call>),
 }
 
@@ -47,7 +49,7 @@ impl From<Call> for Op {
 }
 
 impl Op {
-    /// The bytes that it occupies while it waits.
+    /// The bytes that the operation counts against `Limits::backlog_bytes`.
     #[cfg(feature = "std")]
     pub(crate) fn weight(&self) -> usize {
         match self {
@@ -58,21 +60,22 @@ impl Op {
     }
 }
 
-/// Store a message.
+/// An operation that stores a message in a topic or channel.
 #[derive(Clone, Debug)]
 pub struct Send {
-    /// Where to.
+    /// The destination topic or channel.
     pub topic: Arc<TopicSpec>,
-    /// What.
+    /// The message to store.
     pub message: Message,
-    /// What to do when it may or may not have been stored.
+    /// Whether to resend the message if the connection is lost before the broker's reply.
     pub policy: Policy,
-    /// How long it may wait for a broker; `None` takes `Timing::send_init`.
+    /// How long the send may wait for a ready broker. `None` uses
+    /// [`Timing::send_init`](crate::config::Timing::send_init).
     pub wait: Option<Duration>,
 }
 
 impl Send {
-    /// A message that may wait for a broker as long as is usual, and is placed again when it may not have been stored.
+    /// Creates a send with the default wait and [`Policy::AtLeastOnce`].
     #[must_use]
     pub fn new(topic: Arc<TopicSpec>, message: impl Into<Message>) -> Self {
         Self { topic, message: message.into(), policy: Policy::default(), wait: None }
@@ -85,24 +88,24 @@ impl From<Send> for Op {
     }
 }
 
-/// Run a command on one broker. It is never repeated.
+/// An operation that runs a Redis command on one broker. The engine never retries it.
 ///
 /// In a [namespace](crate::options::Options::namespace), the engine adds the prefix to the command's keys and to the
-/// pattern of `SCAN` or `KEYS`, and removes it from the keys that these and stream reads return. `CLIENT LIST` shows only
-/// the namespace's connections. The engine does not prefix Pub/Sub channels, keys in Lua text, or keys in options such as
-/// `SORT … STORE`, and commands such as `FLUSHDB` still affect the whole database.
+/// pattern of `SCAN` or `KEYS`, and removes it from the keys that these and stream reads return. `CLIENT LIST` shows
+/// only the namespace's connections. The engine does not prefix Pub/Sub channels, keys in Lua text, or keys in options
+/// such as `SORT … STORE`, and commands such as `FLUSHDB` still affect the whole database.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// On which.
+    /// The broker that runs the command. It must be ready.
     pub broker: BrokerId,
-    /// A command that does not block and has exactly one answer.
+    /// The command. It must not block and must have exactly one reply, because the connection is shared.
     pub command: Command,
 }
 
 impl Call {
-    /// Whether everybody who shares the connection gets their own answers after this, in the way they expect them.
+    /// Whether the command is safe on a shared connection: it has exactly one reply and does not affect later commands.
     pub(crate) fn is_answered_once(&self) -> bool {
-        /// Answered by pushes, by several replies, or by none.
+        /// Commands that produce pushes, several replies or no reply.
         const NOT_ONCE: [&str; 10] = [
             "SUBSCRIBE",
             "UNSUBSCRIBE",
@@ -115,7 +118,7 @@ impl Call {
             "PSYNC",
             "REPLCONF",
         ];
-        /// What follows them means something else than whoever sent it believes.
+        /// Commands that change the meaning of later commands on the connection.
         const FOR_OTHERS: [&str; 4] = ["MULTI", "SELECT", "HELLO", "RESET"];
         let Command::Raw(words) = &self.command else { return true };
         let is = |at: usize, name: &str| words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
@@ -124,55 +127,59 @@ impl Call {
     }
 }
 
-/// What came of an operation that succeeded.
+/// The result of a successful operation.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// The broker answered that the message is stored; how durably is the broker's own persistence.
+    /// The broker confirmed that it stored the message. Durability depends on the broker's persistence settings.
     Stored(Stored),
-    /// The broker's answer to a call.
+    /// The broker's reply to a [`Call`].
     Reply(Reply),
 }
 
-/// Where a message was stored.
+/// The id and location of a stored message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The message id, the same wherever it travels.
+    /// The message id. It stays the same across retries, dead-lettering and brokers.
     pub id: MessageId,
-    /// The broker.
+    /// The broker that stored the message.
     pub broker: BrokerId,
-    /// The partition's number.
+    /// The partition number.
     pub partition: u32,
-    /// The entry, unique only together with broker and partition; all zero while the message is scheduled.
+    /// The stream entry id, which is unique only within its broker and partition. It is `0-0` for a scheduled message.
     pub entry: StreamId,
-    /// When it is due by the broker's clock, if it is scheduled.
+    /// For a scheduled message, the due time by the broker's clock.
     pub due: Option<Wall>,
 }
 
-/// Why an accepted operation failed.
+/// The reason why an accepted operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpError {
-    /// Nothing was sent: it certainly did not happen.
+    /// The operation was not sent, so it had no effect and is safe to repeat.
     NotSent(NotSent),
-    /// It was sent and the connection died before the answer: it may have happened.
+    /// The operation was sent to this broker but no reply confirmed it, usually because the connection was lost. It may
+    /// have taken effect.
     Ambiguous(Endpoint),
-    /// A broker refused it: it did not happen.
+    /// The broker returned an error, so the operation had no effect.
     Refused(Box<Refused>),
-    /// The broker answered something that is no answer to this command.
+    /// The reply of this broker is not a valid reply to the command.
     Unanswered(Endpoint),
-    /// Services disagree about the topic's number of partitions: nothing was sent.
+    /// The declared partition count conflicts with the one on the broker. The message was not sent.
     Partitions(Box<PartitionsDiffer>),
 }
 
-/// Two numbers of partitions for one topic. Messages of one key would lie in two of them, and in some nobody would look.
+/// A conflict between the partition count that this service declares and the one stored on a broker.
+///
+/// Sends are rejected during a conflict. Otherwise the messages of one key would be split over two partitions, and some
+/// partitions would have no consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionsDiffer {
-    /// Which topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// On which broker.
+    /// The broker that has the other count.
     pub broker: Endpoint,
-    /// What this service states.
+    /// The count that this service declares.
     pub ours: u32,
-    /// What the broker was told before.
+    /// The count stored on the broker.
     pub theirs: u32,
 }
 
@@ -207,12 +214,12 @@ impl fmt::Display for OpError {
 
 impl core::error::Error for OpError {}
 
-/// A refusal at the door: why, and the argument back.
+/// A request that the engine did not accept. It carries the original argument, so the caller can try again.
 #[derive(Clone, Debug)]
 pub struct Rejected<T> {
-    /// Why.
+    /// The reason for the rejection.
     pub why: Reject,
-    /// What was asked for, unchanged.
+    /// The rejected argument, unchanged.
     pub given: T,
 }
 
@@ -224,34 +231,36 @@ impl<T> fmt::Display for Rejected<T> {
 
 impl<T: fmt::Debug> core::error::Error for Rejected<T> {}
 
-/// Why an operation or subscription was not accepted.
+/// The reason why the engine did not accept an operation or subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reject {
-    /// A body larger than `Limits::body_bytes`, which is named.
+    /// The body is larger than [`Limits::body_bytes`](crate::config::Limits::body_bytes). The value is the limit.
     BodyTooLarge(u32),
-    /// More headers than `Limits::headers`, which is named.
+    /// The message has more headers than [`Limits::headers`](crate::config::Limits::headers). The value is the limit.
     TooManyHeaders(u32),
-    /// A header without a name.
+    /// A header name is empty.
     EmptyHeaderName,
-    /// `Limits::backlog_ops` or `Limits::backlog_bytes` operations already wait for a broker.
+    /// The backlog has reached [`Limits::backlog_ops`](crate::config::Limits::backlog_ops) or
+    /// [`Limits::backlog_bytes`](crate::config::Limits::backlog_bytes).
     BacklogFull,
-    /// The broker of a call is not there, or not ready.
+    /// The broker of a [`Call`] is unknown or not ready.
     NotReady,
-    /// The command of a call has no answer or several, or changes what the next ones mean: the connection is shared.
+    /// The command of a [`Call`] cannot run on a shared connection: it does not have exactly one reply (`SUBSCRIBE`),
+    /// or it affects later commands (`MULTI`, `SELECT`).
     NotOneAnswer,
-    /// `Limits::subscriptions` exist already.
+    /// The engine already has [`Limits::subscriptions`](crate::config::Limits::subscriptions) subscriptions.
     TooManySubscriptions,
-    /// A subscription that can never have a message in hand.
+    /// The subscription's `in_flight`, or [`Listen::most`], is 0, so it could never deliver a message.
     NoCredit,
-    /// A group name that is not a name.
+    /// The group name does not match `[A-Za-z0-9._-]{1,100}`.
     BadGroup,
-    /// An order is asked for where several members read one partition.
+    /// An [`Order`] other than `None` was requested without [`Mode::Partitioned`].
     OrderNeedsPartitions,
-    /// A group is to consume a channel, which every subscriber gets all of.
+    /// A consumer group was requested on a broadcast channel. Channels have only listeners.
     GroupOnChannel,
-    /// A topic is to be listened to like a channel.
+    /// A listener was requested on a topic. Topics have only consumer groups.
     NotAChannel,
-    /// A message for a channel has a delay or an expiry: it goes to whoever listens when it is published.
+    /// A broadcast message has a delay or an expiry. Broadcasts go to the listeners that exist when they are published.
     TimedBroadcast,
     /// The engine is shutting down.
     Stopping,
@@ -287,49 +296,57 @@ impl fmt::Display for Reject {
 
 impl core::error::Error for Reject {}
 
-/// A subscription: one consumer of a group, over every broker.
+/// The settings of a subscription: one consumer in a consumer group, which reads a topic from every broker.
 #[derive(Clone, Debug)]
 pub struct Sub {
-    /// Which topic.
+    /// The topic to consume.
     pub topic: Arc<TopicSpec>,
-    /// Which group.
+    /// The name of the consumer group, matching `[A-Za-z0-9._-]{1,100}`.
     pub group: Arc<str>,
-    /// Where a new group starts. An existing group goes on where it is.
+    /// Where the group starts reading if it is new. An existing group keeps its position. Default [`Start::Oldest`].
     pub start: Start,
-    /// The most messages in hand at once, asked for ones included.
+    /// The maximum number of messages in flight (fetched and not yet settled), including those requested by pending
+    /// reads. At least 1. Default 64.
     pub in_flight: u32,
-    /// Entries of a consumer that has been silent this long are claimed. Default 30 s.
+    /// How long another consumer must be idle before this one claims its pending messages. Values below 10 ms are
+    /// raised to 10 ms. Default 30 s.
     pub claim_idle: Duration,
-    /// How often to look for such consumers. Default 5 s.
+    /// The interval between scans for messages to claim. Values below 10 ms are raised to 10 ms. Default 5 s.
     pub claim_period: Duration,
-    /// How often a message is delivered to the group, retries included, before it goes to the dead letters: the highest
-    /// `attempt`. Default 5.
+    /// How many times a message is delivered to the group, including retries, before it is dead-lettered. This is the
+    /// highest [`attempt`](crate::output::Delivery::attempt). 0 is treated as 1. Default 5.
     pub max_deliveries: u32,
-    /// How long one handler may run before [`Event::Overdue`](crate::output::Event::Overdue). Default 25 s.
+    /// How long a handler may run before the engine emits [`Event::Overdue`](crate::output::Event::Overdue). Default 25
+    /// s.
     pub handler_timeout: Duration,
-    /// First and longest delay of a retry. It doubles with each delivery; each retry waits for something between half of it
-    /// and all of it, so that what failed together does not come again together. Defaults 1 s and 5 min.
+    /// The backoff before the first retry. Default 1 s.
+    ///
+    /// The backoff doubles with each delivery, up to `retry_cap`. The actual delay is a random 50 to 100 % of the
+    /// backoff, so that messages that failed together are not retried together.
     pub retry_base: Duration,
-    /// See `retry_base`.
+    /// The maximum backoff before a retry. Default 5 min.
     pub retry_cap: Duration,
-    /// For how long a message that was handled is known, so that a second copy of it is not. Default: not at all.
+    /// How long the group remembers the id of a handled message in order to skip its duplicates. The default, `None`,
+    /// turns deduplication off.
     pub dedupe: Option<Duration>,
-    /// Whether members share each partition, or each has its own. The same for all members of a group.
+    /// Whether the group's consumers share all partitions or own them exclusively. Use the same mode for all consumers
+    /// of a group. Default [`Mode::Competing`].
     pub mode: Mode,
-    /// How long the partitions of a member that has fallen silent stay its own, from 3 s to 10 min; `None` takes
-    /// `Timing::lease_ttl`. The same for all members of a group.
+    /// How long an unresponsive consumer keeps its partitions, clamped to between 3 s and 10 min. The default, `None`,
+    /// uses [`Timing::lease_ttl`](crate::config::Timing::lease_ttl). Use the same value for all consumers of a group.
     pub lease_ttl: Option<Duration>,
-    /// What is handled one after the other. Anything but [`Order::None`] needs [`Mode::Partitioned`].
+    /// Which messages are handled serially. Any value other than the default, [`Order::None`], requires
+    /// [`Mode::Partitioned`].
     pub order: Order,
-    /// What a retry does to the messages behind it.
+    /// Whether a message that awaits a retry blocks later messages. Default [`Retry::Requeue`].
     pub retry: Retry,
-    /// The most messages of one key with the application at once; no limit unless given. At least 1. Where order is by
-    /// key it is 1 anyway.
+    /// The maximum number of messages with the same key that the application handles concurrently. At least 1. The
+    /// default, `None`, sets no limit. [`Order::Key`] implies 1.
     pub per_key: Option<u32>,
 }
 
 impl Sub {
-    /// A consumer with every default.
+    /// Creates a subscription with default settings.
     #[must_use]
     pub fn new(topic: Arc<TopicSpec>, group: &str) -> Self {
         Self {
@@ -353,100 +370,104 @@ impl Sub {
     }
 }
 
-/// A subscription to a channel: it gets every message that is published while it lasts, on whichever broker.
+/// The settings of a broadcast listener, which receives every message published to a channel, on any broker, while it
+/// exists.
 #[derive(Clone, Debug)]
 pub struct Listen {
-    /// Which channel, made by [`TopicSpec::channel`].
+    /// The channel, created with [`TopicSpec::channel`].
     pub channel: Arc<TopicSpec>,
-    /// How many messages are handed over before the application says that it has [taken](crate::Engine::taken) some: more
-    /// stay on the brokers, for as long as those keep them. No limit unless given; at least 1.
+    /// The maximum number of delivered messages that the application has not yet reported as
+    /// [taken](crate::Engine::taken). Further messages stay on the brokers until they are read or trimmed. At least 1;
+    /// `None` sets no limit.
     pub most: Option<u32>,
 }
 
-/// How the members of a group share a topic.
+/// How the consumers of a group share a topic's partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Every member reads every partition, and takes what it has room for. Any number of members is of use.
+    /// Every consumer reads every partition and takes as many messages as it has capacity for. The number of partitions
+    /// does not limit the number of consumers.
     #[default]
     Competing,
-    /// Each partition of each broker belongs to one member at a time, by a lease: its messages can be handled in order, and
-    /// come with a [`Fence`](crate::topic::lease::Fence). More members than partitions leave some without any.
+    /// Each partition of each broker is leased to one consumer at a time. Its messages can be handled in order, and
+    /// each carries a [`Fence`](crate::topic::lease::Fence). If there are more consumers than partitions, some stay
+    /// idle.
     Partitioned,
 }
 
-/// What is handled in the order in which it was stored.
+/// Which messages are handled serially, in the order in which they were stored.
 ///
-/// It holds for messages of one broker, while one member has the partition. A new owner first handles what the last one
-/// had not finished, oldest first.
+/// The order holds for the messages of one broker while one consumer owns the partition. A new owner first handles the
+/// previous owner's unfinished messages, oldest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
-    /// Nothing: messages are handled as many at a time as there is room for.
+    /// No ordering: messages are handled concurrently, up to the consumer's capacity.
     #[default]
     None,
-    /// Messages of one key, one after the other; different keys, and messages without one, at the same time.
+    /// Messages with the same key are handled one at a time. Different keys, and messages without a key, are handled
+    /// concurrently.
     Key,
-    /// All messages of a partition, one after the other.
+    /// All messages of a partition are handled one at a time.
     Partition,
 }
 
-/// What a retry does to the messages behind it.
+/// Whether a message that awaits a retry blocks later messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Retry {
-    /// It makes room: those behind it are handled meanwhile, and it comes after them.
+    /// Later messages are handled during the backoff, and the retried message is delivered after them.
     #[default]
     Requeue,
-    /// It blocks: nothing of its key or partition is handled until it is done, or a dead letter. It stays in hand and takes
-    /// room there.
+    /// Later messages of the same key or partition wait until this one is acknowledged or dead-lettered. It stays in
+    /// flight during the backoff and counts against `in_flight`.
     Block,
 }
 
-/// Where a new group starts.
+/// Where a new consumer group starts reading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// With the oldest message still there.
+    /// At the oldest message that is still stored.
     #[default]
     Oldest,
-    /// With messages sent from now on.
+    /// After the newest message, so the group receives only messages sent from now on.
     Now,
 }
 
-/// What became of a delivery, as the application sees it.
+/// The application's decision about a delivery. Pass it to [`Engine::settle`](crate::Engine::settle).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Handled: acknowledge it.
+    /// Acknowledges the message as handled.
     Done,
-    /// Handled, with an answer to the request that it was. To any other message it means the same as `Done`.
+    /// Sends this reply to a request. For any other message, this is the same as `Done`.
     Answer(Content),
-    /// Not handled: deliver it again, after a backoff or after the given delay. Beyond the delivery limit it becomes
-    /// a dead letter with this reason.
+    /// Delivers the message again after a delay. If it has reached the delivery limit, it is dead-lettered instead.
     Retry {
-        /// Why, for the dead letter and the log.
+        /// The cause of the failure. It is logged and stored with the dead letter.
         reason: Arc<str>,
-        /// Instead of the backoff.
+        /// The delay before the next delivery. `None` uses the subscription's backoff.
         after: Option<Duration>,
     },
-    /// Never to be handled: a dead letter with this reason.
+    /// Dead-letters the message without further retries.
     Reject {
-        /// Why.
+        /// The cause of the failure. It is stored with the dead letter.
         reason: Arc<str>,
     },
-    /// Given back; another consumer may have it at once. Counts as a delivery only if a handler had started on it. Where
-    /// order matters it keeps its place here, and is handed out again after the first delay of a retry.
+    /// Returns the message unprocessed, so that another consumer can take it immediately. In an ordered subscription,
+    /// the message keeps its position and is delivered again after [`Sub::retry_base`].
     Release {
-        /// Whether a handler had started.
+        /// Whether a handler had started. Only then does this delivery count towards the delivery limit.
         started: bool,
     },
 }
 
-/// What the broker made of a verdict.
+/// The result of applying a [`Verdict`] on the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settled {
-    /// It took effect.
+    /// The verdict took effect.
     Ok,
-    /// Somebody else holds the message by now; the verdict had no effect there.
+    /// Another consumer owns the message now, so the verdict had no effect.
     Fenced,
-    /// The broker no longer knows the message: it was trimmed, flushed or lost. Also the result of a receipt that the
-    /// broker did not answer in time: see [`is_unconfirmed`](Self::is_unconfirmed).
+    /// The broker no longer has the message: it was trimmed, flushed or lost. The text gives the cause. This is also
+    /// the result if the broker did not confirm the verdict in time; see [`is_unconfirmed`](Self::is_unconfirmed).
     Lost(String),
 }
 
@@ -466,7 +487,7 @@ impl Settled {
     }
 }
 
-/// An id that names nothing any more.
+/// The error for an id whose operation, subscription or delivery has already ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stale;
 

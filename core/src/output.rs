@@ -1,4 +1,4 @@
-//! What the engine says: commands to send, deadlines to wait for, events.
+//! The engine's outputs: I/O to perform, events for the application, and the next deadline.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -18,207 +18,216 @@ use crate::reply::{Entries, StreamId, Writer};
 use crate::time::Mono;
 use crate::topic::lease::{Fence, Token};
 
-/// One thing for the driver to do. Drain them until [`Output::Wait`].
+/// An action for the driver, the loop that performs the engine's I/O. Call
+/// [`Engine::poll_output`](crate::Engine::poll_output) until it returns [`Output::Wait`].
 #[must_use]
 #[derive(Debug)]
 pub enum Output {
-    /// Connect, and report `handle_connected` or `handle_closed`.
+    /// Open a connection, then call [`Engine::handle_connected`](crate::Engine::handle_connected) or
+    /// [`Engine::handle_closed`](crate::Engine::handle_closed).
     Dial {
-        /// The id of the connection to be.
+        /// The id of the new connection.
         conn: ConnId,
-        /// Where to.
+        /// The address to connect to.
         to: Endpoint,
     },
-    /// Encode and write, in this order.
+    /// Encode a command and write it. Keep the order of each connection's commands, and report progress with
+    /// [`Engine::handle_sent`](crate::Engine::handle_sent).
     Send {
-        /// On which connection.
+        /// The connection to write to.
         conn: ConnId,
-        /// What.
+        /// The command to write.
         command: Command,
     },
-    /// Close; nothing more is expected from it.
+    /// Close the connection. The engine expects no further input for it.
     Hangup(ConnId),
-    /// Send a datagram.
+    /// Send a UDP datagram. Only an announcer produces this output.
     Datagram {
-        /// Where to.
+        /// The destination address.
         to: SocketAddr,
-        /// What.
+        /// The contents of the datagram.
         payload: Bytes,
     },
-    /// Tell the application.
+    /// Pass an event to the application.
     Event(Event),
-    /// Nothing more now; call `handle_timeout` then.
+    /// No outputs are left. Call [`Engine::handle_timeout`](crate::Engine::handle_timeout) at this time; `None` means
+    /// that there is no deadline.
+    ///
+    /// The deadline is an output so that a driver cannot read it too early: it always comes after all pending work.
     Wait(Option<Mono>),
 }
 
-/// What happened, for the application.
+/// An event for the application.
 #[derive(Debug)]
 pub enum Event {
-    /// The fleet changed.
+    /// A broker joined the fleet, left it or changed state.
     Broker(Box<BrokerEvent>),
-    /// An accepted operation is finished: exactly one for each.
+    /// An accepted operation has finished. Each operation gets exactly one such event.
     Done {
-        /// Which.
+        /// The id that [`Engine::submit`](crate::Engine::submit) returned.
         op: OpId,
-        /// What came of it.
+        /// The result of the operation.
         result: Result<Outcome, OpError>,
     },
-    /// An accepted call has ended: exactly one for each.
+    /// An accepted service call has finished. Each call gets exactly one such event.
     Answered {
-        /// Which.
+        /// The id that [`Engine::ask`](crate::Engine::ask) returned.
         call: CallId,
-        /// What was answered, or why nothing was.
+        /// The server's reply, or the reason why there is none.
         result: Result<Answer, CallError>,
     },
-    /// A message to handle; answer with `settle`.
+    /// A message to handle. The application must pass a verdict to [`Engine::settle`](crate::Engine::settle).
     Delivery(Delivery),
-    /// What became of a verdict, where the settling asked to be told.
+    /// The result of a verdict for which [`Engine::settle`](crate::Engine::settle) was called with `tell` set.
     Settled {
-        /// Which delivery.
+        /// The settled delivery.
         delivery: DeliveryId,
-        /// What the broker made of it.
+        /// The result on the broker.
         result: Settled,
     },
-    /// A handler has been running for `handler_timeout`: end it and settle with a retry.
+    /// A handler has run for its `handler_timeout`. The application should cancel it and settle the delivery with a
+    /// retry.
     Overdue {
-        /// Of which subscription.
+        /// The subscription of the delivery.
         sub: SubId,
-        /// Which delivery.
+        /// The overdue delivery.
         delivery: DeliveryId,
     },
-    /// The partition of a message in hand is not this member's any more: another member may be handling the message by now.
-    /// What is said about it has no effect on the broker, and is to be said all the same: it takes room until then. If no
-    /// handler has begun on it, none should.
+    /// This consumer has lost the partition of a message in flight, so another consumer may be handling the message.
+    ///
+    /// Do not start a handler for it. Settle it anyway: the verdict has no effect on the broker, but the delivery
+    /// counts against `in_flight` until then.
     Fenced {
-        /// Of which subscription.
+        /// The subscription of the delivery.
         sub: SubId,
-        /// Which delivery.
+        /// The fenced delivery.
         delivery: DeliveryId,
     },
-    /// A partition has come to a member of a group, or gone.
+    /// A consumer acquired or lost an exclusive partition.
     Partition(Box<PartitionEvent>),
-    /// A subscription has ended: nothing of it is in hand or on the wire.
+    /// A subscription has ended. It has no messages in flight and no commands pending.
     Unsubscribed {
-        /// Which.
+        /// The subscription that ended.
         sub: SubId,
     },
-    /// Every broker that was ready when a listener began has said where the channel ends there: whatever is published from
-    /// now on reaches it.
+    /// A listener is established and receives every message published from now on. Every broker that was ready when the
+    /// listener started has reported the end of the channel's stream.
     Listening {
-        /// Which listener.
+        /// The established listener.
         listener: ListenerId,
     },
-    /// Messages of a channel.
+    /// Broadcast messages for a listener.
     Heard(Heard),
-    /// A listener without room for more is this much behind by now (see [`Heard::behind`]).
+    /// The lag of a listener that has no capacity for more messages. See [`Heard::behind`].
     Behind {
-        /// Which listener.
+        /// The lagging listener.
         listener: ListenerId,
-        /// How many messages are known to lie unread on brokers.
+        /// The number of messages known to be unread on the brokers.
         messages: u64,
     },
-    /// A listener has missed messages of its channel, or may have.
+    /// A listener has missed, or may have missed, messages of its channel.
     Gap(Box<Gap>),
-    /// Something an operator should know; nothing is lost unless it says so.
+    /// A condition that an operator should know about. No messages were lost unless the warning says so.
     Warning(Box<Warning>),
-    /// The engine has stopped; only `Wait(None)` follows.
+    /// The engine has stopped. From now on its only output is `Wait(None)`.
     Stopped,
 }
 
-/// A change of who has a partition, as this process knows it.
+/// A change in the partitions that a consumer of this process owns.
 #[derive(Clone, Debug)]
 pub struct PartitionEvent {
-    /// Of which subscription.
+    /// The consumer's subscription.
     pub sub: SubId,
-    /// Which topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Which group.
+    /// The group name.
     pub group: Arc<str>,
-    /// On which broker.
+    /// The broker that stores the partition.
     pub broker: Endpoint,
-    /// The number of the partition.
+    /// The partition number.
     pub partition: u32,
-    /// What has changed.
+    /// Whether the partition was acquired or lost.
     pub change: PartitionChange,
 }
 
-/// What has become of a partition.
+/// A change in the ownership of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionChange {
-    /// It is this member's, under this token.
+    /// The consumer now owns the partition, with this fencing token.
     Acquired(Token),
-    /// It is not this member's any more: it was given up, or its time was over.
+    /// The consumer no longer owns the partition: it released the lease, or the lease expired.
     Lost(Token),
 }
 
-/// A change of the fleet.
+/// A change in the state of one broker.
 #[derive(Clone, Debug)]
 pub struct BrokerEvent {
-    /// Which member.
+    /// The broker's id.
     pub broker: BrokerId,
-    /// Its newest GUID; none for a configured broker.
+    /// The GUID of the broker's latest announcement. `None` for a configured broker that is not announced.
     pub guid: Option<Guid>,
-    /// Its address.
+    /// The broker's address.
     pub address: Endpoint,
-    /// What changed.
+    /// The change.
     pub change: BrokerChange,
 }
 
-/// What changed about a member.
+/// The kinds of [`BrokerEvent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BrokerChange {
-    /// It became a member.
+    /// The broker joined the fleet.
     Announced,
-    /// It can be used.
+    /// The broker is connected and usable.
     Ready,
-    /// It cannot be used for now.
+    /// The broker is unavailable, or does not accept sends.
     Unready(Unready),
-    /// It said goodbye: no sends there from now on.
+    /// The broker announced that it is leaving. It gets no more sends but is still read.
     Withdrawn,
-    /// It was silent for too long.
+    /// The broker's announcements stopped. It gets no more sends but is still read.
     Expired {
-        /// Milliseconds from its last accepted announcement to now.
+        /// The time since its last accepted announcement, in milliseconds.
         silent_ms: u64,
     },
-    /// Another server process answers at its address.
+    /// A different server process now responds at the broker's address.
     Restarted,
-    /// It is no longer read either, and forgotten.
+    /// The broker was removed from the fleet and is no longer read.
     Forgotten,
 }
 
-/// Why a member cannot be used.
+/// The reason why a broker is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unready {
-    /// The class.
+    /// The category, for programs to match on.
     pub reason: UnreadyReason,
-    /// What came back.
+    /// A description for people, or the server's error text. The wording may change between releases.
     pub detail: String,
 }
 
-/// Classes of "cannot be used".
+/// The categories of [`Unready`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum UnreadyReason {
-    /// The dial was refused.
+    /// The connection was refused, the host is unreachable, or its name does not resolve.
     Refused,
-    /// No answer within the deadline.
+    /// The connection attempt or a command timed out.
     Timeout,
-    /// What answers does not speak RESP, or not like Redis.
+    /// The peer does not speak RESP, or is not a supported Redis or Valkey server.
     NotRedis,
-    /// It is loading its data.
+    /// The server is loading its data.
     Loading,
-    /// It is a replica: it cannot take messages.
+    /// The server is a replica and cannot store messages.
     Replica,
-    /// It wants other credentials.
+    /// The server rejected the credentials.
     Auth,
     /// The TLS handshake failed.
     Tls,
-    /// Its memory is full: no sends there, reads go on.
+    /// The server's memory is full. Sends are paused and reads continue.
     Oom,
-    /// It is being emptied for good (`flota drain`): no sends there, reads go on.
+    /// The broker is being retired by `flota drain`. Sends are stopped and reads continue.
     Draining,
     /// The connection closed.
     Closed,
-    /// It refuses everything for now: a failing snapshot, missing replicas, a script that does not end.
+    /// The server temporarily rejects commands, for example because a snapshot failed, replicas are missing or a script
+    /// is still running.
     Refusing,
 }
 
@@ -240,61 +249,66 @@ impl fmt::Display for UnreadyReason {
     }
 }
 
-/// Why a connection closed, as the adapter saw it.
+/// The reason why a connection closed, as the driver reports it to
+/// [`Engine::handle_closed`](crate::Engine::handle_closed).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Closed {
-    /// The class.
+    /// The category.
     pub reason: ClosedReason,
-    /// The system's or the parser's words.
+    /// The error text from the operating system or the RESP parser.
     pub detail: String,
 }
 
-/// Classes of closing.
+/// The categories of [`Closed`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClosedReason {
-    /// The dial was refused, or the host is unreachable.
+    /// The connection was refused, or the host is unreachable.
     Refused,
-    /// The name does not resolve.
+    /// The host name does not resolve.
     Unresolved,
     /// The TLS handshake failed.
     Tls,
-    /// The bytes are not RESP.
+    /// The peer sent data that is not valid RESP.
     Protocol,
-    /// The peer closed it.
+    /// The peer closed the connection.
     Eof,
-    /// The socket failed.
+    /// The socket returned an error.
     Io,
-    /// It was hung up here.
+    /// This process closed the connection.
     Hangup,
 }
 
-/// A message to handle.
+/// A message delivered to the application.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// To settle it by.
+    /// The id to pass to [`Engine::started`](crate::Engine::started) and [`Engine::settle`](crate::Engine::settle).
     pub delivery: DeliveryId,
-    /// Of which subscription.
+    /// The subscription that received the message.
     pub sub: SubId,
-    /// On which broker it lies.
+    /// The broker that stores the message.
     pub broker: BrokerId,
-    /// Its partition's number.
+    /// The partition number.
     pub partition: u32,
-    /// Whether its entry lies in the group's retry stream of that partition, and not in the partition itself.
+    /// Whether the entry was read from the group's retry stream of the partition, rather than from the partition
+    /// itself.
     pub retry: bool,
-    /// How often this entry has been delivered, this time included. A retry makes a new entry.
+    /// The delivery count of this stream entry, including this delivery. A retry creates a new entry with its own
+    /// count.
     pub deliveries: u32,
-    /// How often the message has been delivered to this group, this time and earlier entries included.
+    /// How many times the message has been delivered to this group, including this delivery and those of earlier
+    /// entries.
     pub attempt: u32,
-    /// Who came later has a larger one: to guard what a handler writes. Only where partitions are exclusive.
+    /// The fencing token, which increases with each new owner of the partition. Use it to guard a handler's writes. It
+    /// is present only in [`Mode::Partitioned`](crate::op::Mode::Partitioned).
     pub fence: Option<Fence>,
-    /// The batch it came in.
+    /// The batch of entries that contains the message.
     pub batch: Arc<Entries>,
-    /// Its place in the batch.
+    /// The index of the message in `batch`.
     pub index: u32,
 }
 
 impl Delivery {
-    /// Its entry id, unique only together with broker, partition, and whether it is a retry.
+    /// The stream entry id. It is unique only together with `broker`, `partition` and `retry`.
     #[must_use]
     pub fn entry(&self) -> StreamId {
         self.batch.id(self.index as usize)
@@ -307,7 +321,8 @@ impl Delivery {
         self.batch.body(self.index as usize, self.writer())
     }
 
-    /// The message id as it was sent, the same wherever the message travels. Empty when the entry has none.
+    /// The message id that the sender assigned. It stays the same across retries and brokers, and is empty if the entry
+    /// has none.
     #[must_use]
     pub fn id(&self) -> &str {
         self.field(b"id").and_then(|id| core::str::from_utf8(id).ok()).unwrap_or_default()
@@ -319,7 +334,8 @@ impl Delivery {
         self.field(b"key")
     }
 
-    /// Names and values of the headers, in the order they were sent. Those whose name is not UTF-8 are left out.
+    /// The names and values of the headers, in the order in which they were sent. Headers whose name is not UTF-8 are
+    /// omitted.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.batch.headers(self.index as usize)
     }
@@ -330,7 +346,7 @@ impl Delivery {
         self.batch.sent_fields(self.index as usize, self.writer()).into_iter()
     }
 
-    /// The value of a field of the entry by its name on the wire, also of one that Flota does not know.
+    /// The value of the stream entry's field `name`. This also returns fields that Flota does not use.
     #[must_use]
     pub fn field(&self, name: &[u8]) -> Option<&[u8]> {
         self.batch.field(self.index as usize, name)
@@ -341,40 +357,40 @@ impl Delivery {
     }
 }
 
-/// Messages of a channel from one broker, in the order in which they were stored there. Nobody is to be told what became of
-/// them.
+/// Broadcast messages from one broker, in the order in which that broker stored them. They need no settlement.
 #[derive(Clone, Debug)]
 pub struct Heard {
-    /// Whose they are.
+    /// The listener that receives the messages.
     pub listener: ListenerId,
-    /// Where they lie.
+    /// The broker that stores the messages.
     pub broker: BrokerId,
-    /// What they came in.
+    /// The batch of entries that contains the messages.
     pub batch: Arc<Entries>,
-    /// The place of the first in the batch.
+    /// The index of the first message in `batch`.
     pub first: u32,
-    /// How many, one after the other.
+    /// The number of consecutive messages, starting at `first`.
     pub count: u32,
-    /// How many more are known to lie unread on brokers. Before Redis 7.0 they are not counted: 1 stands for any number.
+    /// The number of further messages known to be unread on the brokers. Servers before Redis 7.0 do not report a
+    /// count, so there 1 means one or more.
     pub behind: u64,
 }
 
-/// Messages of a channel that a listener has missed: they were removed, or lost by a broker, before it had read them.
+/// A range of broadcast messages that were trimmed, or lost by a broker, before a listener read them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// Which listener.
+    /// The affected listener.
     pub listener: ListenerId,
-    /// Which channel.
+    /// The channel name.
     pub channel: Arc<str>,
-    /// On which broker.
+    /// The broker that stored the messages.
     pub broker: Endpoint,
-    /// They came after this entry,
+    /// The entry id after which the gap starts.
     pub after: StreamId,
-    /// and before this one; none if nothing was there.
+    /// The entry id before which the gap ends. `None` if the stream had no later entry.
     pub before: Option<StreamId>,
-    /// How many; unknown where the broker does not say (before Redis 7.0), or does not know any more.
+    /// The number of missed messages. `None` if the broker cannot tell, for example before Redis 7.0.
     pub count: Option<u64>,
-    /// The broker has lost data since it was last read. It is not known whether there was anything that had not been read.
+    /// Whether the broker lost data after the last read. In that case it is unknown whether any messages were missed.
     pub forgotten: bool,
 }
 
@@ -399,159 +415,162 @@ impl fmt::Display for Gap {
     }
 }
 
-/// Something an operator should know.
+/// A condition that an operator should know about. Convert it to a [`Diagnostic`](crate::diagnostic::Diagnostic) for
+/// logging.
 #[derive(Clone, Debug)]
 pub enum Warning {
-    /// Datagrams were not admitted: at most one event a second per reason.
+    /// Discovery rejected datagrams. There is at most one such event per second and reason.
     NotAdmitted {
-        /// Why.
+        /// The reason for the rejection.
         why: NotAdmitted,
-        /// How many since the last event of this reason.
+        /// The number of datagrams rejected for this reason since the last event.
         count: u64,
-        /// One of them, escaped.
+        /// One of the datagrams, escaped.
         example: String,
     },
-    /// A broker's settings endanger messages.
+    /// A broker's settings, or another client of the broker, could cause messages to be lost.
     Risky {
-        /// Which broker.
+        /// The broker's address.
         broker: Endpoint,
-        /// What, and what to do.
+        /// A description of the risk and its remedy.
         what: String,
     },
-    /// Services disagree about a topic's number of partitions. What this one sends there is refused until they agree; it
-    /// reads all of them.
+    /// Services disagree about a topic's partition count. This service's sends to the topic fail until they agree. Its
+    /// consumers still read all partitions.
     Partitions(Box<PartitionsDiffer>),
-    /// A topic has grown: the next messages of most keys go to other partitions than those before.
+    /// A topic's partition count has grown, so most keys now map to a different partition.
     Grown {
-        /// Which topic.
+        /// The topic name.
         topic: Arc<str>,
-        /// On which broker.
+        /// The broker that reported the new count.
         broker: Endpoint,
-        /// From how many partitions.
+        /// The previous partition count.
         from: u32,
-        /// To how many.
+        /// The new partition count.
         to: u32,
     },
-    /// An operator has paused a group: a subscription reads and claims nothing until it is resumed.
+    /// An operator paused a group. The subscription neither reads nor claims messages until the group is resumed.
     Paused {
-        /// Which subscription heeds it from now on.
+        /// The subscription that paused.
         sub: SubId,
-        /// Which topic.
+        /// The topic name.
         topic: Arc<str>,
-        /// Which group.
+        /// The group name.
         group: Arc<str>,
     },
-    /// A paused group goes on.
+    /// An operator resumed a paused group.
     Resumed {
-        /// Which subscription heeds it from now on.
+        /// The subscription that resumed.
         sub: SubId,
-        /// Which topic.
+        /// The topic name.
         topic: Arc<str>,
-        /// Which group.
+        /// The group name.
         group: Arc<str>,
     },
-    /// The next messages of a broker's keys go to other brokers, or those of others' keys come to it. Their order is kept
-    /// on each broker, and not between the two.
+    /// Message keys moved away from a broker or to it. A key's order is kept within each broker, but not between its
+    /// old and new broker.
     KeysMoved {
-        /// Which broker.
+        /// The broker's address.
         broker: Endpoint,
-        /// Which way.
+        /// The direction of the move.
         moved: KeysMoved,
-        /// Of these keys messages were waiting for that.
+        /// The number of moved keys that had messages waiting.
         keys: u32,
-        /// So many.
+        /// The number of messages that were waiting.
         messages: u32,
     },
-    /// A broker refused something this process needs.
+    /// A broker returned an error for a command that this process needs.
     Refused {
-        /// Which broker.
+        /// The broker's address.
         broker: Endpoint,
-        /// What was attempted.
+        /// A description of the attempted action.
         what: &'static str,
-        /// What came back.
+        /// The broker's error text.
         error: String,
     },
-    /// Messages went to the dead letters without a handler seeing them again.
+    /// Messages were dead-lettered without another delivery to a handler.
     Dead {
-        /// Which topic.
+        /// The topic name.
         topic: String,
-        /// Which group.
+        /// The group name.
         group: String,
-        /// How many.
+        /// The number of messages.
         count: u32,
     },
-    /// Messages had expired when they were read: they were acknowledged, and no handler saw them.
+    /// Messages had expired when they were read. They were acknowledged without being delivered.
     Expired {
-        /// Which topic.
+        /// The topic name.
         topic: Arc<str>,
-        /// Which group.
+        /// The group name.
         group: Arc<str>,
-        /// How many.
+        /// The number of messages.
         count: u32,
     },
-    /// A cap of the topic's [`Retention`](crate::op::Retention) removed messages that a group had not handled: it will never
-    /// see them.
+    /// A limit of the topic's [`Retention`](crate::op::Retention) deleted messages that a group had not handled. They
+    /// are lost to that group.
     Dropped {
-        /// Which topic.
+        /// The topic name.
         topic: Arc<str>,
-        /// On which broker.
+        /// The broker that deleted the messages.
         broker: Endpoint,
-        /// The group that was furthest behind.
+        /// The group with the largest lag.
         group: String,
-        /// How many, from the oldest on that it had not done with. Where handled messages are kept, up to 99 of those may be
-        /// among them.
+        /// The number of deleted messages, counted from the oldest that the group had not acknowledged. If the
+        /// retention keeps handled messages, the count may include up to 99 of them.
         count: u64,
     },
-    /// Something is wrong with a request to a service that is served here. At most one every ten seconds for each.
+    /// A service of this process received an invalid or suspicious request. There is at most one such event per service
+    /// every 10 s.
     Request {
-        /// Which service.
+        /// The service name.
         service: Arc<str>,
-        /// What it is.
+        /// A description of the problem.
         what: String,
     },
-    /// Pending messages whose bodies had been trimmed: they are gone.
+    /// Pending messages were trimmed from their stream before they were settled. They are lost.
     BodiesLost {
-        /// Which topic.
+        /// The topic name.
         topic: String,
-        /// Which group.
+        /// The group name.
         group: String,
-        /// How many.
+        /// The number of messages.
         count: u32,
     },
-    /// One GUID speaks for two server processes.
+    /// Two different server processes are announced with the same GUID.
     SharedGuid {
         /// The GUID.
         guid: Guid,
-        /// Where it was heard.
+        /// The two announced addresses.
         addresses: [Endpoint; 2],
     },
 }
 
-/// Which way the keys of a broker went.
+/// The direction of a [`Warning::KeysMoved`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeysMoved {
-    /// To others: it has been away for too long.
+    /// The keys moved to other brokers, because this one was unavailable for too long.
     Away,
-    /// To it: it is new, or has been back for long enough.
+    /// The keys moved to this broker, because it is new or has been available again for long enough.
     There,
 }
 
-/// Why a datagram was not admitted.
+/// The reason why discovery rejected a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NotAdmitted {
-    /// It is not an announcement.
+    /// The datagram is not a valid announcement.
     Malformed(Reject),
-    /// Another fleet's name.
+    /// The announcement has another fleet name.
     OtherName,
-    /// An address outside the allowed networks.
+    /// The announced address is outside [`Discovery::allow`](crate::config::Discovery::allow).
     Network,
-    /// A host name, where only literals are accepted.
+    /// The announcement has a host name, and [`Discovery::host_names`](crate::config::Discovery::host_names) is off.
     HostName,
-    /// It came from another address than it announces.
+    /// The source address differs from the announced one, and
+    /// [`Discovery::same_sender`](crate::config::Discovery::same_sender) is on.
     Sender,
-    /// The fleet is at its limit.
+    /// The fleet has reached [`Limits::brokers`](crate::config::Limits::brokers).
     FleetFull,
-    /// Its sender introduces newcomers too fast.
+    /// The sender exceeded [`Limits::newcomers_per_second`](crate::config::Limits::newcomers_per_second).
     TooFast,
 }
 
@@ -569,23 +588,23 @@ impl fmt::Display for NotAdmitted {
     }
 }
 
-/// Why the engine wants to be woken at the time that `Wait` names: for logs and for finding spins.
+/// The purpose of the deadline in [`Output::Wait`]. Use it for logging and for diagnosing busy loops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// Nothing is due.
+    /// There is no deadline.
     Idle,
-    /// A member would expire.
+    /// The expiry of an announced broker.
     Liveness,
-    /// A connection's deadline: handshake, reply or idle ping.
+    /// A connection's handshake timeout, reply timeout or idle ping.
     Connection,
     /// A reconnect.
     Backoff,
-    /// An operation would give up waiting for a broker.
+    /// The timeout of an operation that waits for a broker.
     Backlog,
     /// A consumer's renewal, claim, retry or handler timeout.
     Consumer,
     /// The next announcement.
     Announcement,
-    /// A departed broker, an alternative address, or the end of a shutdown.
+    /// A check of a departed broker or an alternative address, or the end of a shutdown.
     Housekeeping,
 }

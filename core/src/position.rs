@@ -4,22 +4,22 @@ use core::time::Duration;
 
 use crate::time::Wall;
 
-/// A point in time, by the clock of the broker that is asked.
+/// A point in time, measured by each broker's own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// So long before the question.
+    /// This long before the operation runs.
     Ago(Duration),
-    /// Then.
+    /// An absolute time.
     At(Wall),
 }
 
-/// Where a group goes on.
+/// The position from which a consumer group reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// With the oldest message still there.
+    /// The oldest message that is still stored.
     Start,
-    /// With messages stored from now on.
+    /// After the newest message, so the group receives only messages stored from now on.
     Now,
-    /// With messages stored then or later. A time that lies ahead is now.
+    /// The first message stored at or after this time. A future time is treated as now.
     At(Moment),
 }

@@ -3,34 +3,37 @@
 use crate::config::Endpoint;
 use crate::reply::ErrorReply;
 
-/// What to do when a connection dies between a command and its answer.
+/// Whether a message is resent if the connection is lost after the command was written but before its reply arrived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// Place it again, with the same message id. It may be stored twice.
+    /// Resends the message with the same message id. It may be stored twice.
     #[default]
     AtLeastOnce,
-    /// Report [`OpError::Ambiguous`]. It is stored at most once.
+    /// Fails with [`OpError::Ambiguous`](crate::op::OpError::Ambiguous). The message is stored at most once.
     AtMostOnce,
 }
 
-/// Why nothing was sent.
+/// The reason why an operation was not sent.
+///
+/// An unsent command was never handed to the kernel, so it can be sent elsewhere without a risk of duplicates. A
+/// command that was written but not answered is *ambiguous* instead, and its [`Policy`] decides what happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotSent {
-    /// No broker was ready within the time it may wait.
+    /// No broker became ready within the operation's wait time. The [diagnostics](crate::diagnostic) give the cause.
     NoBroker,
-    /// The named broker is not there, or not ready.
+    /// The requested broker is unknown or not ready.
     NotReady,
-    /// The application cancelled it.
+    /// The application cancelled the operation.
     Cancelled,
     /// The engine is shutting down.
     Stopping,
 }
 
-/// A broker's refusal.
+/// An error reply, and the broker that returned it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// Which broker.
+    /// The broker's address.
     pub broker: Endpoint,
-    /// What it said.
+    /// The error reply.
     pub error: ErrorReply,
 }

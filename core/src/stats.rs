@@ -1,96 +1,97 @@
-//! Counters: what an engine has done since it started. Plain numbers, never reset.
+//! Counters of an engine's activity.
 
 use crate::announce::Reject;
 
-/// Everything that is counted.
+/// Counters of an engine's activity since it started. They only increase and are never reset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Datagrams seen.
+    /// Datagrams received on the discovery socket.
     pub datagrams: u64,
-    /// Datagrams that are no announcements, by reason (see [`Reject::index`]).
+    /// Datagrams that were not valid announcements, indexed by [`Reject::index`].
     pub malformed: [u64; Reject::ALL.len()],
-    /// Well-formed announcements that were not admitted: other name.
+    /// Announcements rejected because they have another fleet name.
     pub other_name: u64,
-    /// … outside the allowed networks, host names, or another sender.
+    /// Announcements rejected by the `allow`, `host_names` or `same_sender` setting of discovery.
     pub not_allowed: u64,
-    /// … because the fleet is full.
+    /// Announcements rejected because the fleet had reached its size limit.
     pub fleet_full: u64,
-    /// … because their sender introduces newcomers too fast.
+    /// Announcements rejected because their sender announced new brokers too fast.
     pub too_fast: u64,
-    /// Readings of the monotonic clock that were earlier than the one before.
+    /// Readings of the monotonic clock that were earlier than the previous reading.
     pub clock_reversals: u64,
-    /// Dials.
+    /// Connection attempts.
     pub dials: u64,
     /// Connections that closed or failed.
     pub closes: u64,
-    /// Inputs for connections that no longer exist.
+    /// Inputs ignored because their connection no longer existed.
     pub stale_inputs: u64,
-    /// Replies of another shape than expected, each of which closed its connection.
+    /// Replies with an unexpected structure. Each one closed its connection.
     pub misshapen: u64,
-    /// RESP3 pushes: what servers said without being asked.
+    /// RESP3 push messages received.
     pub pushes: u64,
     /// Commands sent.
     pub commands: u64,
-    /// Replies matched.
+    /// Replies matched to their commands.
     pub replies: u64,
-    /// Scripts sent again by text because the server had forgotten them.
+    /// Scripts resent with `EVAL` after a `NOSCRIPT` error.
     pub noscript: u64,
     /// Operations accepted.
     pub ops: u64,
     /// Messages stored.
     pub stored: u64,
-    /// Sends placed again because they certainly had not been sent.
+    /// Sends retried after an attempt that certainly had no effect.
     pub placed_again: u64,
-    /// Sends placed again although they may have been stored.
+    /// Sends retried after an ambiguous attempt. Each may have created a duplicate.
     pub ambiguous_again: u64,
-    /// Calls of services accepted.
+    /// Service calls accepted.
     pub calls: u64,
-    /// Those of them that have ended, with an answer or without: the others are under way.
+    /// Service calls finished, with or without a reply. `calls - calls_ended` is the number in progress.
     pub calls_ended: u64,
-    /// Answers to calls that had ended.
+    /// Replies that arrived after their call had finished.
     pub late_answers: u64,
-    /// Requests answered as a server.
+    /// Requests that this process answered as a server.
     pub answered: u64,
-    /// Reads answered without a message.
+    /// Reads that returned no messages.
     pub empty_reads: u64,
-    /// Reads answered with messages.
+    /// Reads that returned messages.
     pub reads: u64,
-    /// Messages delivered.
+    /// Messages and requests delivered to the application.
     pub delivered: u64,
-    /// Messages of channels handed to listeners.
+    /// Broadcast messages delivered to listeners.
     pub heard: u64,
-    /// Messages of channels that were removed before a listener had read them, as far as they are counted.
+    /// Broadcast messages trimmed before a listener read them. Gaps of unknown size are not included.
     pub missed: u64,
     /// Messages that had expired when they were read.
     pub expired: u64,
-    /// Copies of messages that their group had done with, or a listener had had.
+    /// Duplicates skipped by a consumer group or a listener.
     pub duplicates: u64,
-    /// Messages handed out although no broker said whether their group had done with them.
+    /// Messages delivered without a duplicate check, because no broker answered the check.
     pub unchecked: u64,
     /// Messages acknowledged.
     pub acked: u64,
     /// `XACK` commands.
     pub acks: u64,
-    /// Acknowledgements that changed nothing: somebody else had settled the message.
+    /// Acknowledgements that had no effect because another consumer had already settled the message.
     pub acked_elsewhere: u64,
-    /// Messages claimed from others.
+    /// Messages claimed from other consumers.
     pub claimed: u64,
-    /// Messages put away for a retry.
+    /// Retries scheduled on a broker.
     pub deferred: u64,
-    /// Messages that stay in hand until their retry is due.
+    /// Retries that stayed in flight during their backoff.
     pub blocked: u64,
-    /// Messages that were due and moved to their streams: retries and scheduled ones, whoever had put them away.
+    /// Due retries and scheduled messages that this process moved to their streams, including those that other
+    /// processes scheduled.
     pub moved: u64,
-    /// Messages moved to the dead letters by this process.
+    /// Messages dead-lettered by this process.
     pub dead: u64,
-    /// Entries removed because every group had done with them, or by a cap.
+    /// Entries trimmed because every group had acknowledged them, or because of a retention limit.
     pub trimmed: u64,
-    /// Those of them that a group had not done with: lost to it.
+    /// Trimmed entries that a group had not acknowledged. They are lost to that group.
     pub dropped: u64,
-    /// Messages given back.
+    /// Messages released unprocessed.
     pub released: u64,
-    /// Held messages that turned out to be somebody else's.
+    /// Messages in flight that another consumer had taken over.
     pub fenced: u64,
-    /// Pending messages whose bodies were gone.
+    /// Pending messages that were trimmed from their stream before they were settled.
     pub bodies_lost: u64,
 }

@@ -1,6 +1,6 @@
-//! The envelope of requests and replies: one JSON object, its values numbers and texts.
+//! The envelope of requests and replies: a flat JSON object with number and string values.
 //!
-//! Other systems write it, too. What they add is stepped over; what is missing or of another type is none.
+//! Other systems write it too, so unknown fields are skipped, and a field of the wrong type is treated as missing.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,25 +14,25 @@ use crate::announce::Escaped;
 use crate::json::Json;
 use crate::time::Wall;
 
-/// What is read of an envelope, of either kind.
+/// The parsed fields of a request or reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Envelope {
-    /// When it was written, by its writer's clock.
+    /// The time of writing, by the writer's clock.
     pub(crate) date: Option<Wall>,
     pub(crate) reply_to: Option<String>,
-    /// The caller's own name for the call, which a reply repeats.
+    /// The caller's id for the call, which the reply repeats.
     pub(crate) id: Option<String>,
     pub(crate) content_type: Option<String>,
     pub(crate) body: Option<String>,
     pub(crate) server_id: Option<String>,
-    /// In milliseconds.
+    /// The server's processing time, in milliseconds.
     pub(crate) think_time: Option<i64>,
-    /// Instead of an answer.
+    /// The error message of a failed call.
     pub(crate) error: Option<String>,
 }
 
 impl Envelope {
-    /// Reads one; none if it is no JSON object.
+    /// Parses an envelope. Returns `None` if it is not a JSON object.
     pub(crate) fn open(bytes: &[u8]) -> Option<Self> {
         let mut json = Json::new(core::str::from_utf8(bytes).ok()?);
         let mut envelope = Self::default();
@@ -62,7 +62,7 @@ impl Envelope {
     }
 }
 
-/// Writes a request.
+/// Encodes a request.
 pub(crate) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Content) -> Bytes {
     let mut writer = Writer::new(date, content.body.len());
     writer.text("content_type", content.content_type.as_deref());
@@ -72,8 +72,8 @@ pub(crate) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Co
     writer.finish()
 }
 
-/// Writes a reply: the answer, or why there is none. Its body is empty then, so that who does not know the field `error`
-/// does not take it for an answer.
+/// Encodes a reply or an error. An error has an empty body, so that a caller that ignores the field `error` does not
+/// mistake the message for a result.
 pub(crate) fn reply(
     date: Wall,
     server: &str,
@@ -91,16 +91,16 @@ pub(crate) fn reply(
     writer.finish()
 }
 
-/// An object that is being written.
+/// A JSON object under construction.
 struct Writer(String);
 
-/// More than the fields besides the body usually take.
+/// The bytes reserved for the fields other than the body.
 const USUAL: usize = 256;
 
 impl Writer {
     fn new(date: Wall, body: usize) -> Self {
         let mut json = String::with_capacity(body + body / 8 + USUAL);
-        // Writing to memory does not fail, here and below.
+        // Writing to a `String` cannot fail, here and below.
         let _ = write!(json, r#"{{"date":{}"#, date.0);
         Self(json)
     }
@@ -123,12 +123,12 @@ impl Writer {
     }
 }
 
-/// The name that a call has in its envelope.
+/// Formats a call id for the envelope.
 pub(crate) fn id_text(index: u32, generation: u32) -> String {
     format!("{index}.{generation}")
 }
 
-/// Index and generation out of such a name.
+/// Parses the output of [`id_text`] into index and generation.
 pub(crate) fn parse_id(text: &str) -> Option<(u32, u32)> {
     let (index, generation) = text.split_once('.')?;
     Some((index.parse().ok()?, generation.parse().ok()?))

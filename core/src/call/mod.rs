@@ -1,8 +1,8 @@
-//! Request and reply: who calls a service gets its answer from whichever process serves it, on whichever broker.
+//! Request and reply: a caller sends a request to a named service, and one of the processes that serve it replies.
 //!
-//! A request lies in a list of its service and minute, in one broker; servers wait on every broker. The answer goes back
-//! through the broker that the request came from, into a list that the caller named. All of it goes away by itself: each
-//! list is made with a time to live. Other systems speak the same, see `docs/wire.md`.
+//! A request is pushed to a list on one broker; there is one list per service and minute. Servers wait on every broker.
+//! The reply goes through the same broker, to a list that the caller named in the request. Every list has a TTL, so
+//! nothing needs cleaning up. Other systems use the same format; see `docs/wire.md`.
 
 pub(crate) mod envelope;
 
@@ -19,25 +19,25 @@ use crate::list::is_written_plainly;
 use crate::send::{NotSent, Refused};
 use crate::time::Wall;
 
-/// How long a request is kept for its servers, and what they hold of it.
+/// The TTL of the lists that hold waiting and in-flight requests.
 pub(crate) const REQUEST_TTL: Duration = Duration::from_secs(90);
-/// How long a reply is kept for its caller.
+/// The TTL of a reply list.
 pub(crate) const REPLY_TTL: Duration = Duration::from_secs(30);
-/// The lists of callers begin like that. A request names its own: nothing else is written to.
+/// The prefix of reply lists. A request names its reply list, and servers write to no key without this prefix.
 pub(crate) const CHANNEL: &str = "chan:";
 
-/// A service as callers and servers name it: made once, shared by everything about it.
+/// A validated service name. Create it once and share it between calls and servers.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Service {
     name: Arc<str>,
 }
 
 impl Service {
-    /// The service of this name.
+    /// Validates a service name.
     ///
     /// # Errors
     ///
-    /// When it cannot be part of a key.
+    /// The name is longer than 200 characters, or is not made of `[A-Za-z0-9._-]+` parts separated by colons.
     pub fn new(name: &str) -> Result<Arc<Self>, BadServiceName> {
         if is_written_plainly(name, 200) {
             Ok(Arc::new(Self { name: name.into() }))
@@ -46,34 +46,34 @@ impl Service {
         }
     }
 
-    /// Its name.
+    /// The service name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its requests of one minute, counted from 1970.
+    /// The list of requests sent in one minute, counted from the Unix epoch.
     pub(crate) fn requests(&self, minute: i64) -> Key {
         format!("req:{}:{minute}", self.name).into()
     }
 
-    /// What one of its servers has in hand.
+    /// The list of one server's requests in flight.
     pub(crate) fn held(&self, holder: &str) -> Key {
         format!("req:{}:hold:{holder}", self.name).into()
     }
 
-    /// Its servers, by when each counts as dead.
+    /// The sorted set of the service's servers, scored by the time at which each counts as dead.
     pub(crate) fn holders(&self) -> Key {
         format!("req:{}:holders", self.name).into()
     }
 }
 
-/// The minute that a time lies in.
+/// The number of whole minutes since the Unix epoch.
 pub(crate) fn minute(at: Wall) -> i64 {
     at.0.div_euclid(60_000)
 }
 
-/// A name that a service cannot have.
+/// The error for an invalid service name. It holds the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadServiceName(pub Arc<str>);
 
@@ -86,12 +86,12 @@ impl fmt::Display for BadServiceName {
 
 impl core::error::Error for BadServiceName {}
 
-/// What a request or an answer carries: text, and what sort of text if that is said.
+/// The body of a request or reply, with an optional media type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
-    /// The text.
+    /// The body text.
     pub body: String,
-    /// Its media type, as `application/json`.
+    /// The media type, such as `application/json`.
     pub content_type: Option<String>,
 }
 
@@ -107,54 +107,57 @@ impl From<&str> for Content {
     }
 }
 
-/// Call a service. It is never repeated: the next broker is only asked if the last one certainly has nothing.
+/// A call to a service.
+///
+/// The engine never repeats a request that a broker may have stored. It tries another broker only if the previous one
+/// certainly did not store it.
 #[derive(Clone, Debug)]
 pub struct Ask {
-    /// Which.
+    /// The service to call.
     pub service: Arc<Service>,
-    /// With what.
+    /// The request body.
     pub content: Content,
-    /// How long to wait for the answer, the wait for a broker included.
+    /// How long to wait for the reply, including the wait for a ready broker.
     pub timeout: Duration,
-    /// Whether the answer comes to a list of its own, as servers expect it that do not repeat the name of a call. It costs
-    /// the broker more: a few hundred such calls at once are many.
+    /// Whether the call gets its own reply list. Set this for servers that do not copy the call's id into the reply. It
+    /// costs the broker more, so keep such calls to a few hundred at a time.
     pub own_channel: bool,
 }
 
-/// What a server answered.
+/// A server's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The answer itself.
+    /// The reply body.
     pub content: Content,
-    /// Which server it was, as it calls itself; empty if it does not say.
+    /// The id that the server reported, or an empty string.
     pub server: String,
-    /// How long it took there, if it says so.
+    /// The processing time that the server reported, if any.
     pub think_time: Option<Duration>,
 }
 
-/// Why a call has no answer.
+/// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError {
-    /// Nobody has seen it.
+    /// The request was not sent, so no server received it.
     NotSent(NotSent),
-    /// The connection to the broker that had it died: it may have been handled.
+    /// The connection to this broker was lost after the request was sent. The request may have been handled.
     Ambiguous(Endpoint),
-    /// The broker refused it: nobody has seen it.
+    /// The broker returned an error, so no server received the request.
     Refused(Box<Refused>),
-    /// No answer came in time: nobody may serve it, or somebody may still be at it.
+    /// No reply arrived through this broker in time. Either no server is running, or one is still handling the request.
     Timeout(Endpoint),
-    /// The server has answered that it failed.
+    /// The server replied with an error.
     Failed(Box<Failed>),
-    /// What came as the answer is none: it is no JSON object.
+    /// The reply that arrived through this broker is not a JSON object.
     Unreadable(Endpoint),
 }
 
-/// A server's own word that it failed.
+/// An error that a server returned in place of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failed {
-    /// Which server, as it calls itself.
+    /// The id that the server reported.
     pub server: String,
-    /// Why, in its words.
+    /// The server's error message.
     pub error: String,
 }
 
@@ -181,21 +184,24 @@ impl fmt::Display for CallError {
 
 impl core::error::Error for CallError {}
 
-/// Serve a service, on every broker. Its requests are deliveries, with the fields `payload`, `content_type` if there is
-/// one, and `date`; [`Verdict::Answer`](crate::op::Verdict::Answer) answers them, and every other verdict but a release says
-/// that the server has failed.
+/// The settings of a server, which takes a service's requests from every broker.
+///
+/// Each request is a delivery with the fields `payload`, `date` and optionally `content_type`. Reply with
+/// [`Verdict::Answer`](crate::op::Verdict::Answer). `Done` sends an empty reply, `Retry` and `Reject` send their reason
+/// as an error, and `Release` requeues the request.
 #[derive(Clone, Debug)]
 pub struct Serve {
-    /// Which.
+    /// The service to serve.
     pub service: Arc<Service>,
-    /// The most requests in hand at once.
+    /// The maximum number of requests in flight. At least 1. Default 64.
     pub in_flight: u32,
-    /// How long one handler may run before [`Event::Overdue`](crate::output::Event::Overdue).
+    /// How long a handler may run before the engine emits [`Event::Overdue`](crate::output::Event::Overdue). Default 25
+    /// s.
     pub handler_timeout: Duration,
 }
 
 impl Serve {
-    /// A server with every default: 64 requests in hand, handlers of 25 s.
+    /// Creates a server with default settings.
     #[must_use]
     pub fn new(service: Arc<Service>) -> Self {
         Self { service, in_flight: 64, handler_timeout: Duration::from_secs(25) }

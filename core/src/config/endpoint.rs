@@ -7,10 +7,10 @@ use core::str::FromStr;
 
 use super::{ConfigError, redact};
 
-/// Where a server listens: an IP literal, or a host name that the adapter resolves at every dial.
+/// A server's address: an IP address or a host name, with a port. The driver resolves a host name for every connection.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Endpoint {
-    /// An address to dial as it is.
+    /// An IP address and a port.
     Ip(SocketAddr),
     /// A host name and a port.
     Name(Arc<str>, u16),
@@ -47,7 +47,7 @@ impl Endpoint {
         }
     }
 
-    /// The same host with another port.
+    /// Returns the same host with another port.
     #[must_use]
     pub fn with_port(&self, port: u16) -> Self {
         match self.clone() {
@@ -62,7 +62,7 @@ impl Endpoint {
     /// Parses `HOST:PORT`, or a host alone, which gets port 6379.
     pub(crate) fn with_default_port(text: &str) -> Option<Self> {
         let has_port = text.contains(':') && !text.ends_with(']');
-        // A lone flag, such as the `-u` of a pasted `redis-cli` command, is no host.
+        // A lone flag, such as the `-u` of a pasted `redis-cli` command, is not a host.
         let bare = || Self::parse(&alloc::format!("{text}:6379")).filter(|_| !text.starts_with('-'));
         if has_port { Self::parse(text) } else { bare() }
     }
@@ -83,7 +83,7 @@ impl Endpoint {
 impl FromStr for Endpoint {
     type Err = ConfigError;
 
-    /// `10.0.0.5:6379`, `[2001:db8::7]:6379` or `redis-1.internal:6379`.
+    /// Parses `10.0.0.5:6379`, `[2001:db8::7]:6379` or `redis-1.internal:6379`.
     fn from_str(text: &str) -> Result<Self, ConfigError> {
         Self::parse(text).ok_or_else(|| bad_broker(text))
     }

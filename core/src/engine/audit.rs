@@ -1,4 +1,4 @@
-//! Looking for mistakes: everything an engine keeps an account of, counted again.
+//! Consistency checks for tests: recounts the engine's state and compares it with its counters.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,34 +9,35 @@ use crate::effect::Timer;
 use crate::id::BrokerId;
 use crate::timers::TimerSlot;
 
-/// How much an engine holds, by its own accounts; [`Engine::audit`] says whether they are true.
+/// The size of an engine's state according to its counters. [`Engine::audit`] verifies them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// Members of the fleet, departed ones included.
+    /// Brokers, including departed ones.
     pub brokers: usize,
-    /// Connections, from the dial to the close.
+    /// Connections, including those that are still connecting.
     pub connections: usize,
-    /// Accepted operations that are not answered.
+    /// Accepted operations that have not finished.
     pub ops: usize,
-    /// Those of them that wait for a broker.
+    /// Operations that wait for a broker.
     pub backlog_ops: usize,
-    /// Bytes of those that wait.
+    /// The total size of the waiting operations, in bytes.
     pub backlog_bytes: u64,
-    /// Messages in hand.
+    /// Messages in flight.
     pub deliveries: usize,
-    /// Timers, armed or not.
+    /// Registered timers, armed or not.
     pub timers: usize,
 }
 
 impl Engine {
-    /// Recounts what this engine holds and compares it with its running accounts and its limits. For tests and simulators,
-    /// between two inputs and after its outputs are drained; only with the feature `mutants`. Takes time as the engine
-    /// holds things.
+    /// Recounts the engine's state and compares it with its counters and limits, in time proportional to that state.
+    ///
+    /// This is for tests and simulators and needs the feature `mutants`. Call it between inputs, after draining the
+    /// outputs.
     ///
     /// # Errors
     ///
-    /// The first difference: its clause (`backlog`, `connections`, `credit`, `fleet`, `rotation` or `timers`), a colon,
-    /// what differs, and by how much.
+    /// Returns the first mismatch: its clause (`backlog`, `connections`, `credit`, `fleet`, `rotation` or `timers`), a
+    /// colon, the quantity and the difference.
     #[doc(hidden)]
     pub fn audit(&self) -> Result<(), String> {
         self.producer.audit(&self.config.limits)?;
@@ -48,7 +49,7 @@ impl Engine {
         self.brokers.fleet.audit(&self.config)?;
         self.audit_timers()?;
         if self.life == Life::Stopped {
-            // What still arrives reaches the machine it is for, and no other.
+            // Effects are no longer routed, so the machines may disagree with each other.
             return Ok(());
         }
         self.brokers.placement.audit()?;
@@ -56,7 +57,7 @@ impl Engine {
         self.audit_brokers()
     }
 
-    /// How much it holds. Plain counts, in constant time but for the timers.
+    /// Returns the size of the engine's state. Only counting the timers takes more than constant time.
     #[doc(hidden)]
     #[must_use]
     pub fn footprint(&self) -> Footprint {
@@ -72,7 +73,7 @@ impl Engine {
         }
     }
 
-    /// Every timer belongs to something that lives, and is the one it has.
+    /// Checks that every timer has a live owner that refers to it.
     fn audit_timers(&self) -> Result<(), String> {
         for (slot, timer) in self.timers.registered() {
             let is_owned = self.owns_timer(timer, slot);
@@ -104,7 +105,7 @@ impl Engine {
         }
     }
 
-    /// Every machine knows the members, and nobody else.
+    /// Checks that the machines know the fleet's brokers and no others.
     fn audit_brokers(&self) -> Result<(), String> {
         let members = self.brokers.fleet.member_count();
         let known = |who: &str, broker: BrokerId| {

@@ -1,4 +1,4 @@
-//! Lending: a machine gets everything it may touch, and no other machine.
+//! Split borrows: lends out one state machine together with its context, but no other machine.
 
 use super::Engine;
 use crate::effect::Cx;
@@ -17,7 +17,7 @@ use crate::machine::placement::Placement;
 use crate::machine::producer::Producer;
 use crate::machine::stalls::Stalls;
 
-/// Everything that a machine may touch besides itself.
+/// Builds the context: the engine's fields that a machine may use.
 macro_rules! cx {
     ($engine:expr) => {
         Cx {
@@ -31,7 +31,7 @@ macro_rules! cx {
     };
 }
 
-/// Lends a machine together with that.
+/// Defines methods that borrow one machine and its context.
 macro_rules! lend {
     ($($lend:ident => $($field:ident).+: $kind:ty;)*) => {
         impl Engine {$(

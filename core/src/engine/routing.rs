@@ -1,4 +1,7 @@
-//! Routing of effects: what one machine wants from another, until nobody wants anything.
+//! Routes effects and replies between the state machines.
+//!
+//! The machines do not call each other. Each emits values of the closed `Effect` enum, which the engine routes until
+//! the queue is empty. This keeps every machine readable and testable by itself.
 
 use alloc::string::ToString;
 
@@ -10,11 +13,12 @@ use crate::output::Unready;
 use crate::reply::{ErrorClass, Reply};
 use crate::session::{Contact, Identity};
 
-/// Effects that one input may cause at most. Each settles something, so there is an end; a loop is a bug of ours.
+/// The maximum number of effects that one input may cause. Every effect makes progress, so reaching this limit means
+/// that a bug has created a cycle.
 const STEPS: usize = 1 << 24;
 
 impl Engine {
-    /// Routes effects until none is left. Mostly there is none: asking costs less than a call.
+    /// Routes effects until none is left. The queue is usually empty, and the inlined check is cheaper than a call.
     #[inline]
     pub(super) fn route(&mut self) {
         if !self.effects.is_empty() {
@@ -105,7 +109,7 @@ impl Engine {
                     producer.unpark(broker, &mut cx);
                     producer.reclaim(broker, &mut cx);
                 }
-                // One that is being emptied gets no sends either way.
+                // A draining broker gets no sends in either case, so the change is not reported.
                 if news && !self.brokers.draining.is_marked(broker) {
                     let (fleet, mut cx) = self.lend_fleet();
                     fleet.on_memory(broker, full, &mut cx);
@@ -116,7 +120,7 @@ impl Engine {
                 let (lists, mut cx) = self.lend_lists();
                 lists.on_bell_ready(broker, pushes, database, &mut cx);
             }
-            // It is opened again, and until then everything is asked for by time.
+            // The notification connection is reopened. Until then, list consumers poll for due messages.
             Effect::ReaderLost { sub: SubId::BELLS, .. } => {}
             Effect::ReaderReady { sub, broker, .. } if self.lists.has(sub) => self.lists.on_reader_ready(sub, broker),
             Effect::ReaderReady { sub: SubId::CALLER, broker, .. } => self.caller.on_reader_ready(broker),
@@ -187,7 +191,7 @@ impl Engine {
         departures.return_or_forget(broker, &mut cx);
         let (draining, mut cx) = self.lend_draining();
         draining.forget(broker, &mut cx);
-        // The close has orphaned what was in flight there; those effects are routed before this one ends.
+        // Closing orphaned the broker's pending commands. Route those effects before the machines forget the broker.
         self.route();
         let (placement, mut cx) = self.lend_placement();
         placement.forget(broker, &mut cx);
@@ -219,7 +223,8 @@ impl Engine {
         if !fleet.on_ready(broker, &facts.run_id, &mut cx) {
             return;
         }
-        // A second address of the same process is given up before this one is used: its readers must move, not double.
+        // Remove another address of the same server process before using this one, so that its readers move instead of
+        // being duplicated.
         self.route();
         if !self.brokers.links.is_ready(broker) {
             return;
@@ -252,8 +257,8 @@ impl Engine {
         }
     }
 
-    /// A member that is ready, again or for the first time, may have been emptied, or had no memory left, when that was last
-    /// known. No send goes there but to find out: nobody should think otherwise.
+    /// Reports that a broker is still draining or out of memory, if that was its last known state. It has become ready
+    /// but gets no sends except probes, so a plain `Ready` event would mislead.
     fn tell_why_no_sends(&mut self, broker: BrokerId) {
         let (marked, full) = (self.brokers.draining.is_marked(broker), self.brokers.placement.is_memory_full(broker));
         let (fleet, mut cx) = self.lend_fleet();
@@ -264,7 +269,7 @@ impl Engine {
         }
     }
 
-    /// A broker has said whether it is being emptied.
+    /// Handles a broker's report of whether it is marked as draining.
     fn on_draining(&mut self, broker: BrokerId, marked: bool) {
         let (draining, mut cx) = self.lend_draining();
         if !draining.note(broker, marked, &mut cx) {
@@ -318,7 +323,7 @@ impl Engine {
                 }
             }
             Route::Register(topic) => {
-                // One message finds out whether there is memory again; the others that wait look elsewhere.
+                // On a full broker, send one waiting message as a probe. The others go to other brokers.
                 let full = self.brokers.placement.is_memory_full(broker);
                 let (producer, mut cx) = self.lend_producer();
                 let sent = producer.on_registered(topic, broker, &reply, if full { 1 } else { usize::MAX }, &mut cx);
@@ -425,7 +430,8 @@ impl Engine {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_reclaim_reply(broker, None, &mut cx);
             }
-            // The announcer counts the silence; the next thousand messages trim again, and the next timer asks again.
+            // These need no retry: the announcer notices the missing reply, the producer trims again after another
+            // thousand messages, and timers repeat the queries.
             Route::Trim(..)
             | Route::Draining
             | Route::Duplicate(_)

@@ -13,7 +13,9 @@ use crate::time::{Mono, Now};
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
-    /// Stops: nothing new is accepted, consumers end, what is in flight has `grace`. [`Event::Stopped`] follows.
+    /// Starts a graceful shutdown. The engine rejects new work, stops its subscriptions, and gives work in flight
+    /// `grace` to finish, plus up to 3 s to flush settlements. Keep driving the engine until [`Event::Stopped`]
+    /// arrives.
     pub fn shutdown(&mut self, now: Now, grace: Duration) {
         self.shutdown_by(now, now.mono.max(self.now.mono) + grace);
     }
@@ -66,7 +68,7 @@ impl Engine {
             let (links, mut cx) = self.lend_links();
             links.close(broker, &mut cx);
         }
-        // Only the operations on the way still matter: what was sent may have happened.
+        // Only pending operations and calls still need a result: those that were sent are ambiguous.
         while let Some(effect) = self.effects.pop_front() {
             match effect {
                 Effect::Orphan { broker, route: route @ (Route::Op(_) | Route::Ask(_)), sent } => {
@@ -92,7 +94,7 @@ impl Engine {
             }
         }
         self.stalls.finish().for_each(|recovery| self.diagnostics.push(recovery));
-        // Nothing that was put in before is of any consequence now.
+        // A stopped engine has nothing to flush.
         self.unflushed = false;
         self.life = Life::Stopped;
         self.out.push_back(Output::Event(Event::Stopped));

@@ -6,7 +6,7 @@ use crate::id::BrokerId;
 use crate::machine::departure::Look;
 
 impl Engine {
-    /// Gives a timer that is due to the machine that armed it.
+    /// Passes a due timer to the machine that armed it.
     pub(super) fn on_timer(&mut self, timer: Timer) {
         match timer {
             Timer::Liveness(broker) => {

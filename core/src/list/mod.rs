@@ -16,14 +16,14 @@ use crate::name::MessageId;
 use crate::send::Policy;
 use crate::topic::When;
 
-/// What the keys of a queue begin with, unless somebody says otherwise: that of the other clients.
+/// The default key prefix of list queues, the same as in `@imqueue/core`.
 pub const PREFIX: &str = "imq";
 
 /// The prefix of keys that Flota keeps out of sight of other clients. `@imqueue/core` before version 3 requeues the
 /// in-flight messages whose deadline has not passed, and leaves the expired ones.
 pub(crate) const APART: &str = "streaming:mq:list:";
 
-/// A list queue as an application names it: made once, shared by every operation on it.
+/// A validated list queue name and its keys. Create it once and share it between operations.
 #[derive(Clone, Debug)]
 pub struct ListSpec {
     name: Arc<str>,
@@ -32,12 +32,16 @@ pub struct ListSpec {
 }
 
 impl ListSpec {
-    /// The queue `name` of those whose keys begin with `prefix` and a colon.
+    /// Describes the queue whose list has the key `PREFIX:NAME`.
     ///
     /// # Errors
     ///
-    /// When one of the two cannot be part of a key or of a connection's name, or when the keys would lie among those of
-    /// topics, leases and requests: clients that tidy up would delete them.
+    /// - The prefix or the name is not made of `[A-Za-z0-9._-]+` parts separated by colons, or is longer than 50 or 200
+    ///   characters respectively.
+    /// - The prefix starts with the part `stream`, `streaming`, `req` or `chan`. The cleanup of `@imqueue/core` would
+    ///   then delete Flota's topics, leases or requests.
+    /// - The name has a meaning to `@imqueue/core`: it is `watch:lock`, its last part is `delayed`, or it has a part
+    ///   `worker`.
     pub fn new(prefix: &str, name: &str) -> Result<Arc<Self>, BadListName> {
         let bad = |what: &str, why| Err(BadListName { name: what.into(), why });
         for (what, most) in [(prefix, 50), (name, 200)] {
@@ -62,54 +66,55 @@ impl ListSpec {
         Ok(Arc::new(Self { name: name.into(), delayed: format!("{queue}:delayed").into(), queue: queue.into() }))
     }
 
-    /// Its name, without the prefix.
+    /// The queue name, without the prefix.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The list: pushed to at its left end, taken from the right.
+    /// The key of the list. Producers push on the left and consumers pop on the right.
     #[must_use]
     pub fn queue(&self) -> &Key {
         &self.queue
     }
 
-    /// What is to wait, by when it is due.
+    /// The key of the sorted set of delayed messages, scored by due time.
     #[must_use]
     pub fn delayed(&self) -> &Key {
         &self.delayed
     }
 
-    /// Messages that nobody is to handle any more. No other client knows it, so it lies apart from its keys.
+    /// The list of rejected messages. Only Flota uses it, so it is outside the prefix of other clients.
     pub(crate) fn rejected(&self) -> Key {
         format!("{}{}:rejected", APART, self.queue.as_str()).into()
     }
 
-    /// Its expiry tells other clients that a message is due: they take the name apart.
+    /// The wake-up key of a delayed message. Its expiry notifies clients that a message is due, and they parse the
+    /// queue name from it.
     pub(crate) fn bell(&self, id: impl fmt::Display) -> Key {
         format!("{}:{id}:ttl", self.queue.as_str()).into()
     }
 
-    /// Whether a key is one of those: of this queue, whoever has put it there.
+    /// Whether `key` is a wake-up key of this queue, written by any client.
     pub(crate) fn is_bell(&self, key: &str) -> bool {
         let id = key.strip_prefix(self.queue.as_str()).and_then(|rest| rest.strip_prefix(':')?.strip_suffix(":ttl"));
         id.is_some_and(|id| !id.contains(':'))
     }
 }
 
-/// What a list holds, by the name of its key.
+/// The role of a list, as its key shows.
 #[cfg(any(feature = "std", test))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holds {
-    /// A queue's messages that wait.
+    /// Messages that wait for a consumer.
     Waiting,
-    /// One that somebody has in hand.
+    /// A message in flight at a consumer.
     InHand,
-    /// Those that nobody is to handle.
+    /// Rejected messages.
     Rejected,
 }
 
-/// The queue of those with that prefix that a list belongs to, and what it holds of it; none for any other key.
+/// Parses the key of a list into its queue name and role. Returns `None` for a key outside the prefix.
 #[cfg(any(feature = "std", test))]
 pub(crate) fn parse_list<'a>(key: &'a str, prefix: &str) -> Option<(&'a str, Holds)> {
     let apart = key.strip_prefix(APART);
@@ -123,18 +128,18 @@ pub(crate) fn parse_list<'a>(key: &'a str, prefix: &str) -> Option<(&'a str, Hol
     }
 }
 
-/// Whether it can be a part of a key and of a connection's name.
+/// Whether `name` has at most `most` bytes and is safe in keys and connection names.
 pub(crate) fn is_written_plainly(name: &str, most: usize) -> bool {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     name.len() <= most && name.split(':').all(|part| !part.is_empty() && part.bytes().all(is_plain))
 }
 
-/// A name that a list queue cannot have.
+/// The error for an invalid list queue name or prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadListName {
-    /// The name or the prefix.
+    /// The invalid name or prefix.
     pub name: Arc<str>,
-    /// Why not.
+    /// The rule that it violates.
     pub why: &'static str,
 }
 
@@ -146,44 +151,46 @@ impl fmt::Display for BadListName {
 
 impl core::error::Error for BadListName {}
 
-/// Store a message in a list queue.
+/// An operation that stores a message in a list queue.
 #[derive(Clone, Debug)]
 pub struct Push {
-    /// Where to.
+    /// The destination queue.
     pub list: Arc<ListSpec>,
-    /// The id that is in the body. Never used twice.
+    /// The message id that the body contains. It must be unique.
     pub id: MessageId,
-    /// The whole message, as its consumers read it.
+    /// The complete envelope, exactly as consumers read it.
     pub body: Bytes,
-    /// When it is delivered.
+    /// When the message becomes available to consumers.
     pub when: When,
-    /// What to do when it may or may not have been stored.
+    /// Whether to resend the message if the connection is lost before the broker's reply.
     pub policy: Policy,
-    /// How long it may wait for a broker; `None` takes `Timing::send_init`.
+    /// How long the push may wait for a ready broker. `None` uses
+    /// [`Timing::send_init`](crate::config::Timing::send_init).
     pub wait: Option<Duration>,
 }
 
-/// A consumer of a list queue, on every broker.
+/// The settings of a consumer, which reads a list queue from every broker.
 #[derive(Clone, Debug)]
 pub struct ListSub {
-    /// Which queue.
+    /// The queue to consume.
     pub list: Arc<ListSpec>,
-    /// Which process this is, as the other clients write it: `pid:7:host:web-1`. It stands in the names of connections and
-    /// of messages in hand, and they look for it.
+    /// Identifies this process in the format of `@imqueue/core`, such as `pid:7:host:web-1`. Other clients look for it
+    /// in connection names and in the keys of messages in flight.
     pub owner: Arc<str>,
-    /// The most messages in hand at once.
+    /// The maximum number of messages in flight. At least 1. Default 64.
     pub in_flight: u32,
-    /// Whether a message is kept on its broker until it is settled. If not, whoever dies takes with it what it had in hand
-    /// and what was on its way.
+    /// Whether a message stays on its broker until it is settled. If `false`, a consumer that crashes loses its
+    /// messages in flight and those being fetched. Default `true`.
     pub safe: bool,
-    /// How long one handler may run before [`Event::Overdue`](crate::output::Event::Overdue).
+    /// How long a handler may run before the engine emits [`Event::Overdue`](crate::output::Event::Overdue). Default 25
+    /// s.
     pub handler_timeout: Duration,
-    /// When a message comes again that was to be retried without saying when.
+    /// The delay of a retry whose verdict gives none. Default 1 s.
     pub retry_after: Duration,
 }
 
 impl ListSub {
-    /// A consumer with every default: 64 messages in hand, safe, handlers of 25 s, retries after 1 s.
+    /// Creates a consumer with default settings.
     #[must_use]
     pub fn new(list: Arc<ListSpec>, owner: &str) -> Self {
         Self {
@@ -196,7 +203,8 @@ impl ListSub {
         }
     }
 
-    /// The name of its connections. Clients that tidy up delete queues that no connection is named after.
+    /// The name of the consumer's connections. The cleanup of `@imqueue/core` deletes a queue if no connection is named
+    /// after it.
     pub(crate) fn connection(&self) -> Arc<str> {
         format!("{}:reader:{}", self.list.queue.as_str(), self.owner).into()
     }

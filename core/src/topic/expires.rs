@@ -1,4 +1,4 @@
-//! Messages that are of no use after a while: consumers acknowledge them without calling a handler.
+//! Message expiry. Consumers acknowledge an expired message without calling a handler.
 
 use alloc::format;
 use core::time::Duration;
@@ -9,40 +9,42 @@ use super::Message;
 use crate::reply::{Entries, StreamId};
 use crate::time::Wall;
 
-/// When a message is of no use any more.
+/// The time at which a message expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expires {
-    /// So long after a broker has stored it, or has handed it on if it was scheduled.
+    /// This long after the broker stored the message or, for a scheduled message, moved it to its stream.
     After(Duration),
-    /// At this time of its broker's clock.
+    /// At this time, by the broker's clock.
     At(Wall),
 }
 
 impl Message {
-    /// Nobody is to handle it so long after a broker has stored it, or after it was due if it is scheduled. Nor is it sent
-    /// any more when it has waited for a broker for as long.
+    /// Expires the message this long after the broker stores it or, if it is scheduled, after it is due. The send also
+    /// fails if it waits this long for a broker.
     ///
-    /// A consumer that reads it later acknowledges it, counts it and says so with a warning; that goes for retries, too,
-    /// whose time counts from the first time the message was stored. What is in a handler's hands already is handled. A dead
-    /// letter that is sent again does not expire. The time is that of the broker's clock, as consumers knew it when they
-    /// connected.
+    /// A consumer acknowledges an expired message without handling it, counts it and reports a warning. This also
+    /// applies to retries, whose time counts from when the message was first stored. A running handler is not
+    /// interrupted, and a replayed dead letter does not expire.
+    ///
+    /// Consumers use the broker's clock, as they measured it when they connected.
     #[must_use]
     pub fn expires(self, after: Duration) -> Self {
         self.with(|attributes| attributes.expires = Some(Expires::After(after)))
     }
 
-    /// Nobody is to handle it from this time of its broker's clock on; otherwise as [`expires`](Self::expires).
+    /// Expires the message at this time, by the broker's clock. See [`expires`](Self::expires) for the effect.
     #[must_use]
     pub fn expires_at(self, time: impl Into<Wall>) -> Self {
         self.with(|attributes| attributes.expires = Some(Expires::At(time.into())))
     }
 }
 
-/// The field of an entry that says when it expires.
+/// The entry field that holds the expiry.
 pub(crate) const FIELD: &str = "expires";
 
 impl Expires {
-    /// Milliseconds: `+5000` after the time in the id of the entry the message first had, `1700000000000` of the clock.
+    /// Encodes the expiry in milliseconds. `1700000000000` is an absolute time. `+5000` counts from the timestamp in
+    /// the id of the message's first entry, so the sender need not know the broker's clock.
     pub(crate) fn to_field(self) -> Bytes {
         match self {
             Self::After(after) => format!("+{}", after.as_millis().min(u128::from(u64::MAX))).into(),
@@ -51,7 +53,7 @@ impl Expires {
     }
 }
 
-/// Whether an entry that was just read has expired, by its broker's clock. What cannot be read does not expire.
+/// Whether an entry has expired by its broker's clock. An entry with an invalid field never expires.
 pub(crate) fn has_expired(batch: &Entries, index: usize, retry: bool, server_ms: i64) -> bool {
     let Some(field) = batch.field(index, FIELD.as_bytes()) else { return false };
     if batch.is_foreign(index) {

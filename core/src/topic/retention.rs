@@ -1,9 +1,12 @@
-//! How long messages are kept, and who decides it.
+//! Retention: how long a topic's messages are kept.
 //!
-//! Each broker holds a topic's retention with a version, as it does the number of partitions. A service that states one
-//! says so as version 1, an administrator's word is a later version, and whoever trims carries what it has heard to the
-//! next broker. Of two words of one version that counts which loses less: services that contradict each other lose nothing
-//! by it. `scripts/trim.lua` decides, so that everybody who trims does the same.
+//! Each broker stores the topic's retention with a version, like the partition count. A service's setting has version
+//! 1, and an administrator's has a higher one. Every process that trims copies the newest version that it knows to the
+//! next broker. At equal versions the retention that keeps more wins, so services that disagree lose no messages.
+//! `scripts/trim.lua` makes this decision, so all processes trim alike.
+//!
+//! The script applies limits only after it has removed acknowledged entries, so it can count and report the messages
+//! that a limit takes from a group. `XADD … MAXLEN` is not used because it would drop unread messages silently.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -14,23 +17,23 @@ use crate::key::{self, Key};
 use crate::reply::View;
 use crate::script::Script;
 
-/// What is kept of a topic's messages, on each partition of each broker.
+/// The policy for deleting a topic's messages. It applies to each partition of each broker separately.
 ///
 /// ```
 /// # use flota_core::op::Retention;
 /// # use core::time::Duration;
-/// Retention::acked();                                       // until every group has handled them: the default
-/// Retention::acked().and_max_len(1_000_000);                // … and never more than that, whoever lags behind
-/// Retention::max_age(Duration::from_secs(7 * 24 * 3_600));  // a week, handled or not: for groups to come
+/// Retention::acked();                                       // until every group has acknowledged them (the default)
+/// Retention::acked().and_max_len(1_000_000);                // the same, but limit the backlog of a slow group
+/// Retention::max_age(Duration::from_secs(7 * 24 * 3_600));  // one week, so that new groups can read the history
 /// Retention::forever();
 /// ```
 ///
-/// A cap removes the oldest messages, whether they were handled or not. What somebody had not handled is lost then, and told
-/// of by [`Warning::Dropped`](crate::output::Warning::Dropped).
+/// A length or age limit deletes the oldest messages even if they are unhandled. A group loses those messages, which is
+/// reported as [`Warning::Dropped`](crate::output::Warning::Dropped).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     acked: bool,
-    /// Messages of a partition.
+    /// The maximum number of messages per partition.
     max_len: Option<u64>,
     max_age_ms: Option<u64>,
 }
@@ -41,67 +44,69 @@ impl Default for Retention {
     }
 }
 
-/// Larger numbers are no limits, and scripts would not be exact with them.
+/// Values from here up mean no limit, because Lua's floating-point arithmetic would not be exact with them.
 const MOST: u64 = 1 << 50;
 
 impl Retention {
-    /// Messages go once every registered group has acknowledged them and they are a minute old, or at once when the broker's
-    /// memory is nearly full. A group that nobody consumes any more keeps everything from where it stopped.
+    /// Deletes a message once every registered group has acknowledged it and it is a minute old. The minute is skipped
+    /// when the broker's memory is nearly full.
+    ///
+    /// A group without consumers prevents the deletion of all messages after its position.
     #[must_use]
     pub const fn acked() -> Self {
         Self { acked: true, max_len: None, max_age_ms: None }
     }
 
-    /// Nothing is removed.
+    /// Never deletes messages.
     #[must_use]
     pub const fn forever() -> Self {
         Self { acked: false, max_len: None, max_age_ms: None }
     }
 
-    /// The newest so many messages of each partition are kept, handled or not.
+    /// Keeps the newest `messages` of each partition, whether or not they are handled.
     #[must_use]
     pub const fn max_len(messages: u64) -> Self {
         Self::forever().and_max_len(messages)
     }
 
-    /// Messages are kept for so long after they were sent, handled or not.
+    /// Keeps messages for `age` after they were stored, whether or not they are handled.
     #[must_use]
     pub fn max_age(age: Duration) -> Self {
         Self::forever().and_max_age(age)
     }
 
-    /// No more than so many messages are kept on a partition.
+    /// Adds a limit on the number of messages per partition.
     #[must_use]
     pub const fn and_max_len(mut self, messages: u64) -> Self {
         self.max_len = if messages < MOST { Some(messages) } else { None };
         self
     }
 
-    /// No message is kept for longer.
+    /// Adds a limit on the age of messages.
     #[must_use]
     pub fn and_max_age(mut self, age: Duration) -> Self {
         self.max_age_ms = u64::try_from(age.as_millis()).ok().filter(|ms| *ms < MOST);
         self
     }
 
-    /// Whether messages go once every group has handled them.
+    /// Whether messages are deleted once every group has acknowledged them.
     #[must_use]
     pub const fn is_acked(&self) -> bool {
         self.acked
     }
 
-    /// The most messages that are kept on a partition.
+    /// The maximum number of messages per partition.
     pub(crate) const fn cap(&self) -> Option<u64> {
         self.max_len
     }
 
-    /// The greatest age that a message may reach.
+    /// The maximum age of a message, in milliseconds.
     #[cfg(feature = "std")]
     pub(crate) const fn age_cap_ms(&self) -> Option<u64> {
         self.max_age_ms
     }
 
-    /// Whether a message may go that somebody has not handled.
+    /// Whether there is a length or age limit, which can delete unhandled messages.
     #[must_use]
     pub const fn has_cap(&self) -> bool {
         self.max_len.is_some() || self.max_age_ms.is_some()
@@ -123,31 +128,32 @@ impl fmt::Display for Retention {
     }
 }
 
-/// A retention as a broker or a process knows it.
+/// A retention with its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ruling {
-    /// 0 if nobody has stated anything: what is done with goes.
+    /// 0 if no retention was set. The default then applies.
     pub(crate) version: u64,
     pub(crate) retention: Retention,
 }
 
 impl Ruling {
-    /// What a service states, if it does.
+    /// The retention that a service declares, if any.
     pub(crate) fn stated(retention: Option<Retention>) -> Self {
         Self { version: u64::from(retention.is_some()), retention: retention.unwrap_or_default() }
     }
 
-    /// Reads `VERSION ACKED LEN AGE`, as brokers keep it.
+    /// Parses the stored form, `VERSION ACKED LEN AGE`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let version = words.next()?.parse().ok()?;
         let acked = words.next()? == "1";
-        // Below zero is none.
+        // A negative value means no limit.
         let (max_len, max_age_ms) = (words.next()?.parse().ok(), words.next()?.parse().ok());
         Some(Self { version, retention: Retention { acked, max_len, max_age_ms } })
     }
 
-    /// Learns what a broker goes by. It has compared that with what this process had told it.
+    /// Adopts the retention from a broker's reply, unless it is older. The broker has already compared it with the one
+    /// that this process sent.
     pub(crate) fn learn(&mut self, word: Option<View<'_>>) {
         if let Some(told) = word.and_then(View::as_str).and_then(Self::parse)
             && told.version >= self.version
@@ -174,8 +180,8 @@ impl Ruling {
         (!self.retention.acked).then(|| self.trim_partition(topic, key::nothing(), YOUNG_MS))
     }
 
-    /// The arguments of `trim`: the rule, entries removed by one call at most, how young an entry stays whoever has done
-    /// with it, in milliseconds, and the version.
+    /// The arguments of `trim`: the retention, the maximum number of entries to remove, the minimum age of an
+    /// acknowledged entry in milliseconds, and the version.
     pub(crate) fn args(&self, limit: u32, young_ms: u32) -> Vec<Arg> {
         let number = |n: Option<u64>| Arg::Int(n.and_then(|n| i64::try_from(n).ok()).unwrap_or(-1));
         let Retention { acked, max_len, max_age_ms } = self.retention;
@@ -185,30 +191,31 @@ impl Ruling {
     }
 }
 
-/// What a trim answered.
+/// The result of the `trim` script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trimmed<'a> {
-    /// There is no such stream.
+    /// The stream does not exist.
     Nothing,
-    /// A registered group does not exist there: nothing was removed.
+    /// A registered group is missing from the stream, so nothing was removed.
     Missing,
-    /// What was removed.
+    /// The script ran and removed `entries` entries.
     Removed {
         entries: u64,
-        /// Of these, by a cap and before this group had done with them.
+        /// How many of them a limit removed before `group` had acknowledged them.
         dropped: u64,
         group: &'a str,
     },
 }
 
-/// Entries removed by one call at most; a call that removed half as many is followed by another: a server stops before the
-/// node that would exceed the limit.
+/// The maximum number of entries that one call removes. A call that removes half as many is repeated, because the
+/// server stops before the stream node that would exceed the limit.
 pub(crate) const LIMIT: u32 = 10_000;
-/// How long a message stays at least, while there is memory, for groups that are made a moment later: milliseconds.
+/// The minimum age of a trimmed entry while the broker has free memory, in milliseconds. It keeps messages for groups
+/// that are created a moment later.
 pub(crate) const YOUNG_MS: u32 = 60_000;
 
 impl<'a> Trimmed<'a> {
-    /// Reads `{ok, removed, dropped, group, rule}`, `{missing, groups}` or `{none, …}`.
+    /// Parses `{ok, removed, dropped, group, rule}`, `{missing, groups}` or `{none, …}`.
     pub(crate) fn read(reply: View<'a>, ruling: &mut Ruling) -> Self {
         let mut parts = reply.items().into_iter().flatten();
         let what = parts.next().and_then(View::as_str);

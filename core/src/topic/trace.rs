@@ -1,7 +1,7 @@
-//! The trace a message belongs to, as [W3C Trace Context](https://www.w3.org/TR/trace-context/) writes it.
+//! Propagation of [W3C Trace Context](https://www.w3.org/TR/trace-context/) in message headers.
 //!
-//! Nothing here starts traces or reports them: what a tracing library says is carried in two headers, and handed to
-//! whoever handles the message, also after retries and as a replayed dead letter.
+//! Flota neither starts nor exports traces. It carries the context from a tracing library in two headers and passes it
+//! to the handler, also after retries and after the replay of a dead letter.
 
 use alloc::string::String;
 use core::fmt;
@@ -10,12 +10,12 @@ use bytes::Bytes;
 
 use super::{Attributes, Message};
 
-/// The name of the header that says to which trace a message belongs, and by which span it was sent.
+/// The name of the header that identifies a message's trace and the span that sent it.
 pub const TRACEPARENT: &str = "traceparent";
-/// The name of the header with what tracing systems add for themselves.
+/// The name of the header with vendor-specific trace data.
 pub const TRACESTATE: &str = "tracestate";
 
-/// A place in a trace: a valid `traceparent`, and the `tracestate` that came with it.
+/// A [W3C trace context](https://www.w3.org/TR/trace-context/): a valid `traceparent` and an optional `tracestate`.
 ///
 /// ```
 /// use flota_core::topic::{Message, Trace};
@@ -23,7 +23,7 @@ pub const TRACESTATE: &str = "tracestate";
 /// let trace: Trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".parse().unwrap();
 /// assert_eq!(trace.trace_id(), "4bf92f3577b34da6a3ce929d0e0e4736");
 /// assert!(trace.is_sampled());
-/// // A span of one's own for what follows.
+/// // Continue the trace from this service's span.
 /// let ours = trace.with_parent(0x53995c3f42cd8ad8);
 /// assert_eq!(ours.traceparent(), "00-4bf92f3577b34da6a3ce929d0e0e4736-53995c3f42cd8ad8-01");
 /// let message = Message::new("4 apples").trace(&ours);
@@ -36,44 +36,44 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// The place that these two headers name; none if the first is not valid.
+    /// Parses the two header values. Returns `None` if `traceparent` is invalid.
     #[must_use]
     pub fn from_headers(traceparent: &[u8], tracestate: Option<&[u8]>) -> Option<Self> {
         let trace: Self = core::str::from_utf8(traceparent).ok()?.parse().ok()?;
         Some(Self { state: tracestate.filter(|state| !state.is_empty()).map(Bytes::copy_from_slice), ..trace })
     }
 
-    /// Adds what a tracing system says for itself.
+    /// Sets the `tracestate`.
     #[must_use]
     pub fn with_state(mut self, tracestate: impl Into<Bytes>) -> Self {
         self.state = Some(tracestate.into());
         self
     }
 
-    /// The same trace, from this span on.
+    /// Replaces the parent id with `span` and keeps the trace id. 0 is not a valid id and becomes 1.
     #[must_use]
     pub fn with_parent(mut self, span: u64) -> Self {
         use fmt::Write;
         let after = self.parent.split_off(PARENT.end);
         self.parent.truncate(PARENT.start);
-        // Writing to a text does not fail. An id of nothing but zeros is not valid.
+        // Writing to a `String` cannot fail. An all-zero id is invalid.
         let _ = write!(self.parent, "{:016x}{after}", span.max(1));
         self
     }
 
-    /// The header `traceparent`.
+    /// The value of the `traceparent` header.
     #[must_use]
     pub fn traceparent(&self) -> &str {
         &self.parent
     }
 
-    /// The header `tracestate`.
+    /// The value of the `tracestate` header, if any.
     #[must_use]
     pub fn tracestate(&self) -> Option<&[u8]> {
         self.state.as_deref()
     }
 
-    /// The trace's id: 32 hexadecimal digits.
+    /// The trace id: 32 hexadecimal digits.
     #[must_use]
     pub fn trace_id(&self) -> &str {
         self.parent.get(3..35).unwrap_or_default()
@@ -85,17 +85,17 @@ impl Trace {
         self.parent.get(PARENT).unwrap_or_default()
     }
 
-    /// Whether the sender records this trace.
+    /// Whether the `sampled` flag is set, which means that the sender records this trace.
     #[must_use]
     pub fn is_sampled(&self) -> bool {
         self.parent.get(53..55).and_then(|flags| u8::from_str_radix(flags, 16).ok()).is_some_and(|flags| flags & 1 == 1)
     }
 }
 
-/// Where the parent's id stands.
+/// The byte range of the parent id in a `traceparent`.
 const PARENT: core::ops::Range<usize> = 36..52;
 
-/// A text that is no `traceparent`.
+/// The error for an invalid `traceparent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadTraceparent;
 
@@ -110,7 +110,7 @@ impl core::error::Error for BadTraceparent {}
 impl core::str::FromStr for Trace {
     type Err = BadTraceparent;
 
-    /// Versions above 0 may have more fields; those are kept as they are.
+    /// Parses a `traceparent`. Versions above 0 may have more fields, which are kept unchanged.
     fn from_str(text: &str) -> Result<Self, BadTraceparent> {
         let mut fields = text.split('-');
         let mut field = |len: usize| {
@@ -134,8 +134,9 @@ impl fmt::Debug for Trace {
 }
 
 impl Message {
-    /// Sets the trace it belongs to; with none it stays as it is. What a handler sends goes on in the trace of the message it
-    /// handles by `.trace(job.trace().as_ref())`.
+    /// Sets the trace context headers. `None` leaves the message unchanged.
+    ///
+    /// In a handler, `.trace(job.trace().as_ref())` continues the trace of the message being handled.
     #[must_use]
     pub fn trace<'a>(self, trace: impl Into<Option<&'a Trace>>) -> Self {
         let Some(trace) = trace.into() else { return self };

@@ -1,9 +1,12 @@
-//! How many partitions a topic has, and who may say so.
+//! The partition count of a topic, and the rules for changing it.
 //!
-//! Each broker holds the number, with a version. The first service that states one sets it, as version 1; growing it is
-//! an administrator's act and a new version, which every process carries to the brokers that lag behind. A number never
-//! shrinks: partitions that nobody reads would keep their messages. Two services that state different numbers at version
-//! 1 contradict each other: neither can know which is meant, so the later one's messages are refused, not misplaced.
+//! Each broker stores the count with a version. The first service that declares a count sets version 1. Only an
+//! administrator can grow it, which creates a new version, and every process copies the newest version to brokers that
+//! missed it. The count never shrinks, because the removed partitions would keep unread messages.
+//!
+//! Two services that declare different counts at version 1 are in conflict, and neither can know which count is right.
+//! The later one's sends are therefore rejected rather than stored in the wrong partition. A higher version explains a
+//! smaller declared count, so that is not a conflict.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,14 +17,17 @@ use crate::command::{Arg, Command};
 use crate::key::{self, Key};
 use crate::reply::Reply;
 
-/// How long a broker's word on a topic is taken for true: as long as a growth may go unnoticed.
+/// How long a broker's registration reply stays valid. Producers then register again, and so notice a growth or a lost
+/// registry without any notification mechanism.
 pub(crate) const REGISTER_AGAIN: Duration = Duration::from_secs(10);
 
-/// Streams named in one registration.
+/// The maximum number of streams in one call of the `ensure` script.
 pub(crate) const ENSURE_STREAMS: usize = 100;
 
-/// The keys and arguments of `ensure` for these streams of a topic: a call for each hundred. Where another follows, the
-/// arguments have a word more: a group that begins anew must do so on all of them, and the last call writes that it has.
+/// Builds the keys and arguments of the `ensure` calls for these streams, one call per [`ENSURE_STREAMS`].
+///
+/// All calls but the last get the extra argument `more`. A group reset must reach every stream, so only the last call
+/// records it as complete.
 pub(crate) fn registrations(topic: &str, streams: &[Key], args: &[Arg]) -> Vec<(Vec<Key>, Vec<Arg>)> {
     let chunks = streams.chunks(ENSURE_STREAMS);
     let last = chunks.len().saturating_sub(1);
@@ -33,22 +39,22 @@ pub(crate) fn registrations(topic: &str, streams: &[Key], args: &[Arg]) -> Vec<(
     chunks.enumerate().map(call).collect()
 }
 
-/// A number of partitions as a broker or a process knows it.
+/// A partition count with its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
-    /// 0 if nobody has stated one yet.
+    /// The count, or 0 if no service has declared one.
     pub(crate) partitions: u32,
-    /// 1 as first stated, one more with each growth; 0 if nobody has.
+    /// 1 for the first declaration, plus 1 for each growth. 0 if no service has declared a count.
     pub(crate) version: u64,
 }
 
 impl Count {
-    /// What a service states.
+    /// The count that a service declares.
     pub(crate) fn stated(partitions: u32) -> Self {
         Self { partitions, version: 1 }
     }
 
-    /// Reads the answer of `ensure`: `{partitions, made, groups, version}`.
+    /// Parses the reply of `ensure`: `{partitions, made, groups, version}`.
     pub(crate) fn answered(reply: &Reply) -> Option<Self> {
         let mut parts = reply.view().items()?;
         let partitions = parts.next()?.as_int()?;
@@ -56,7 +62,7 @@ impl Count {
         Some(Self::told(partitions, version))
     }
 
-    /// The command whose reply [`read`](Self::read) takes.
+    /// The command whose reply [`read`](Self::read) parses.
     pub(crate) fn query(topic: &str) -> Command {
         let meta = key::meta(topic);
         let words = ["HMGET", meta.as_str(), "partitions", "version", "partitionCount"];
@@ -78,34 +84,34 @@ impl Count {
     fn told(partitions: i64, version: i64) -> Self {
         let partitions = u32::try_from(partitions).unwrap_or(0).min(super::MAX_PARTITIONS);
         let version = u64::try_from(version).unwrap_or(0);
-        // A number without a version is the first one.
+        // A count without a version is version 1.
         Self { partitions, version: if partitions == 0 { 0 } else { version.max(1) } }
     }
 
-    /// How many to use: a topic has at least one.
+    /// The number of partitions to use, which is at least 1.
     pub(crate) fn used(self) -> u32 {
         self.partitions.max(1)
     }
 
-    /// Learns what another party knows. A later version wins; of two equal ones the larger number, so that growths that
-    /// crossed end alike everywhere. Whether that was news.
+    /// Merges a count from another source and returns whether it was newer. The higher version wins. At equal versions
+    /// the larger count wins, so that concurrent growths converge.
     pub(crate) fn learn(&mut self, other: Self) -> bool {
         let news = (other.version, other.partitions) > (self.version, self.partitions);
         if news {
-            // It never shrinks.
+            // The count never shrinks.
             *self = Self { partitions: other.partitions.max(self.partitions), version: other.version };
         }
         news
     }
 
-    /// As `ensure` takes it.
+    /// The arguments for `ensure`.
     pub(crate) fn args(self) -> Vec<Arg> {
         let version = i64::try_from(self.version).unwrap_or(i64::MAX);
         alloc::vec![self.partitions.into(), Arg::Int(version)]
     }
 
-    /// Whether a service that states `stated` contradicts what a broker has. One that states less than a topic has grown
-    /// to since only has not heard of it.
+    /// Whether a declared count conflicts with this one from a broker. A smaller count is no conflict if the topic has
+    /// grown: the service only predates the growth.
     pub(crate) fn contradicts(self, stated: u32) -> bool {
         self.partitions != 0 && self.partitions != stated && !(stated < self.partitions && self.version > 1)
     }

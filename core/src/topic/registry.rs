@@ -1,8 +1,12 @@
-//! What is known of a topic's groups, carried from broker to broker.
+//! The registry of each topic's consumer groups, which processes replicate between brokers.
 //!
-//! Each broker holds a registry of the groups of a topic, and a trim spares what a registered group has not read. A group
-//! whose consumers are away must therefore be registered on a broker before anything is acknowledged there, also on one
-//! that joined after they left: whoever talks to a broker brings along what it has learnt from the others.
+//! Each broker stores a registry per topic, and trimming keeps the messages that a registered group has not read. A
+//! group without running consumers must therefore be registered on a broker before any message is acknowledged there,
+//! even on a broker that joined after the consumers stopped. To ensure this, every process sends each broker the
+//! entries that it has learned from the others.
+//!
+//! An operator's reset, deletion or pause is a versioned change to the group's entry. It therefore reaches a broker
+//! that was unavailable in the same way, through any process that uses the topic.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -12,39 +16,40 @@ use alloc::vec::Vec;
 use crate::command::Arg;
 use crate::reply::View;
 
-/// The groups of every topic this process has heard of.
+/// The known groups of every topic that this process uses.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     topics: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Entry>>,
 }
 
-/// One group: deletion is a state, so that a broker that returns cannot bring a deleted group back. A later version of a
-/// live one means that it begins anew, from its start.
+/// The state of one group. A deleted group keeps a tombstone, so that a returning broker cannot revive it. A higher
+/// version of a live group resets the group to `start`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     version: u64,
     live: bool,
     start: Arc<str>,
-    /// How often it was paused or resumed: odd while it is paused. Counted for itself, so that who pauses a group and who
-    /// lets it begin anew, each on another broker, do not undo each other's work.
+    /// How many times the group was paused or resumed; odd while it is paused. It is separate from `version`, so that a
+    /// pause on one broker and a reset on another do not undo each other.
     turns: u64,
-    /// It was made here, and its start is by the clock of each broker.
+    /// Whether this process created the group. Its start is then determined separately for each broker, by that
+    /// broker's clock.
     own: bool,
 }
 
-/// What a broker's word on one group is against what is known here.
+/// How a broker's entry for a group compares with the local one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
-    /// The same.
+    /// The entries are equal.
     Same,
-    /// Something later.
+    /// The broker's entry was newer and has been merged.
     News,
-    /// Something earlier: it must be told.
+    /// The broker's entry is older or missing and must be updated.
     Lags,
 }
 
 impl Entry {
-    /// `3 live 0`, and a number more if it was ever paused.
+    /// Parses `3 live 0`. A fourth field holds `turns` if the group was ever paused.
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let version = words.next()?.parse().ok()?;
@@ -64,19 +69,19 @@ impl Entry {
         if self.turns == 0 { text } else { alloc::format!("{text} {}", self.turns) }
     }
 
-    /// Of two, the later one; alive wins a tie, so that all brokers end with the same word.
+    /// The merge order: the higher version wins, and a live entry wins a tie, so that all brokers converge.
     fn rank(&self) -> (u64, bool) {
         (self.version, self.live)
     }
 }
 
 impl Registry {
-    /// Learns what a broker answered: group and entry in turn. Whether any of it was news.
+    /// Merges a broker's registry, given as pairs of group and entry. Returns whether anything changed.
     pub(crate) fn learn(&mut self, topic: &str, registry: Option<View<'_>>) -> bool {
         let mut news = false;
         for (group, entry) in registry.and_then(View::pairs).into_iter().flatten() {
             let (Some(group), Some(entry)) = (group.as_str(), entry.as_str().and_then(Entry::parse)) else { continue };
-            // Names that are none cannot have come from here, and would be spread.
+            // Flota cannot have written an invalid name, so do not replicate it.
             if crate::name::is_name(group) {
                 news |= self.put(topic, group, entry);
             }
@@ -84,12 +89,12 @@ impl Registry {
         news
     }
 
-    /// Nothing is sent to the topic any more.
+    /// Drops the entries of a topic that this process no longer sends to.
     pub(crate) fn forget(&mut self, topic: &str) {
         self.topics.remove(topic);
     }
 
-    /// A group that is consumed here. One that was deleted begins anew, under a later version.
+    /// Registers a group that this process consumes. A deleted group is recreated with a higher version.
     pub(crate) fn claim(&mut self, topic: &str, group: &str, start: &str) {
         let known = self.topics.get(topic).and_then(|groups| groups.get(group));
         let (version, turns) = match known {
@@ -100,7 +105,7 @@ impl Registry {
         self.put(topic, group, Entry { version, live: true, start: start.into(), turns, own: true });
     }
 
-    /// Hears what a broker says of one group; nothing if it knows none of that name.
+    /// Merges a broker's entry for one group. `said` is `None` if the broker does not know the group.
     pub(crate) fn hear(&mut self, topic: &str, group: &str, said: Option<&str>) -> Heard {
         let said = said.and_then(Entry::parse);
         if said.clone().is_some_and(|entry| self.put(topic, group, entry)) {
@@ -111,7 +116,7 @@ impl Registry {
         if known.map(place) == said.as_ref().map(place) { Heard::Same } else { Heard::Lags }
     }
 
-    /// Whether a group is to read nothing new.
+    /// Whether an operator has paused the group.
     pub(crate) fn is_paused(&self, topic: &str, group: &str) -> bool {
         self.topics.get(topic).and_then(|groups| groups.get(group)).is_some_and(|entry| entry.turns % 2 == 1)
     }
@@ -121,7 +126,8 @@ impl Registry {
         self.topics.get(topic).and_then(|groups| groups.get(group)).is_some_and(|entry| !entry.live)
     }
 
-    /// Every group, as `ensure` takes it. `own` is the group that is consumed, with its start on that broker.
+    /// The `ensure` arguments for all groups. `own` is the group that this process consumes, with its start on that
+    /// broker.
     pub(crate) fn args(&self, topic: &str, own: Option<(&Arc<str>, &str)>) -> Vec<Arg> {
         let mut args = Vec::new();
         for (group, entry) in self.topics.get(topic).into_iter().flatten() {
@@ -156,21 +162,21 @@ impl Registry {
     }
 }
 
-/// What an administrator does.
+/// Administrative changes.
 #[cfg(feature = "std")]
 impl Registry {
-    /// The groups of a topic, deleted ones included: name, whether it lives, whether it is paused, its start.
+    /// The groups of a topic, including deleted ones, as `(name, live, paused, start)`.
     pub(crate) fn groups(&self, topic: &str) -> impl Iterator<Item = (&str, bool, bool, &str)> {
         let groups = self.topics.get(topic).into_iter().flatten();
         groups.map(|(group, entry)| (&**group, entry.live, entry.turns % 2 == 1, &*entry.start))
     }
 
-    /// The group begins anew, from there.
+    /// Resets the group to `start`.
     pub(crate) fn begin_anew(&mut self, topic: &str, group: &str, start: &str) {
         self.change(topic, group, |entry| Entry { live: true, start: start.into(), ..entry });
     }
 
-    /// The group is deleted. One of the same name that comes after it is not paused.
+    /// Deletes the group. This also clears its pause, so a new group with the same name starts unpaused.
     pub(crate) fn delete(&mut self, topic: &str, group: &str) {
         self.change(topic, group, |entry| Entry {
             live: false,
@@ -186,7 +192,7 @@ impl Registry {
         self.put(topic, group, change(Entry { version, own: false, ..known }));
     }
 
-    /// Pauses the group or lets it go on. Whether it was otherwise.
+    /// Pauses or resumes the group. Returns whether its state changed.
     pub(crate) fn pause(&mut self, topic: &str, group: &str, paused: bool) -> bool {
         let entry = self.topics.get_mut(topic).and_then(|groups| groups.get_mut(group));
         let Some(entry) = entry.filter(|entry| (entry.turns % 2 == 1) != paused) else { return false };
@@ -194,7 +200,7 @@ impl Registry {
         true
     }
 
-    /// One group, as `ensure` takes it, with its start on that broker.
+    /// The `ensure` arguments for one group, with its start on that broker.
     pub(crate) fn args_of(&self, topic: &str, group: &str, start: Option<&str>) -> Vec<Arg> {
         let entry = self.topics.get(topic).and_then(|groups| groups.get(group)).cloned();
         let entry = entry.map(|entry| Entry { start: start.map_or(entry.start, Into::into), ..entry });
@@ -244,7 +250,7 @@ mod tests {
         let mut registry = Registry::default();
         heard(&mut registry, &[("audit", "1 live 0")]);
         assert!(heard(&mut registry, &[("audit", "1 live 0 1")]) && registry.is_paused("t", "audit"));
-        // Somebody else let it begin anew, and knew of no pause.
+        // Another process reset the group without knowing of the pause.
         assert!(heard(&mut registry, &[("audit", "2 live 7-0")]));
         assert_eq!(args(&registry), ["audit", "2 live 7-0 1"]);
         assert_eq!(registry.hear("t", "audit", Some("2 live 7-0")), Heard::Lags);

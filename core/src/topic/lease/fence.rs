@@ -1,11 +1,13 @@
-//! The token that goes with a message: whoever has a larger one came later.
+//! Fencing tokens, which order the successive owners of a partition.
 
 use alloc::sync::Arc;
 use core::cmp::Ordering;
 use core::fmt;
 
-/// A fencing token: larger with every grant of a partition. It is near the server's microseconds since 1970, which is
-/// how it keeps growing on a server that has forgotten everything.
+/// A fencing token, which increases with every grant of a partition.
+///
+/// It is close to the server's time in microseconds since the Unix epoch, so it keeps increasing even after the server
+/// has lost its data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -15,30 +17,34 @@ impl fmt::Display for Token {
     }
 }
 
-/// Where tokens can be compared.
+/// The store, topic and group within which the tokens of a partition are comparable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scope {
-    /// The id of the broker's data set.
+    /// The store id, which identifies a broker's data.
     pub store: Arc<str>,
-    /// The topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// The consumer group.
+    /// The name of the consumer group.
     pub group: Arc<str>,
 }
 
-/// What a handler can give to a database, so that who came later is not overwritten by who came before.
+/// Identifies the partition lease under which a message was delivered.
+///
+/// A consumer that has lost its lease may still be running a handler. To guard a database against it, store the token
+/// with each write and reject writes with a smaller token. Tokens are comparable only within the same `scope` and
+/// `partition`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
-    /// Data set, topic and group.
+    /// The store, topic and group.
     pub scope: Arc<Scope>,
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The token.
+    /// The fencing token. A later owner of the partition has a larger one.
     pub token: Token,
 }
 
 impl PartialOrd for Fence {
-    /// Which came later; none for fences of two partitions or scopes, whose tokens say nothing about each other.
+    /// Compares the tokens. Returns `None` if the scopes or partitions differ.
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         let one = self.partition == other.partition && self.scope == other.scope;
         one.then(|| self.token.cmp(&other.token))

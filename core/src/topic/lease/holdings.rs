@@ -1,4 +1,4 @@
-//! What a member holds, what of it has to go, and what it has had before.
+//! The partitions that a member holds or is draining, and the tokens that it has held before.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,8 +10,8 @@ use crate::time::Mono;
 #[derive(Debug, Default)]
 pub(super) struct Holdings {
     held: BTreeMap<u32, Held>,
-    /// The newest token that was had for a partition: what was given up is not taken again under it. At most one for
-    /// each partition there can be.
+    /// The newest token held for each partition, so that a lost partition is never accepted again with the same token.
+    /// It has at most one entry per partition.
     had: BTreeMap<u32, Token>,
     acquired: u64,
 }
@@ -19,11 +19,11 @@ pub(super) struct Holdings {
 #[derive(Debug)]
 struct Held {
     token: Token,
-    /// Counts acquisitions: the last one is the first to go, because it has the least to lose.
+    /// The acquisition order. The newest partition is released first, because it has the least work in progress.
     nth: u64,
-    /// It has to go, by then at the latest.
+    /// The drain deadline, if the partition must be released.
     end: Option<Mono>,
-    /// Not presented any more.
+    /// Whether ticks omit the partition. Only a mutant sets this.
     hidden: bool,
 }
 
@@ -40,7 +40,7 @@ impl Holdings {
         self.held.get(&partition).map(|held| held.token)
     }
 
-    /// What a tick presents: everything, also what has to go.
+    /// The partitions that a tick lists: all held ones, including those that are draining.
     pub(super) fn presented(&self) -> impl Iterator<Item = (u32, Token)> {
         self.held.iter().filter(|(_, held)| !held.hidden).map(|(partition, held)| (*partition, held.token))
     }
@@ -53,12 +53,12 @@ impl Holdings {
         self.held.get(&partition).is_some_and(|held| held.end.is_some())
     }
 
-    /// What has to go, the last acquired first.
+    /// The draining partitions, most recently acquired first.
     pub(super) fn surplus(&self) -> Vec<u32> {
         self.by_age(true).into_iter().rev().collect()
     }
 
-    /// Takes a partition, unless it was had under that token, or a newer one, before.
+    /// Accepts a grant, unless the member has already held the partition with this token or a newer one.
     pub(super) fn acquire(&mut self, partition: u32, token: Token) -> bool {
         if self.had.get(&partition).is_some_and(|had| *had >= token) {
             return false;
@@ -73,7 +73,7 @@ impl Holdings {
         self.held.remove(&partition).map(|held| held.token)
     }
 
-    /// A fault: it is given up, and believed nevertheless.
+    /// For a mutant: releases the partition on the server but keeps its lease valid locally.
     pub(super) fn hide(&mut self, partition: u32) {
         if let Some(held) = self.held.get_mut(&partition) {
             held.hidden = true;
@@ -84,7 +84,7 @@ impl Holdings {
         core::mem::take(&mut self.held).into_iter().map(|(partition, held)| (partition, held.token)).collect()
     }
 
-    /// Takes out what is not among these, or under another token.
+    /// Removes and returns the partitions that `mine` lacks or lists with another token.
     pub(super) fn take_but(&mut self, mine: &BTreeMap<u32, Token>) -> Vec<(u32, Token)> {
         let gone: Vec<_> =
             self.held.iter().filter(|(partition, held)| mine.get(partition) != Some(&held.token)).collect();
@@ -93,7 +93,7 @@ impl Holdings {
         gone
     }
 
-    /// Takes out one whose time to go is over.
+    /// Removes and returns one partition whose drain deadline has passed.
     pub(super) fn take_overdue(&mut self, now: Mono) -> Option<(u32, Token)> {
         let overdue = self.held.iter().find(|(_, held)| held.end.is_some_and(|end| end <= now));
         let (partition, token) = overdue.map(|(partition, held)| (*partition, held.token))?;
@@ -105,7 +105,7 @@ impl Holdings {
         self.held.values().filter_map(|held| held.end).min()
     }
 
-    /// Has so many go that the share is left: the last acquired first, and back the other way.
+    /// Drains the newest partitions, or resumes the oldest draining ones, until at most `share` are kept.
     pub(super) fn settle(&mut self, share: usize, end: Mono, changes: &mut Vec<Change>) {
         let surplus = self.held.len().saturating_sub(share);
         let (going, kept) = (self.by_age(true), self.by_age(false));
@@ -126,7 +126,7 @@ impl Holdings {
         }
     }
 
-    /// Those that have to go, or those that have not, the first acquired first.
+    /// The draining partitions if `going` is set, otherwise the kept ones, oldest first.
     fn by_age(&self, going: bool) -> Vec<u32> {
         let mut all: Vec<_> = self.held.iter().filter(|(_, held)| held.end.is_some() == going).collect();
         all.sort_unstable_by_key(|(_, held)| held.nth);

@@ -1,29 +1,92 @@
-//! Leases: which member of a group has which partitions on one broker, and how long it may believe so.
+//! Partition leases: which consumer of a group owns which partitions of one store, and for how long.
 //!
-//! A [`Lease`] is the side of one member (a subscription) on one data set. Every few seconds it sends a *tick*, the script
-//! [`Tick`](crate::script::Script::Tick), which is heartbeat, expiry, renewal, release, sharing and granting at once: the
-//! server keeps a member's partitions for as long as it hears of the member, and nothing is written per partition by a
-//! group that is at rest.
+//! An ordered group needs each partition to be read by one consumer at a time. A [`Lease`] is the client side of that
+//! protocol for one consumer (a *member*) on one store. `scripts/tick.lua` is the server side.
 //!
-//! It is pure: time comes in, and it neither sends nor waits. Whoever drives it
+//! The module is public only so that the simulator can drive it directly. Its interface is not stable.
 //!
-//! 1. tells it what happened, with the time;
-//! 2. then asks [`poll`](Lease::poll) until it wants nothing, and [`take_changes`](Lease::take_changes);
-//! 3. comes back at [`next_at`](Lease::next_at), and asks [`believed`](Lease::believed) whenever something depends on it:
-//!    before a message is handed to a handler, and when a verdict is sent.
+//! # Ticks
 //!
-//! # Why two members never believe in one partition
+//! Every fifth of the TTL, a member runs the [`Tick`](crate::script::Script::Tick) script. One call per topic and group
+//! acts as heartbeat, expires dead members, and renews, releases, balances and grants partitions.
 //!
-//! A member believes from the *emission* of the tick that was answered, for 98 % of the time to live less half a second,
-//! by a clock that runs while the machine sleeps. The server counts the whole time from the *execution*, which is later.
-//! So belief ends first as long as the two clocks run within two percent of each other, however long an answer takes or
-//! the process sleeps. What a member gives up it stops believing before it tells the server. A token is larger than
-//! every one before it, and a member takes only a token that it has not had: what was lost is never silently had again.
+//! A partition has no expiry of its own: it belongs to a member for as long as the server receives that member's ticks.
+//! A heartbeat therefore writes one score, whatever the number of partitions. If nothing has changed, the reply has
+//! three elements. Otherwise it holds the member's complete state, so the next reply repairs a lost or late one.
 //!
-//! # What the parts are
+//! # Driving a lease
 //!
-//! `tick` writes the request and reads the reply, `holdings` knows what is held and what has to go, `fence` is the token
-//! that goes with a message.
+//! A `Lease` performs no I/O and has no clock. The caller must:
+//!
+//! 1. report each input with the current time;
+//! 2. then call [`poll`](Lease::poll) until it returns `None`, and [`take_changes`](Lease::take_changes);
+//! 3. poll again at [`next_at`](Lease::next_at);
+//! 4. check [`believed`](Lease::believed) before it delivers a message and before it sends a verdict.
+//!
+//! # Validity on the member
+//!
+//! - A lease is valid for 98 % of the TTL minus 500 ms, counted from when the member *sent* the last answered tick, by
+//!   a clock that runs during a suspend. The server counts the full TTL from when it *executed* that tick, which is
+//!   later. The member's lease therefore ends first as long as the two clock rates differ by less than 2 %, however
+//!   long a reply takes or the process sleeps.
+//! - Validity is checked at each use instead of being ended by a timer, because a suspended process resumes its work
+//!   before any timer fires.
+//! - All of a member's partitions share one deadline. Each tick lists all of them, so they are renewed together and
+//!   expire together.
+//! - A member releases a partition by omitting it from its tick. There is no release message that could be lost, and a
+//!   grant whose reply was lost is detected.
+//! - A member stops using a released partition before it sends that tick. The reply may never arrive, and the next
+//!   owner does not wait for it.
+//! - A member never accepts a token that it has held before. An expired lease is never resumed silently, so the fence
+//!   distinguishes a handler from before the expiry from one after it.
+//!
+//! # Rules on the server
+//!
+//! - Every token is larger than all earlier ones, even after the server has lost its data: it is at least the server's
+//!   time in microseconds, and members report the newest token that they have seen. A former owner can therefore never
+//!   overwrite a database write that carries a newer token.
+//! - The generation, which identifies the state behind a "nothing changed" reply, is also derived from the server's
+//!   microseconds. A plain counter would restart after `FLUSHALL`, and a member that remembered generation 2 could be
+//!   told that nothing had changed while another member owned its partitions.
+//! - Ticks have sequence numbers. A tick from an abandoned connection may be executed after a later one and must not
+//!   undo it.
+//! - After a restart, a rollback, a flush or the loss of a key, the server may have forgotten grants. It then starts a
+//!   *grace period* that lasts until all earlier leases must have expired. During it, the server grants no free
+//!   partitions, adopts those that members report holding, and asks no member to release any. Consumption continues,
+//!   and no member receives a partition that another still uses.
+//! - If the member set is lost but the owners are not, the script restores the owners as members. Otherwise the first
+//!   member to tick could take back partitions that it had lost.
+//! - A member that has said goodbye stays in the member set until its TTL ends, so that a late tick still finds its
+//!   sequence number. Its state is then removed, so starts and stops leave nothing behind.
+//!
+//! # Balancing
+//!
+//! - With P partitions and M members, each member's share is ⌊P/M⌋, plus one for the first P mod M members. Members are
+//!   ranked by a hash of their name and the store id. A join or leave therefore moves no partition between two members
+//!   that stay, and the remainders go to different members on different brokers.
+//! - A member's first tick only registers it, and the second follows after 200 ms. Members that start together get
+//!   their shares directly instead of handing most partitions over again.
+//! - A member below its share ticks every 700 ms, and a release is reported immediately. After a join, all members have
+//!   their shares within the other members' next tick, plus the drain time, plus 0.7 s.
+//!
+//! # Guarantees
+//!
+//! If the clock rates are within 2 % and the server keeps its data, no two members hold a valid lease on the same
+//! partition at the same moment. This holds through lost and late replies, ticks executed out of order, suspensions,
+//! crashes, restarts from an older snapshot, and the server's clock being set back. With a larger drift, two leases can
+//! overlap; a test demonstrates this.
+//!
+//! Otherwise leases overlap only if the server cannot know of the earlier one:
+//!
+//! - its clock jumped forward past the former owner's deadline; or
+//! - it was flushed or lost a key, and the first tick afterwards came from a member that had never seen a token.
+//!
+//! The later owner then has the larger token. The former owner learns of the loss with its next tick or, if the server
+//! has lost that grant too, with its first tick after the later owner's.
+//!
+//! The simulator's lease tests run one to eight members against the real script on the model broker, and judge them by
+//! true time. `calm` schedules measure how soon shares are even and how many partitions move. `storm` schedules look
+//! for overlapping leases and check recovery. Mutants in this module and in the script show that each oracle can fail.
 
 mod fence;
 mod holdings;
@@ -46,50 +109,51 @@ use crate::mutant::Mutant;
 use crate::reply::{Reply, UnexpectedShape};
 use crate::time::Mono;
 
-/// Between a member's registration and its first grant: members that start together are all counted before anybody is
-/// given anything, instead of handing most of it over again.
+/// The delay between a member's registration and its first grant. Members that start together all register within it,
+/// so they need not hand partitions over again.
 const AFTER_JOIN: Duration = Duration::from_millis(200);
 
-/// As long as a member has less than its share, others may release something at any moment.
+/// The tick interval while a member is below its share, because others may release a partition at any moment.
 const BELOW_SHARE: Duration = Duration::from_millis(700);
 
-/// When there is more to be had than one tick may take.
+/// The delay of the next tick when more partitions are free than one tick may grant.
 const AFTER_MORE: Duration = Duration::from_millis(50);
 
-/// After a refusal or an answer that makes no sense.
+/// The delay of the next tick after an error or an invalid reply.
 const AFTER_REFUSAL: Duration = Duration::from_millis(700);
 
-/// What a belief is shorter than 98 % of the time to live.
+/// The safety margin subtracted from 98 % of the TTL.
 const MARGIN: Duration = Duration::from_millis(500);
 
-/// The most partitions that one tick may grant: so much work in one script is enough.
+/// The maximum number of partitions that one tick may grant. It bounds the script's run time.
 const ROOM: u32 = 100;
 
-/// What a lease is about; all of it stays as it is.
+/// The fixed parameters of a lease.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// The broker's data set, the topic and the group.
+    /// The store, topic and group.
     pub scope: Arc<Scope>,
-    /// The member: a name that no other subscription of any process has, ever.
+    /// The member's name. No other subscription of any process may ever use it.
     pub member: Arc<str>,
-    /// The number of partitions, where the broker knows none.
+    /// The partition count to use if the broker has none.
     pub partitions: u32,
-    /// How long the server keeps what a member has that it does not hear of. The same for all members of a group.
+    /// How long the server keeps a member's partitions without a tick. Use the same value for all members of a group.
     pub ttl: Duration,
-    /// How long a partition that is to be given up may keep its messages in hand.
+    /// How long a partition that must be released may keep messages in flight.
     pub drain: Duration,
-    /// A member none of whose reads ends for so long leaves the line: it would keep partitions that nobody reads.
+    /// How long a member may go without a completed read before it releases its share. Otherwise it would keep
+    /// partitions that it does not read.
     pub deaf: Duration,
-    /// The longest that an answer is waited for, and a period at most; none if the connection sees to that.
+    /// The reply timeout of a tick, capped at the tick period. `None` leaves timeouts to the connection.
     pub patience: Option<Duration>,
-    /// A planted fault.
+    /// The mutant to enable.
     #[cfg(feature = "mutants")]
     #[doc(hidden)]
     pub mutant: Option<Mutant>,
 }
 
 impl Terms {
-    /// With 15 s to live and 30 s to drain, an hour for reads that do not end, and connections that see to answers themselves.
+    /// Creates terms with a `ttl` of 15 s, a `drain` of 30 s, a `deaf` of one hour and no `patience`.
     #[must_use]
     pub fn new(scope: Arc<Scope>, member: Arc<str>, partitions: u32) -> Self {
         Self {
@@ -106,103 +170,105 @@ impl Terms {
     }
 }
 
-/// A connection to the server: what the server needs to know to tell what it may have forgotten.
+/// Facts about the connected server, from which the script determines which grants it may have lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
-    /// The server process; empty if it does not say, and then no restart is noticed by it.
+    /// The server's run id. It is empty if the server does not report one, and restarts then go unnoticed by this
+    /// member.
     pub run: Arc<str>,
-    /// When that process started, by its own clock, in milliseconds since 1970.
+    /// The server's start time by its own clock, in milliseconds since the Unix epoch.
     pub started_ms: i64,
-    /// How much of its log can be missing after a crash, in milliseconds; none without a log that is written all the time.
+    /// How many milliseconds of writes a crash can lose. `None` if the server has no append-only file.
     pub log_lost_ms: Option<u32>,
 }
 
-/// What a lease wants.
+/// An action that the caller must perform for a lease.
 #[derive(Debug)]
 pub enum Want {
-    /// This script run on the server, as soon as may be; its answer goes to [`Lease::on_reply`].
+    /// Run this script as soon as possible and pass its reply to [`Lease::on_reply`].
     Tick(Eval),
-    /// The connection given up: its answer is overdue. Nothing more comes until there is another.
+    /// Close the connection, because the reply is overdue. Ticks resume after [`Lease::on_contact`].
     HangUp,
 }
 
-/// What has become of a partition.
+/// A change in the ownership of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It is this member's: first take over what is pending there, then read.
+    /// The member now owns the partition. Claim its pending entries first, then read.
     Acquired(u32, Token),
-    /// It is not this member's any more: what is in hand there is fenced, and nothing is read.
+    /// The member no longer owns the partition. Stop reading it and fence its messages in flight.
     Lost(u32, Token),
-    /// Somebody else is to have it: read nothing more there, and say [`Lease::released`] when nothing is in hand and no
-    /// read that names it is out.
+    /// The partition must go to another member. Stop reading it, and call [`Lease::released`] once it has no messages
+    /// in flight and no pending read.
     Drain(u32),
-    /// It may be kept after all.
+    /// The member keeps a draining partition after all.
     Resume(u32),
 }
 
-/// What a member is to the others.
+/// A member's role in the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
-    /// It registers and takes nothing yet.
+    /// Registering, without taking partitions yet.
     Join,
-    /// It takes its share.
+    /// Taking its share.
     Run,
-    /// It gives up what it has, because none of its reads ends.
+    /// Releasing its partitions, because its reads do not complete.
     Deaf,
-    /// The same, because it was told to.
+    /// Releasing its partitions, because the caller asked it to leave.
     Leave,
-    /// Its last word: it has nothing.
+    /// Sending its final tick. It holds no partitions.
     Gone,
 }
 
-/// A tick without an answer yet.
+/// A tick that awaits its reply.
 #[derive(Debug)]
 struct Flight {
     at: Mono,
-    /// The end of the belief that its answer gives.
+    /// The lease deadline that applies if the tick is answered.
     until: Mono,
     mode: Mode,
-    /// What [`Lease::epoch`] was.
+    /// The value of [`Lease::epoch`] when the tick was sent.
     epoch: u64,
 }
 
-/// A member's side of its leases on one data set.
+/// One member's leases on one store.
 ///
-/// Keep it for as long as the member's name is in use on that data set, over all connections and restarts of the server.
+/// Keep it for as long as the member's name is in use on that store, across reconnects and server restarts.
 #[derive(Debug)]
 pub struct Lease {
     terms: Terms,
     keys: [Key; 5],
-    /// The member's place in line: drawn from names, so that it is another one on each broker.
+    /// The member's rank score. It is a hash that includes the store id, so the order differs between brokers.
     place: u64,
     contact: Option<Contact>,
     mode: Mode,
     holdings: Holdings,
-    /// When belief ends in everything that is held.
+    /// The time at which the leases on all held partitions expire.
     until: Mono,
-    /// The server's generation that this side agrees with; 0 if it may not.
+    /// The server generation that the local state matches, or 0 if they may differ.
     known: u64,
-    /// Counts what makes both sides differ: an answer to a tick from before it proves no agreement.
+    /// Counts local changes that the server has not seen. A reply to a tick from an earlier epoch does not prove that
+    /// both sides agree.
     epoch: u64,
     sequence: u64,
-    /// The newest token that any answer has shown.
+    /// The newest token seen in any reply.
     newest: Token,
     partitions: u32,
-    /// What the last answer gave as this member's share.
+    /// This member's share, from the last reply.
     share: u32,
-    /// How many are in line, by the last answer.
+    /// The number of members that take a share, from the last reply.
     members: u32,
     flight: Option<Flight>,
     /// When the next tick is due.
     due: Mono,
-    /// When a read last ended, or there was nothing to read.
+    /// The last time at which a read completed or the member had no partition to read.
     heard: Mono,
     over: bool,
     changes: Vec<Change>,
 }
 
 impl Lease {
-    /// A member that holds nothing and has not been heard of.
+    /// Creates the state of a member that is not registered and holds no partitions.
     #[must_use]
     pub fn new(terms: Terms) -> Self {
         let (topic, group) = (&terms.scope.topic, &terms.scope.group);
@@ -216,7 +282,7 @@ impl Lease {
         let names = format!("{}:{topic}:{group}:{}", terms.scope.store, terms.member);
         Self {
             keys,
-            // Exact in a sorted set, whose scores are doubles.
+            // 52 bits are exact as a sorted-set score, which is a double.
             place: mix(crate::name::fnv1a(names.as_bytes())) >> 12,
             contact: None,
             mode: Mode::Join,
@@ -238,59 +304,59 @@ impl Lease {
         }
     }
 
-    // ---- what is asked ----
+    // ---- queries ----
 
-    /// The token under which a partition is this member's now; none if it is not, as far as anybody can know.
+    /// The partition's token if this member holds a valid lease on it at `now`.
     #[must_use]
     pub fn believed(&self, now: Mono, partition: u32) -> Option<Token> {
         let ended = now >= self.until && !self.mutant(Mutant::BeliefByTimer);
         if ended { None } else { self.holdings.token(partition) }
     }
 
-    /// The same as what a handler is given.
+    /// Like [`believed`](Self::believed), but returns the [`Fence`] for a handler.
     #[must_use]
     pub fn fence(&self, now: Mono, partition: u32) -> Option<Fence> {
         let token = self.believed(now, partition)?;
         Some(Fence { scope: self.terms.scope.clone(), partition, token })
     }
 
-    /// Until when what is held is believed, unless an answer prolongs it; none if nothing is held. A read that blocks
-    /// should not block for longer.
+    /// The time at which the held leases expire unless a reply renews them. `None` if there are none. A blocking read
+    /// should end before this time.
     #[must_use]
     pub fn belief_ends(&self) -> Option<Mono> {
         (!self.holdings.is_empty()).then_some(self.until)
     }
 
-    /// What may be read, in order: all that is held and is to be kept.
+    /// The partitions that may be read, in order: those with a valid lease that are not draining.
     pub fn readable(&self, now: Mono) -> impl Iterator<Item = (u32, Token)> {
         self.holdings.kept().filter(move |_| now < self.until)
     }
 
-    /// What is held and has to go, the last acquired first.
+    /// The draining partitions, most recently acquired first.
     #[must_use]
     pub fn surplus(&self) -> Vec<u32> {
         self.holdings.surplus()
     }
 
-    /// How many partitions are held, those included that have to go.
+    /// The number of held partitions, including draining ones.
     #[must_use]
     pub fn held(&self) -> usize {
         self.holdings.len()
     }
 
-    /// As the last answer had them: partitions, this member's share of them, members in line.
+    /// The partition count, this member's share and the number of members, from the last reply.
     #[must_use]
     pub fn sharing(&self) -> (u32, u32, u32) {
         (self.partitions, self.share, self.members)
     }
 
-    /// Whether the server has heard this member's last word.
+    /// Whether the server has confirmed this member's final tick.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.over
     }
 
-    /// When to ask [`poll`](Self::poll) again, if nothing happens before.
+    /// The time at which to call [`poll`](Self::poll) if no other input arrives.
     #[must_use]
     pub fn next_at(&self) -> Option<Mono> {
         let tick = match &self.flight {
@@ -300,18 +366,19 @@ impl Lease {
         [tick, self.belief_ends(), self.holdings.next_overdue(), self.deaf_at()].into_iter().flatten().min()
     }
 
-    /// Whether anything has: whoever only hears of a lost connection may lose partitions by it.
+    /// Whether [`take_changes`](Self::take_changes) would return anything. Any input, even a lost connection, can cause
+    /// a change.
     #[must_use]
     pub fn has_changes(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// What has become of partitions since the last time, in order.
+    /// Takes the ownership changes since the last call, in order.
     pub fn take_changes(&mut self) -> Vec<Change> {
         core::mem::take(&mut self.changes)
     }
 
-    /// What it wants now. Ask until it is nothing.
+    /// Returns the next action. Call it until it returns `None`.
     pub fn poll(&mut self, now: Mono) -> Option<Want> {
         self.pass(now);
         if let Some(flight) = &self.flight {
@@ -327,16 +394,17 @@ impl Lease {
         self.contact.is_some().then(|| Want::Tick(self.tick(now)))
     }
 
-    // ---- what happens ----
+    // ---- inputs ----
 
-    /// The server can be reached. What is held stays: it is presented, and a server that has forgotten it adopts it.
+    /// Reports a new connection to the server. Held partitions are kept: the next tick lists them, and a server that
+    /// has lost them adopts them.
     pub fn on_contact(&mut self, now: Mono, contact: Contact) {
         self.on_contact_lost(now);
         self.contact = Some(contact);
         self.due = now;
     }
 
-    /// The server cannot be reached. What is held is believed for as long as it was.
+    /// Reports that the connection was lost. Held leases stay valid until their existing deadline.
     pub fn on_contact_lost(&mut self, now: Mono) {
         self.pass(now);
         self.contact = None;
@@ -350,7 +418,7 @@ impl Lease {
         }
     }
 
-    /// No answer to the last tick will come; the server can be reached, as far as anybody knows.
+    /// Reports that the last tick will get no reply, although the server may still be reachable.
     pub fn on_orphan(&mut self, now: Mono) {
         self.pass(now);
         if self.flight.take().is_some() {
@@ -359,11 +427,11 @@ impl Lease {
         }
     }
 
-    /// The answer to the last tick. A refusal is as good as none.
+    /// Handles the reply to the last tick. An error reply is treated like a lost one.
     ///
     /// # Errors
     ///
-    /// When it is not such an answer. Nothing of it is used.
+    /// The reply is not a valid tick reply. None of it is applied.
     pub fn on_reply(&mut self, now: Mono, reply: &Reply) -> Result<(), UnexpectedShape> {
         self.pass(now);
         let Some(flight) = self.flight.take() else { return Ok(()) };
@@ -380,18 +448,19 @@ impl Lease {
         Ok(())
     }
 
-    /// Something waits for its time, maybe: belief, or a partition that has to go.
+    /// Applies the deadlines that have passed: lease expiry and drain timeouts.
     pub fn on_time(&mut self, now: Mono) {
         self.pass(now);
     }
 
-    /// The server refused something because a partition is not this member's: who has what is asked at once.
+    /// Reports that the server rejected a command because this member does not own the partition. The member ticks
+    /// immediately to learn the current state.
     pub fn on_fenced(&mut self, now: Mono) {
         self.pass(now);
         self.tell(now);
     }
 
-    /// A read has ended by its answer, or the connection for reads is a new one.
+    /// Reports that a read has completed or that the read connection was replaced.
     pub fn on_read(&mut self, now: Mono) {
         self.heard = now;
         if self.mode == Mode::Deaf {
@@ -399,8 +468,8 @@ impl Lease {
         }
     }
 
-    /// Nothing of a partition is in hand, and no read that names it is out: it is not believed any more, and whoever is to
-    /// have it is told at once. Only what [has to go](Self::surplus) can be released.
+    /// Releases a [draining](Self::surplus) partition that has no messages in flight and no pending read. Its lease
+    /// ends now, and the member ticks immediately so that the next owner can take it. Other partitions are ignored.
     pub fn released(&mut self, now: Mono, partition: u32) {
         self.pass(now);
         if !self.holdings.is_surplus(partition) {
@@ -414,7 +483,8 @@ impl Lease {
         self.tell(now);
     }
 
-    /// It wants nothing more and gives up what it has: each partition when it is released, or its time is over.
+    /// Stops taking partitions and drains those held. Each is given up when the caller releases it or its drain time
+    /// ends.
     pub fn leave(&mut self, now: Mono) {
         self.pass(now);
         if !matches!(self.mode, Mode::Leave | Mode::Gone) {
@@ -422,7 +492,7 @@ impl Lease {
         }
     }
 
-    /// It wants its share again.
+    /// Cancels [`leave`](Self::leave), so the member takes its share again.
     pub fn rejoin(&mut self, now: Mono) {
         self.pass(now);
         if self.mode == Mode::Leave {
@@ -431,7 +501,8 @@ impl Lease {
         }
     }
 
-    /// Its last word: whatever it still has is lost. Once the server has heard it, it [is over](Self::is_over).
+    /// Drops all remaining partitions and sends the final tick. [`is_over`](Self::is_over) becomes true when the server
+    /// confirms it.
     pub fn end(&mut self, now: Mono) {
         self.pass(now);
         if self.mode != Mode::Gone {
@@ -440,9 +511,9 @@ impl Lease {
         }
     }
 
-    // ---- inside ----
+    // ---- internals ----
 
-    /// What time does by itself.
+    /// Applies the deadlines that have passed by `now`.
     fn pass(&mut self, now: Mono) {
         if !self.holdings.is_empty() && now >= self.until {
             self.lose_all();
@@ -459,7 +530,7 @@ impl Lease {
         }
     }
 
-    /// When silence of its reads counts as deafness.
+    /// The time at which the member releases its share unless a read completes.
     fn deaf_at(&self) -> Option<Mono> {
         let listens = self.mode == Mode::Run && self.holdings.kept().next().is_some();
         (listens && !self.mutant(Mutant::DeafStays)).then(|| self.heard + self.terms.deaf)
@@ -479,13 +550,13 @@ impl Lease {
         self.tell(now);
     }
 
-    /// Both sides may differ: the next answer must be a full one.
+    /// Notes that local and server state may differ, so the next reply must be a full one.
     fn differ(&mut self) {
         self.known = 0;
         self.epoch += 1;
     }
 
-    /// … and the server is to hear of it at once.
+    /// Like `differ`, and makes the next tick due immediately.
     fn tell(&mut self, now: Mono) {
         self.differ();
         self.due = now;
@@ -497,7 +568,8 @@ impl Lease {
     }
 
     fn tick(&mut self, now: Mono) -> Eval {
-        // By the clock, so that a member that was forgotten here and comes back is not taken for its own past.
+        // The sequence follows the clock, so a recreated `Lease` continues above the numbers of its predecessor and its
+        // ticks are not rejected as stale.
         let sequence = if self.mutant(Mutant::SequenceRestarts) { 0 } else { now.0.min(tick::EXACT) };
         self.sequence = sequence.max(self.sequence + 1);
         let belief = self.terms.ttl.saturating_mul(98) / 100;
@@ -525,7 +597,7 @@ impl Lease {
         .eval()
     }
 
-    /// Nothing has changed: what is held goes on.
+    /// Handles a "nothing changed" reply, which renews the held leases.
     fn on_same(&mut self, now: Mono, flight: &Flight, generation: u64) {
         self.prolong(now, flight);
         if self.epoch != flight.epoch {
@@ -537,7 +609,7 @@ impl Lease {
         }
     }
 
-    /// The whole truth.
+    /// Handles a reply with the member's complete state.
     fn on_full(&mut self, now: Mono, flight: &Flight, full: &Full) {
         self.newest = full.mine.iter().fold(self.newest.max(full.fence), |newest, (_, token)| newest.max(*token));
         self.members = full.members;
@@ -553,7 +625,7 @@ impl Lease {
             if self.holdings.token(partition) == Some(token) {
                 continue;
             }
-            // A grant is believed from the emission on, like everything else.
+            // A new grant also counts from when the tick was sent.
             let may = self.mode == Mode::Run && now < flight.until;
             let first = self.holdings.is_empty();
             if may && self.holdings.acquire(partition, token) {
@@ -566,7 +638,7 @@ impl Lease {
             }
         }
         let in_line = |mode| matches!(mode, Mode::Join | Mode::Run);
-        // What a member that was not in line was told says nothing about its share now.
+        // A reply to a tick sent while leaving says nothing about the member's current share.
         if in_line(self.mode) && in_line(flight.mode) {
             self.share = full.share;
             if !self.mutant(Mutant::SurplusKept) {
@@ -574,18 +646,19 @@ impl Lease {
             }
         }
         if read_nothing {
-            // Silence counts from here.
+            // The member had nothing to read until now, so the read timeout starts here.
             self.heard = now;
         }
         if self.mode == Mode::Join {
-            // Heard: the next one takes its share.
+            // The member is registered. Its next tick takes its share.
             self.mode = Mode::Run;
             self.differ();
             self.due = now + AFTER_JOIN;
         } else if self.epoch != flight.epoch {
             self.due = now;
         } else if refused {
-            // It is listed although it was given up here: it will be granted anew, or taken back.
+            // The server lists a partition that this member has given up. The next tick makes it grant the partition
+            // with a new token or take it back.
             self.differ();
             self.due = now + AFTER_MORE;
         } else {
@@ -604,7 +677,7 @@ impl Lease {
         if self.mutant(Mutant::BeliefTooLong) { now + self.terms.ttl } else { flight.until }
     }
 
-    /// Gives up what is more than that, or takes it back.
+    /// Drains or resumes partitions until the member keeps at most `share`.
     fn settle(&mut self, now: Mono, share: usize) {
         let end = now + self.terms.drain;
         self.holdings.settle(share, end, &mut self.changes);
@@ -616,7 +689,7 @@ impl Lease {
         }
     }
 
-    /// When the next one is due if all is well.
+    /// The time of the next regular tick.
     fn next_tick(&self, now: Mono, flight: &Flight) -> Mono {
         if self.mode == Mode::Run && self.holdings.len() < self.share as usize {
             now + BELOW_SHARE.min(self.period())
@@ -625,7 +698,7 @@ impl Lease {
         }
     }
 
-    /// Five ticks are one time to live.
+    /// The tick period: a fifth of the TTL.
     fn period(&self) -> Duration {
         self.terms.ttl / 5
     }
@@ -634,7 +707,7 @@ impl Lease {
         Some(self.terms.patience?.min(self.period()))
     }
 
-    /// A period ± 10 %, so that members that started together do not tick together.
+    /// Adds a period with ± 10 % jitter, so that members that started together do not tick together.
     fn after(&self, at: Mono, period: Duration) -> Mono {
         let parts = mix(self.place ^ self.sequence.rotate_left(32)) % 201;
         at + (period / 1000).saturating_mul(900 + u32::try_from(parts).unwrap_or(0))
@@ -652,8 +725,8 @@ impl Lease {
     }
 }
 
-/// Spreads a number over 64 bits (the finalizer of SplitMix64): what FNV-1a makes of names that differ in their ends has
-/// its differences in a few bits.
+/// The SplitMix64 finalizer. FNV-1a hashes of names that differ only at the end differ in few bits, and this spreads
+/// the difference over all 64.
 const fn mix(n: u64) -> u64 {
     let n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

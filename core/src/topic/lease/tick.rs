@@ -1,4 +1,4 @@
-//! The tick on the wire: the script's keys and arguments, and its reply. `scripts/tick.lua` is the other side.
+//! Encodes the call of `scripts/tick.lua` and parses its reply.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -13,10 +13,10 @@ use crate::reply::{Items, Reply, UnexpectedShape, View};
 use crate::script::Script;
 use crate::topic::MAX_PARTITIONS;
 
-/// Lua's numbers are doubles: whole numbers are exact up to here.
+/// The largest integer up to which Lua's doubles are exact.
 pub(super) const EXACT: u64 = 1 << 53;
 
-/// One tick.
+/// The arguments of one tick.
 pub(super) struct Request<'a> {
     pub(super) keys: &'a [Key; 5],
     pub(super) member: &'a Arc<str>,
@@ -33,9 +33,13 @@ pub(super) struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// KEYS 1 state, 2 owners, 3 members, 4 rank, 5 the topic's meta. ARGV 1 member, 2 place in line, 3 time to live in ms,
-    /// 4 mode, 5 known generation, 6 run id, 7 newest token, 8 partitions, 9 most to grant, 10 the process's start in ms,
-    /// 11 what its log can have lost in ms or -1, 12 sequence number, 13 n, then n times a partition and its token.
+    /// Builds the script call.
+    ///
+    /// KEYS: 1 state, 2 owners, 3 members, 4 rank, 5 topic metadata.
+    ///
+    /// ARGV: 1 member, 2 rank score, 3 TTL in ms, 4 mode, 5 known generation, 6 run id, 7 newest token, 8 partition
+    /// count, 9 maximum grants, 10 server start time in ms, 11 ms of writes that a crash can lose or -1, 12 sequence
+    /// number, 13 n, then n pairs of partition and token.
     pub(super) fn eval(self) -> Eval {
         let unknown = Contact { run: "".into(), started_ms: 0, log_lost_ms: None };
         let contact = self.contact.unwrap_or(&unknown);
@@ -63,37 +67,37 @@ fn number(n: u64) -> Arg {
     Arg::Int(i64::try_from(n).unwrap_or(i64::MAX))
 }
 
-/// What a server answers.
+/// The reply to a tick.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// The tick came after a later one; nothing happened.
+    /// The server had already executed a later tick and ignored this one.
     Stale,
-    /// Nothing has changed since that generation.
+    /// The state has not changed.
     Same {
-        /// It.
+        /// The server's current generation.
         generation: u64,
     },
-    /// All there is to know.
+    /// The member's complete state.
     Full(Full),
 }
 
-/// The long form.
+/// The contents of a full reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Full {
-    /// 0 if the next answer must be a full one, too.
+    /// The server's generation, or 0 if the next reply must also be a full one.
     pub(super) generation: u64,
-    /// The newest token the server knows of.
+    /// The newest token that the server knows.
     pub(super) fence: Token,
     pub(super) partitions: u32,
     pub(super) share: u32,
     pub(super) members: u32,
-    /// There is more to be had than one tick may take.
+    /// Whether more partitions are free than one tick may grant.
     pub(super) more: bool,
     pub(super) mine: BTreeMap<u32, Token>,
 }
 
-/// `{stale}`, `{same, now, generation}` or `{full, now, generation, fence, partitions, share, members, grace, more,
-/// {partition, token…}}`.
+/// Parses `{stale}`, `{same, now, generation}` or `{full, now, generation, fence, partitions, share, members, grace,
+/// more, {partition, token…}}`.
 pub(super) fn read(reply: &Reply) -> Result<Answer, UnexpectedShape> {
     let shape = |expected| UnexpectedShape { expected };
     let mut items = reply.view().items().ok_or(shape("an array"))?;
@@ -104,7 +108,7 @@ pub(super) fn read(reply: &Reply) -> Result<Answer, UnexpectedShape> {
         "full" => read_full(&mut items).map(Answer::Full),
         _ => None,
     };
-    // More than is known may come one day, at the end.
+    // Trailing elements are ignored, so that a later version can append fields.
     answer.ok_or(shape("stale, same or full, followed by its fields"))
 }
 

@@ -1,13 +1,13 @@
-//! The announcement datagram: how a broker says that it is there, or leaving.
+//! The UDP datagram with which a broker announces that it is up or going down.
 //!
 //! ```text
 //! NAME ⇥ GUID ⇥ up   ⇥ HOST:PORT [⇥ SECONDS [⇥ plain|tls]]
 //! NAME ⇥ GUID ⇥ down ⇥ HOST:PORT
 //! ```
 //!
-//! One UDP datagram is one record, its fields are separated by a TAB and nothing ends it. Fields were only ever
-//! appended, so what follows the ones used here is ignored. Anyone can send such a datagram: [`parse`] takes any bytes,
-//! borrows from them, never allocates, and names the reason when it refuses.
+//! A datagram holds one record of TAB-separated fields, without a terminator. The format grows by appending fields, so
+//! unknown trailing fields are ignored. Datagrams are untrusted: [`parse`] accepts any bytes, never allocates, and
+//! returns a reason if they are invalid.
 
 use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
@@ -27,20 +27,20 @@ pub(crate) use self::json::Escaped;
 #[cfg(test)]
 pub(crate) mod tests;
 
-/// The longest datagram [`parse`] looks at, in bytes.
+/// The maximum size of a datagram that [`parse`] accepts, in bytes.
 pub const ACCEPTED_BYTES_MAX: usize = 1024;
 
-/// The longest datagram [`Announcement::encode`] emits, in bytes. Listeners and announcers in the field use buffers of
-/// 256 bytes that end with a NUL, and cut silently.
+/// The maximum size of a datagram that [`Announcement::encode`] produces, in bytes. Other implementations use
+/// NUL-terminated buffers of 256 bytes and truncate silently.
 pub const EMITTED_BYTES_MAX: usize = 255;
 
-/// Reads one datagram.
+/// Parses one datagram.
 ///
-/// CR, LF and NUL at its end are ignored. Status, transport and GUID are read in any letter case.
+/// Trailing CR, LF and NUL bytes are ignored. The status, transport and GUID are case-insensitive.
 ///
 /// # Errors
 ///
-/// The first [`Reject`], in the order of [`Reject::ALL`], that applies.
+/// Returns the first [`Reject`] that applies, in the order of [`Reject::ALL`].
 pub fn parse(datagram: &[u8]) -> Result<Announcement<'_>, Reject> {
     if datagram.len() > ACCEPTED_BYTES_MAX {
         return Err(Reject::TooLong);
@@ -65,25 +65,25 @@ pub fn parse(datagram: &[u8]) -> Result<Announcement<'_>, Reject> {
     Ok(Announcement { name: fields.name, guid, address, status })
 }
 
-/// What one broker says about itself, borrowed from the datagram that said it.
+/// A parsed announcement. It borrows from its datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement<'a> {
-    /// The fleet it wants to belong to: any text without a TAB, never empty.
+    /// The fleet name: any non-empty text without a TAB.
     pub name: &'a str,
-    /// Which start of which server speaks.
+    /// The id of this run of the server.
     pub guid: Guid,
-    /// Where it can be reached.
+    /// The broker's address.
     pub address: Address<'a>,
-    /// Whether it is there.
+    /// Whether the broker is up or going down.
     pub status: Status,
 }
 
 impl Announcement<'_> {
-    /// Appends the wire form, at most [`EMITTED_BYTES_MAX`] bytes. [`parse`] reads it back to an equal value.
+    /// Appends the datagram, at most [`EMITTED_BYTES_MAX`] bytes, to `out`. [`parse`] reads it back as an equal value.
     ///
     /// # Errors
     ///
-    /// An [`EncodeError`] when no datagram can say this; `out` is then as it was.
+    /// The announcement cannot be encoded. `out` is then unchanged.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         if self.name.is_empty() {
             return Err(EncodeError::EmptyName);
@@ -98,7 +98,7 @@ impl Announcement<'_> {
         }
 
         let start = out.len();
-        // Appending to a vector does not fail, so neither does formatting into it.
+        // Writing to a `Vec` cannot fail.
         let _ = self.write_wire(&mut Appender(out));
         let bytes = out.len() - start;
         if bytes > EMITTED_BYTES_MAX {
@@ -119,56 +119,57 @@ impl Announcement<'_> {
                     Transport::Unspecified => Ok(()),
                 }
             }
-            // No interval and no marker here: listeners in the field drop a `down` whose fifth field is no number.
+            // Omit the interval and transport: other implementations drop a `down` whose fifth field is not a number.
             Status::Down => write!(out, "{name}\t{guid}\tdown\t{address}"),
         }
     }
 }
 
-/// Whether a broker is there, and what it says about that.
+/// The status that a broker announces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It is there.
+    /// The broker is available.
     Up {
-        /// How often it promises to repeat this.
+        /// The time until its next announcement.
         interval: Interval,
-        /// What it says its port speaks.
+        /// The transport of the announced port.
         transport: Transport,
     },
-    /// It is leaving.
+    /// The broker is leaving the fleet.
     Down,
 }
 
-/// What an announcement says the port speaks. It is a hint from a stranger, never a reason to drop TLS.
+/// The transport marker of an announcement. It is an unauthenticated hint and never turns TLS off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Transport {
-    /// `plain`.
+    /// The marker `plain`: the port does not use TLS.
     Plain,
-    /// `tls`.
+    /// The marker `tls`: the port uses TLS.
     Tls,
-    /// No marker, or one that is not known here.
+    /// The marker is missing or unknown.
     Unspecified,
 }
 
-/// The time between two announcements of one broker, in milliseconds. Zero when the datagram names none.
+/// The time between a broker's announcements, in milliseconds. It is zero if the datagram has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Interval(u64);
 
 impl Interval {
-    /// An interval of so many milliseconds.
+    /// Creates an interval from milliseconds.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
 
-    /// In milliseconds. Any value up to `u64::MAX`, since a stranger chose it: clamp it before adding to it.
+    /// The interval in milliseconds. An untrusted sender can choose any value up to `u64::MAX`, so clamp it before
+    /// doing arithmetic.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 }
 
-/// Seconds with as many decimals as needed, as on the wire: `1`, `1.5`, `0.001`.
+/// Formats the interval in seconds, as in the datagram: `1`, `1.5`, `0.001`.
 impl fmt::Display for Interval {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seconds, millis) = (self.0 / 1000, self.0 % 1000);
@@ -181,25 +182,25 @@ impl fmt::Display for Interval {
     }
 }
 
-/// Which start of which server speaks: the announcers in the field draw a new one each time a server starts.
+/// Identifies one run of a server. Announcers generate a new GUID each time the server starts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Guid([u8; 16]);
 
 impl Guid {
-    /// A GUID of these bytes, in the order they are written.
+    /// Creates a GUID from its bytes, in textual order.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// Its bytes, in the order they are written.
+    /// Returns the bytes, in textual order.
     #[must_use]
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0
     }
 
-    /// Reads the hyphenated form of 36 characters, in any letter case. `None` for anything else, the other ways to
-    /// write a UUID included.
+    /// Parses the hyphenated 36-character form, in any letter case. Returns `None` for any other text, including other
+    /// UUID formats.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         const HYPHENATED_BYTES: usize = 36;
@@ -223,18 +224,18 @@ impl fmt::Debug for Guid {
     }
 }
 
-/// Where a broker can be reached.
+/// The address in an announcement.
 ///
-/// Host names compare as written, so two spellings of one name are two addresses.
+/// Host names are compared exactly, so two spellings of one name are different addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address<'a> {
-    /// Which host.
+    /// The host.
     pub host: Host<'a>,
-    /// Which TCP port.
+    /// The TCP port.
     pub port: NonZeroU16,
 }
 
-/// As on the wire: `10.0.4.12:6379`, `[2001:db8::7]:6379`, `redis-1.local:6379`.
+/// Formats the address as in the datagram: `10.0.4.12:6379`, `[2001:db8::7]:6379`, `redis-1.local:6379`.
 impl fmt::Display for Address<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let port = self.port;
@@ -251,37 +252,37 @@ impl fmt::Display for Address<'_> {
 pub enum Host<'a> {
     /// A dotted IPv4 literal.
     V4(Ipv4Addr),
-    /// An IPv6 literal; in brackets on the wire.
+    /// An IPv6 literal. The datagram has it in brackets.
     V6(Ipv6Addr),
-    /// A name of RFC 1123 labels, as written, that nobody has resolved yet.
+    /// An unresolved host name of RFC 1123 labels.
     Name(&'a str),
 }
 
-/// Why a datagram was refused. In the order in which the reasons are tested.
+/// The reason why a datagram is invalid. The variants are listed in the order in which they are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reject {
-    /// Longer than [`ACCEPTED_BYTES_MAX`].
+    /// The datagram is longer than [`ACCEPTED_BYTES_MAX`].
     TooLong,
-    /// Not UTF-8.
+    /// The datagram is not UTF-8.
     NotUtf8,
-    /// Fewer than four fields.
+    /// The datagram has fewer than four fields.
     MissingField,
-    /// The name is empty.
+    /// The fleet name is empty.
     EmptyName,
-    /// The GUID is no hyphenated UUID.
+    /// The GUID is not a hyphenated UUID.
     BadGuid,
     /// The status is neither `up` nor `down`.
     BadStatus,
-    /// The host is neither an IPv4 literal, a bracketed IPv6 literal nor a host name, or no port follows it.
+    /// The port is missing, or the host is not an IPv4 literal, a bracketed IPv6 literal or a host name.
     BadAddress,
-    /// The port is not written in digits only, or not in 1–65535.
+    /// The port is not a decimal number from 1 to 65535.
     BadPort,
-    /// The interval of an `up` is not written as digits with an optional fraction.
+    /// The interval of an `up` is not a decimal number with an optional fraction.
     BadInterval,
 }
 
 impl Reject {
-    /// Every reason, in the order in which they are tested; `ALL[reject.index()] == reject`.
+    /// All reasons, in the order in which they are checked. `ALL[reject.index()] == reject`.
     pub const ALL: [Self; 9] = [
         Self::TooLong,
         Self::NotUtf8,
@@ -294,7 +295,7 @@ impl Reject {
         Self::BadInterval,
     ];
 
-    /// Its place in [`Reject::ALL`], for an array of counters.
+    /// The position in [`Reject::ALL`], for indexing an array of counters.
     #[must_use]
     pub const fn index(self) -> usize {
         self as usize
@@ -317,7 +318,7 @@ impl Reject {
     }
 }
 
-/// The name of the variant.
+/// Writes the name of the variant.
 impl fmt::Display for Reject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
@@ -326,18 +327,18 @@ impl fmt::Display for Reject {
 
 impl core::error::Error for Reject {}
 
-/// Why an announcement cannot be sent.
+/// The reason why an announcement cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodeError {
     /// The fleet name is empty.
     EmptyName,
-    /// The fleet name holds a TAB, which would shift every field behind it.
+    /// The fleet name contains a TAB, which would shift the following fields.
     TabInName,
-    /// The host is a name that listeners would refuse.
+    /// The host name is not valid, so receivers would reject it.
     BadHost,
     /// The datagram would be longer than [`EMITTED_BYTES_MAX`].
     TooLong {
-        /// How long it would be.
+        /// The length that the datagram would have.
         bytes: usize,
     },
 }
@@ -361,7 +362,7 @@ impl fmt::Display for EncodeError {
 
 impl core::error::Error for EncodeError {}
 
-/// The datagram without the CR, LF and NUL at its end.
+/// Strips trailing CR, LF and NUL bytes.
 fn without_end(datagram: &[u8]) -> &[u8] {
     let mut rest = datagram;
     while let [before @ .., b'\r' | b'\n' | b'\0'] = rest {
@@ -370,7 +371,7 @@ fn without_end(datagram: &[u8]) -> &[u8] {
     rest
 }
 
-/// The fields of a datagram, as they were written.
+/// The unparsed fields of a datagram.
 struct Fields<'a> {
     name: &'a str,
     guid: &'a str,
@@ -391,8 +392,8 @@ fn next_field(text: &str) -> IResult<&str, &str, ()> {
 }
 
 fn field(text: &str) -> IResult<&str, &str, ()> {
-    // Over bytes: nom's own search goes over characters, which costs a fifth of the whole parse. A TAB is one byte and
-    // never a part of another character.
+    // Search bytes: nom searches characters, which costs a fifth of the whole parse. In UTF-8, a TAB byte is never part
+    // of another character.
     let end = text.bytes().position(|byte| byte == b'\t').unwrap_or(text.len());
     let (field, rest) = text.split_at(end);
     Ok((rest, field))
@@ -410,7 +411,8 @@ fn up(text: &str) -> Result<bool, Reject> {
 }
 
 fn address(text: &str) -> Result<Address<'_>, Reject> {
-    // The last colon, so that an IPv6 literal without brackets is refused as a host and never read as another port.
+    // Split at the last colon, so that an IPv6 literal without brackets is rejected as a host rather than misread as a
+    // port.
     let (host_text, port_text) = text.rsplit_once(':').ok_or(Reject::BadAddress)?;
     let host = host(host_text).ok_or(Reject::BadAddress)?;
     let port = port(port_text).ok_or(Reject::BadPort)?;
@@ -427,8 +429,8 @@ fn host(text: &str) -> Option<Host<'_>> {
     is_host_name(text).then_some(Host::Name(text))
 }
 
-/// Labels as in RFC 1123, the last of them not all digits: resolvers take `10.0.4` or `010.0.4.12` for an IPv4 address,
-/// and do not agree on which.
+/// Whether `text` consists of RFC 1123 labels, the last of which is not numeric. Resolvers read `10.0.4` or
+/// `010.0.4.12` as IPv4 addresses and disagree about their value.
 fn is_host_name(text: &str) -> bool {
     const NAME_BYTES_MAX: usize = 253;
     const LABEL_BYTES_MAX: usize = 63;
@@ -444,7 +446,7 @@ fn is_host_name(text: &str) -> bool {
 }
 
 fn port(text: &str) -> Option<NonZeroU16> {
-    // The digits are checked first because the number parser would also take a sign.
+    // Check for digits first, because the integer parser also accepts a sign.
     let (_, digits) = whole(digit1).parse(text).ok()?;
     digits.parse().ok()
 }
@@ -452,13 +454,13 @@ fn port(text: &str) -> Option<NonZeroU16> {
 fn interval(text: &str) -> Result<Interval, Reject> {
     let (_, (whole_digits, fraction_digits)) =
         whole((digit1, opt(preceded(char('.'), digit1)))).parse(text).map_err(|_| Reject::BadInterval)?;
-    // Only digits are left, so the one thing that can go wrong is that there are too many.
+    // Only digits are left, so parsing can fail only by overflow.
     let seconds: u64 = whole_digits.parse().unwrap_or(u64::MAX);
     let millis = fraction_digits.map_or(0, thousandths);
     Ok(Interval(seconds.saturating_mul(1000).saturating_add(millis)))
 }
 
-/// A decimal fraction in thousandths, cut and not rounded.
+/// Converts the digits of a decimal fraction to thousandths, truncating.
 fn thousandths(digits: &str) -> u64 {
     digits.bytes().chain(core::iter::repeat(b'0')).take(3).fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'))
 }
@@ -473,7 +475,7 @@ fn transport(text: &str) -> Transport {
     }
 }
 
-/// A parser that must use up the text.
+/// Wraps a parser so that it must consume the whole input.
 fn whole<'a, P>(parser: P) -> impl Parser<&'a str, Output = P::Output, Error = ()>
 where
     P: Parser<&'a str, Error = ()>,
@@ -481,7 +483,7 @@ where
     all_consuming(parser)
 }
 
-/// Formats into a vector, which knows no `fmt::Write` without std.
+/// A `fmt::Write` adapter for `Vec<u8>`.
 struct Appender<'a>(&'a mut Vec<u8>);
 
 impl fmt::Write for Appender<'_> {

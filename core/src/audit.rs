@@ -1,13 +1,12 @@
-//! What audits say: each running account and its recount, and by how much they differ.
+//! Helpers that compare a counter with its recount and describe the difference.
 //!
-//! A complaint begins with the name of its clause and a colon: `backlog`, `connections`, `credit`, `fleet`, `rotation` or
-//! `timers`.
+//! Each error starts with its clause and a colon: `backlog`, `connections`, `credit`, `fleet`, `rotation` or `timers`.
 
 use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
-/// Whether an account says what a recount says.
+/// Checks that a counter equals its recount.
 pub(crate) fn same(clause: &str, what: impl fmt::Display, account: usize, recount: usize) -> Result<(), String> {
     if account == recount {
         return Ok(());
@@ -16,7 +15,7 @@ pub(crate) fn same(clause: &str, what: impl fmt::Display, account: usize, recoun
     Err(format!("{clause}: {what}: the account says {account}, a recount {recount}; they differ by {by}"))
 }
 
-/// Whether something is within its limit.
+/// Checks that a value is within its limit.
 pub(crate) fn within(clause: &str, what: impl fmt::Display, is: usize, limit: usize) -> Result<(), String> {
     if is <= limit {
         return Ok(());
@@ -24,12 +23,12 @@ pub(crate) fn within(clause: &str, what: impl fmt::Display, is: usize, limit: us
     Err(format!("{clause}: {what}: {is} is {} more than the limit of {limit}", is - limit))
 }
 
-/// Whether something that must hold does.
+/// Checks that a condition holds.
 pub(crate) fn holds(clause: &str, does: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
     if does { Ok(()) } else { Err(format!("{clause}: {}", otherwise())) }
 }
 
-/// Bytes as a count; more than fit are as many as fit.
+/// Converts a byte count to `usize`, saturating.
 pub(crate) fn size(n: u64) -> usize {
     usize::try_from(n).unwrap_or(usize::MAX)
 }

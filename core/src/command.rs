@@ -1,7 +1,7 @@
-//! Commands as typed values, and one walk over their arguments.
+//! Redis commands as typed values.
 //!
-//! The RESP writer, a model broker and `Debug` are three sinks of the same walk, so what a simulation executes is what
-//! a server receives.
+//! [`Command::args`] passes a command's arguments to an [`ArgSink`]. The RESP writer, the simulator's model broker and
+//! `Debug` all use this one visitor, so a simulation executes exactly what a real server would receive.
 
 pub(crate) mod list;
 
@@ -18,50 +18,50 @@ use crate::key::{self, Key};
 use crate::reply::StreamId;
 use crate::script::Script;
 
-/// What receives the arguments of a command, in order.
+/// A visitor that receives the arguments of a command in order. Implement it to encode commands.
 pub trait ArgSink {
-    /// How many arguments follow.
+    /// Receives the number of arguments, including the command name. It is called first.
     fn count(&mut self, n: usize);
-    /// A constant word.
+    /// Receives a constant string.
     fn word(&mut self, word: &'static str);
-    /// Any bytes.
+    /// Receives arbitrary bytes.
     fn bytes(&mut self, bytes: &[u8]);
-    /// A body: like `bytes`, for sinks that can keep it without a copy.
+    /// Receives a message body. The default calls `bytes`; override it to keep the buffer without copying.
     fn body(&mut self, body: &Bytes) {
         self.bytes(body);
     }
-    /// A number, in decimal.
+    /// Receives an integer. Encode it in decimal.
     fn int(&mut self, n: i64);
-    /// A stream entry id, `ms-seq`.
+    /// Receives a stream entry id. Encode it as `ms-seq`.
     fn id(&mut self, id: StreamId);
-    /// A UUID in its 36-character form.
+    /// Receives a UUID. Encode it in the hyphenated 36-character form.
     fn uuid(&mut self, uuid: &[u8; 16]);
 }
 
-/// One command for one connection. Hot ones are variants of their own; rare ones hold a box.
+/// A Redis command. Frequent commands are stored inline and large, rare ones are boxed, to keep the type small.
 #[derive(Clone)]
 pub enum Command {
-    /// `HELLO 3 [AUTH …] SETNAME …`: the first word on every connection.
+    /// `HELLO 3 [AUTH …] SETNAME …`, the first command on every connection.
     Hello(Box<Hello>),
-    /// `AUTH`, where `HELLO` is unknown.
+    /// `AUTH`, for a server without `HELLO`.
     Auth(Arc<Credentials>),
-    /// `CLIENT SETNAME`, where `HELLO` is unknown.
+    /// `CLIENT SETNAME`, for a server without `HELLO`.
     SetName(Arc<str>),
-    /// `CLIENT ID`: what `UNBLOCK` and `KILL` need later.
+    /// `CLIENT ID`. The id is needed for `CLIENT UNBLOCK` and `CLIENT KILL`.
     ClientId,
-    /// `INFO`: run id, role, version, memory policy, persistence.
+    /// `INFO`, for the run id, role, version, memory policy and persistence settings.
     Info,
     /// `PING`.
     Ping,
     /// `TIME`.
     Time,
-    /// `SET streaming:mq:store … NX`: names the data set if nobody has.
+    /// `SET streaming:mq:store … NX`, which sets the store id if the broker has none.
     NameStore(Box<[u8; 16]>),
-    /// `GET streaming:mq:store`.
+    /// `GET streaming:mq:store`, which reads the store id.
     ReadStore,
-    /// `CLIENT UNBLOCK`: ends a blocking read without losing what it has.
+    /// `CLIENT UNBLOCK`, which ends a blocking read without losing messages.
     Unblock(i64),
-    /// `CLIENT KILL ID`: makes sure that a lost reader takes nothing more.
+    /// `CLIENT KILL ID`, which stops a lost read connection from taking more messages.
     Kill(i64),
     /// `XADD`.
     Add(Add),
@@ -69,92 +69,92 @@ pub enum Command {
     Ack(Ack),
     /// `XREADGROUP … >`.
     ReadGroup(Box<ReadGroup>),
-    /// `XREAD`: waits for news, and takes it from nobody.
+    /// `XREAD`, which waits for new entries without consuming them.
     Read(Box<Read>),
-    /// `XINFO CONSUMERS`.
+    /// `XINFO CONSUMERS`, with the stream and the group.
     Consumers(Key, Arc<str>),
-    /// A command on lists.
+    /// A list command.
     List(OnList),
-    /// A script, by checksum or by text.
+    /// `EVAL` or `EVALSHA`.
     Eval(Arc<Eval>, By),
-    /// Any words: for administration.
+    /// Any command, as its name and arguments. It is used for administration.
     Raw(Box<[Bytes]>),
 }
 
-/// `HELLO`'s arguments.
+/// The arguments of `HELLO`.
 #[derive(Clone)]
 pub struct Hello {
-    /// Credentials, if the fleet wants any.
+    /// The credentials, if the broker needs any.
     pub credentials: Option<Arc<Credentials>>,
     /// The connection's name.
     pub name: Arc<str>,
 }
 
-/// `XADD key * payload … id …`, and what goes with it.
+/// The arguments of `XADD key * payload … id …`.
 #[derive(Clone)]
 pub struct Add {
-    /// The stream.
+    /// The stream key.
     pub key: Key,
-    /// The body.
+    /// The message body.
     pub body: Bytes,
     /// The message id.
     pub id: [u8; 16],
-    /// Message key and headers; absent for the plain message.
+    /// The message key and headers. `None` if the message has neither.
     pub extra: Option<Arc<Extra>>,
-    /// About how many entries the stream keeps (`MAXLEN ~`); all of them unless given.
+    /// The approximate maximum length of the stream (`MAXLEN ~`). `None` does not trim.
     pub keep: Option<u32>,
 }
 
-/// Fields that most messages do not have. Each field costs time on both sides of the wire.
+/// The optional fields of a message. They are omitted when absent, because each field costs time on client and server.
 #[derive(Clone, Debug, Default)]
 pub struct Extra {
     /// The message key.
     pub key: Option<Bytes>,
-    /// Field name (`h:` and the header's name) and value.
+    /// Pairs of field name (`h:` followed by the header name) and value.
     pub headers: Vec<(Bytes, Bytes)>,
 }
 
-/// `XACK key group id…`
+/// The arguments of `XACK key group id…`.
 #[derive(Clone)]
 pub struct Ack {
-    /// The stream.
+    /// The stream key.
     pub key: Key,
-    /// The group.
+    /// The group name.
     pub group: Arc<str>,
-    /// Which entries.
+    /// The ids of the entries to acknowledge.
     pub ids: Vec<StreamId>,
 }
 
-/// `XREADGROUP GROUP group consumer COUNT count [BLOCK ms] STREAMS key… >…`
+/// The arguments of `XREADGROUP GROUP group consumer COUNT count [BLOCK ms] STREAMS key… >…`.
 #[derive(Clone)]
 pub struct ReadGroup {
-    /// The group.
+    /// The group name.
     pub group: Arc<str>,
-    /// The consumer.
+    /// The consumer name.
     pub consumer: Arc<str>,
-    /// Entries per stream: `COUNT` counts for each stream on its own.
+    /// The maximum number of entries from each stream.
     pub count: u32,
-    /// How long to wait for the first entry, in milliseconds.
+    /// How long to wait for the first entry, in milliseconds. `None` does not block.
     pub block_ms: Option<u32>,
-    /// The streams.
+    /// The stream keys.
     pub keys: Vec<Key>,
 }
 
-/// `XREAD COUNT count BLOCK ms STREAMS key… id…`
+/// The arguments of `XREAD COUNT count BLOCK ms STREAMS key… id…`.
 #[derive(Clone)]
 pub struct Read {
-    /// Entries per stream.
+    /// The maximum number of entries from each stream.
     pub count: u32,
     /// How long to wait, in milliseconds.
     pub block_ms: u32,
-    /// The streams, each with the id after which to look.
+    /// The stream keys, each with the id after which to read.
     pub from: Vec<(Key, StreamId)>,
 }
 
 /// A script with its keys and arguments.
 #[derive(Clone, Debug)]
 pub struct Eval {
-    /// Which.
+    /// The script to run.
     pub script: Script,
     /// `KEYS`.
     pub keys: Vec<Key>,
@@ -162,25 +162,25 @@ pub struct Eval {
     pub args: Vec<Arg>,
 }
 
-/// How a script is named to the server.
+/// Whether a script is sent by digest or as source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
-    /// `EVALSHA`: the server is believed to have it.
+    /// `EVALSHA`, for a script that the server should have cached.
     Sha1,
-    /// `EVAL`: runs and loads it.
+    /// `EVAL`, which runs the script and caches it.
     Text,
 }
 
 /// An argument of a script.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Arg {
-    /// A constant.
+    /// A constant string.
     Word(&'static str),
-    /// A name.
+    /// A shared string, such as a group name.
     Text(Arc<str>),
-    /// Any bytes.
+    /// Arbitrary bytes.
     Bytes(Bytes),
-    /// A number.
+    /// An integer.
     Int(i64),
     /// A stream entry id.
     Id(StreamId),
@@ -222,7 +222,7 @@ impl Command {
         Self::Raw(["EXISTS", key::DRAINING].map(|word| Bytes::from_static(word.as_bytes())).into())
     }
 
-    /// Walks over the arguments, command name included.
+    /// Passes the command name and its arguments to `sink`.
     pub fn args(&self, sink: &mut impl ArgSink) {
         match self {
             Self::Add(add) => add.args(sink),
@@ -267,7 +267,8 @@ impl Command {
         }
     }
 
-    /// How long the server may block on it, in milliseconds: the reply's deadline is that much later.
+    /// How long the server may block on this command, in milliseconds. `None` for a non-blocking or raw command. The
+    /// reply timeout is extended by this time.
     #[must_use]
     pub fn block_ms(&self) -> Option<u32> {
         match self {
@@ -314,7 +315,7 @@ impl Hello {
         words(sink, 4 + if self.credentials.is_some() { 3 } else { 0 }, &["HELLO", "3"]);
         if let Some(credentials) = &self.credentials {
             sink.word("AUTH");
-            // `HELLO` wants a user name; "default" is the one that `requirepass` guards.
+            // `HELLO` needs a user name, and `requirepass` sets the password of the user "default".
             let user = if credentials.user.is_empty() { "default" } else { &credentials.user };
             sink.bytes(user.as_bytes());
             sink.bytes(credentials.password.as_bytes());
@@ -437,7 +438,7 @@ impl fmt::Debug for Arg {
 }
 
 impl fmt::Debug for Command {
-    /// The words as a person would type them; a script by its name, a password not at all.
+    /// Formats the command as it would be typed. Scripts appear by name, and passwords are omitted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Hello(hello) => write!(f, "HELLO 3 … SETNAME {}", hello.name),
@@ -498,7 +499,7 @@ pub(crate) mod tests {
     use super::*;
     use alloc::format;
 
-    /// Counts what a walk announces against what it delivers.
+    /// Compares the argument count that a command declares with the arguments that it passes.
     #[derive(Default)]
     struct Counter {
         announced: usize,

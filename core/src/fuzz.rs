@@ -1,5 +1,5 @@
-//! What holds for all bytes, as far as that can only be asked inside of this crate. Fuzz targets ask it of anything, tests of
-//! what fuzzing has found worth keeping.
+//! Properties that must hold for any input and need access to private items. Fuzz targets check them on generated
+//! inputs, and tests check them on the saved corpus.
 
 use alloc::string::String;
 
@@ -12,7 +12,7 @@ pub use crate::driver::testing::correlation::check as correlation;
 pub use crate::engine::property::check as engine;
 use crate::time::Wall;
 
-/// Whatever a list holds that others write to, an envelope is opened as another reader of JSON does it, or refused.
+/// Checks that any bytes are either rejected as an envelope or parsed as `serde_json` parses them.
 pub fn envelope(bytes: &[u8]) {
     let json: Option<Value> = serde_json::from_slice(bytes).ok();
     let envelope = Envelope::open(bytes);
@@ -25,7 +25,7 @@ pub fn envelope(bytes: &[u8]) {
         assert_eq!(envelope.body, text("body"));
         assert_eq!(envelope.server_id, text("server_id"));
         assert_eq!(envelope.error, text("error"));
-        // Fractions and what has more than 64 bits are read in ways of their own.
+        // The two parsers treat fractions and integers over 64 bits differently.
         let number = |name: &str| json.get(name).filter(|value| value.is_i64()).and_then(Value::as_i64);
         assert!(number("date").is_none_or(|date| envelope.date == Some(Wall(date))), "{:?}", envelope.date);
         assert!(number("think_time").is_none_or(|time| envelope.think_time == Some(time)), "{:?}", envelope.think_time);
@@ -67,7 +67,7 @@ mod tests {
         let mut count = 0;
         for input in inputs {
             let path = input.expect("a file of the corpus").path();
-            // Shown when it fails.
+            // The test harness shows this output on failure.
             println!("{}", path.display());
             check(&fs::read(path).expect("an input"));
             count += 1;

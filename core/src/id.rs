@@ -1,19 +1,19 @@
-//! Generational identifiers and the slab they index.
+//! Generational ids, and the slab that they index.
 //!
-//! An id is an index and a generation. A freed slot raises its generation, so an id that outlived its thing finds
-//! nothing instead of somebody else's thing. Sockets, timers and applications report late by nature; with these ids
-//! "late" is a lookup that fails.
+//! An id consists of a slot index and a generation. Freeing a slot increments its generation, so a stale id never
+//! refers to the slot's next value. Sockets, timers and applications often report late, and with these ids a late
+//! report is only a failed lookup.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 
-/// An identifier that a [`Slab`] hands out.
+/// A generational id that a [`Slab`] allocates.
 pub trait Id: Copy + Ord + core::fmt::Debug {
-    /// Puts the two halves together.
+    /// Builds an id from its index and generation.
     fn from_parts(index: u32, generation: u32) -> Self;
-    /// The slot: small, dense, reused.
+    /// The slot index. Indexes are small, dense and reused.
     fn index(self) -> u32;
-    /// Which use of the slot.
+    /// The number of times that the slot was used before.
     fn generation(self) -> u32;
 }
 
@@ -22,7 +22,7 @@ macro_rules! ids {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         $vis struct $name {
-            // Generation first: ids order by age where slots are reused in turn.
+            // The generation comes first, so that ids sort by age when slots are reused in turn.
             generation: u32,
             index: u32,
         }
@@ -48,47 +48,49 @@ macro_rules! ids {
 }
 
 ids! {
-    /// One member of the fleet: an announced or configured server.
+    /// Identifies a broker in this process's view of the fleet.
+    ///
+    /// The id is local to one engine or client, and stays valid until the broker is removed from the fleet. Use the
+    /// broker's address to name it to other processes.
     pub BrokerId, "b";
-    /// One connection, from the dial to the close. A reconnect is another id.
+    /// Identifies a connection from the dial to the close. A reconnect gets a new id.
     pub ConnId, "c";
-    /// One accepted operation.
+    /// Identifies an accepted operation.
     pub OpId, "o";
-    /// One call of a service.
+    /// Identifies a service call.
     pub CallId, "a";
-    /// One subscription.
+    /// Identifies a subscription to a topic, list queue or service.
     pub SubId, "s";
-    /// One delivery of one message to this process.
+    /// Identifies one delivery of a message to this process.
     pub DeliveryId, "d";
-    /// One subscription to a channel.
+    /// Identifies a listener on a broadcast channel.
     pub ListenerId, "l";
-    /// One topic or channel, to whoever sends there.
+    /// Identifies a topic or channel within the producer.
     pub(crate) TopicId, "t";
 }
 
 impl SubId {
-    /// Names no subscription: all channels are read on one connection per broker, and this stands for its reader.
+    /// A pseudo-subscription for the one connection per broker that reads all channels.
     pub(crate) const BROADCAST: Self = Self { generation: u32::MAX, index: u32::MAX };
 }
 
 impl SubId {
-    /// Names no subscription: answers to all calls are waited for on one connection per broker, and this stands for whoever
-    /// does that.
+    /// A pseudo-subscription for the one connection per broker that reads the replies to all calls.
     pub(crate) const CALLER: Self = Self { generation: u32::MAX, index: u32::MAX - 1 };
 }
 
 impl SubId {
-    /// Names no subscription: consumers of list queues are told on one connection per broker that something is due.
+    /// A pseudo-subscription for the one connection per broker that receives keyspace notifications for list queues.
     pub(crate) const BELLS: Self = Self { generation: u32::MAX, index: u32::MAX - 2 };
 }
 
 impl TopicId {
-    /// Names no topic: nothing is registered of list queues, but their broker says whether it is being emptied, and this
-    /// stands for all of them.
+    /// A pseudo-topic for all list queues. They have no registration, but the producer must still check whether a
+    /// broker is draining.
     pub(crate) const QUEUES: Self = Self { generation: u32::MAX, index: u32::MAX };
 }
 
-/// A map from generational ids to values: constant-time, dense, iterated in slot order.
+/// A map from generational ids to values, with dense storage, constant-time access and iteration in slot order.
 #[derive(Debug)]
 pub struct Slab<K, V> {
     slots: Vec<Slot<V>>,
@@ -98,21 +100,21 @@ pub struct Slab<K, V> {
     key: PhantomData<K>,
 }
 
-/// Which indices are a slab's, where several machines hand out one kind of id: so an id finds nothing with the others, and
-/// whoever keeps things by index needs to know nothing of this.
+/// The indexes that a slab may allocate. Machines that allocate the same id type use disjoint indexes, so an id is
+/// valid in only one of them, and tables indexed by id need not know which.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Share {
-    /// All of them.
+    /// All indexes.
     Whole,
-    /// Those of this remainder, of [`Share::PARTS`].
+    /// The indexes with this remainder modulo [`Share::PARTS`].
     Part(u8),
 }
 
 impl Share {
-    /// So many slabs can share a kind of id.
+    /// The number of slabs that can share an id type.
     const PARTS: u32 = 4;
 
-    /// The index of a slot; none beyond what an id can hold.
+    /// The id index of a slot. `None` on overflow.
     fn index(self, slot: usize) -> Option<u32> {
         let slot = u32::try_from(slot).ok()?;
         match self {
@@ -121,7 +123,7 @@ impl Share {
         }
     }
 
-    /// The slot of an index, if it is this slab's.
+    /// The slot of an id index, if this slab owns the index.
     fn slot(self, index: u32) -> Option<usize> {
         match self {
             Self::Whole => Some(index as usize),
@@ -144,35 +146,36 @@ impl<K, V> Default for Slab<K, V> {
 }
 
 impl<K: Id, V> Slab<K, V> {
-    /// An empty slab.
+    /// Creates an empty slab.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty slab with a part of the ids.
+    /// Creates an empty slab that allocates only one part of the indexes.
     pub(crate) fn part(part: u8) -> Self {
         debug_assert!(u32::from(part) < Share::PARTS, "there are so many parts");
         Self { share: Share::Part(part), ..Self::default() }
     }
 
-    /// How many values it holds.
+    /// The number of values.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it holds none.
+    /// Whether the slab has no values.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Stores a value under a new id, never equal to an earlier one.
+    /// Stores a value and returns its id, which differs from every earlier id of this slab.
     ///
     /// # Panics
     ///
-    /// With 2³² values at once, or a fourth of that where ids are shared, which no configured limit allows.
+    /// Panics if the slab holds 2³² values, or a quarter of that if it shares its ids. No configured limit allows this
+    /// many.
     pub fn insert(&mut self, value: V) -> K {
         self.insert_with(|_| value)
     }
@@ -193,26 +196,26 @@ impl<K: Id, V> Slab<K, V> {
         key
     }
 
-    /// The value, unless it was removed.
+    /// Returns the value, or `None` if it was removed.
     #[must_use]
     pub fn get(&self, key: K) -> Option<&V> {
         let slot = self.slots.get(self.share.slot(key.index())?)?;
         if slot.generation == key.generation() { slot.value.as_ref() } else { None }
     }
 
-    /// The value to change, unless it was removed.
+    /// Returns the value mutably, or `None` if it was removed.
     pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
         let slot = self.slots.get_mut(self.share.slot(key.index())?)?;
         if slot.generation == key.generation() { slot.value.as_mut() } else { None }
     }
 
-    /// Whether the id still names a value.
+    /// Whether the id refers to a value.
     #[must_use]
     pub fn contains(&self, key: K) -> bool {
         self.get(key).is_some()
     }
 
-    /// Takes the value out; its id names nothing from now on.
+    /// Removes and returns the value. The id is stale from then on.
     pub fn remove(&mut self, key: K) -> Option<V> {
         let slot = self.slots.get_mut(self.share.slot(key.index())?)?;
         if slot.generation != key.generation() {
@@ -220,7 +223,7 @@ impl<K: Id, V> Slab<K, V> {
         }
         let value = slot.value.take()?;
         self.len -= 1;
-        // A slot whose generations are used up is retired: an id must never come back.
+        // Retire a slot whose generations are exhausted, so that no id is ever reused.
         if let Some(next) = slot.generation.checked_add(1) {
             slot.generation = next;
             self.free.push(key.index());
@@ -228,7 +231,7 @@ impl<K: Id, V> Slab<K, V> {
         Some(value)
     }
 
-    /// Every value with its id, in slot order.
+    /// Iterates over ids and values in slot order.
     pub fn iter(&self) -> impl Iterator<Item = (K, &V)> {
         self.slots.iter().enumerate().filter_map(|(at, slot)| {
             let value = slot.value.as_ref()?;
@@ -236,7 +239,7 @@ impl<K: Id, V> Slab<K, V> {
         })
     }
 
-    /// Every value to change, with its id, in slot order.
+    /// Iterates over ids and mutable values in slot order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (K, &mut V)> {
         let share = self.share;
         self.slots.iter_mut().enumerate().filter_map(move |(at, slot)| {
@@ -246,13 +249,13 @@ impl<K: Id, V> Slab<K, V> {
         })
     }
 
-    /// The ids of every value, in slot order.
+    /// Iterates over the ids in slot order.
     pub fn keys(&self) -> impl Iterator<Item = K> + '_ {
         self.iter().map(|(key, _)| key)
     }
 }
 
-/// Values under ids that somebody else hands out: one slot per index, the id kept to tell uses apart.
+/// A map keyed by the ids of another slab. It has one slot per index and stores the full id to detect stale keys.
 #[derive(Debug)]
 pub(crate) struct Table<K, V> {
     slots: Vec<Option<(K, V)>>,
@@ -279,7 +282,7 @@ impl<K: Id, V> Table<K, V> {
         }
     }
 
-    /// Puts a value in place, and gives back what an older use of the slot had left there.
+    /// Inserts a value and returns the slot's previous entry, which may have an older generation.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<(K, V)> {
         let index = key.index() as usize;
         if self.slots.len() <= index {

@@ -33,13 +33,13 @@ impl<'a> Json<'a> {
         self.0.is_empty()
     }
 
-    /// A text, if the next value is one; whatever else it is, it is stepped over.
+    /// Parses the next value if it is a string, and skips it otherwise.
     pub(crate) fn text_or_none(&mut self) -> Option<Option<String>> {
         self.skip_space();
         if self.0.starts_with('"') { self.text().map(Some) } else { self.step_over().map(|()| None) }
     }
 
-    /// The whole part of a number, if the next value is one.
+    /// Parses the integer part of the next value if it is a number.
     pub(crate) fn number_or_none(&mut self) -> Option<Option<i64>> {
         self.skip_space();
         let value = self.0;
@@ -67,7 +67,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// The character that follows a backslash stands for. Half of a pair alone is none, and is replaced.
+    /// Parses the escape sequence after a backslash. A lone surrogate becomes U+FFFD.
     fn escaped(&mut self) -> Option<char> {
         let mut signs = self.0.chars();
         let sign = signs.next()?;
@@ -96,14 +96,14 @@ impl<'a> Json<'a> {
         })
     }
 
-    /// Four hexadecimal digits.
+    /// Parses four hexadecimal digits.
     fn unit(&mut self) -> Option<u32> {
         let (digits, rest) = self.0.split_at_checked(4)?;
         self.0 = rest;
         digits.bytes().all(|b| b.is_ascii_hexdigit()).then(|| u32::from_str_radix(digits, 16).ok())?
     }
 
-    /// Leaves a value of any kind behind. What is inside of it is not checked.
+    /// Skips a value of any type without validating its contents.
     pub(crate) fn step_over(&mut self) -> Option<()> {
         let mut depth = 0_u32;
         loop {

@@ -1,4 +1,4 @@
-//! Every key name on a broker, in one place.
+//! The names of the Redis keys for topics, channels and leases. `docs/wire.md` describes their contents.
 //!
 //! The names are relative to the client's [namespace](crate::options::Options::namespace), if it has one.
 
@@ -8,7 +8,7 @@ use core::fmt;
 
 use crate::name::MessageId;
 
-/// The name of a key. Cheap to clone: hot keys are made once per topic.
+/// The name of a Redis key. It is cheap to clone, so frequently used keys are built once per topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<str>);
 
@@ -38,38 +38,40 @@ impl From<alloc::string::String> for Key {
     }
 }
 
-/// The random id of a broker's data set: written once by whoever comes first, kept across restarts.
+/// The key of the store id, a random id for a broker's data. The first client to connect writes it, and it survives
+/// restarts along with the data.
 pub const STORE: &str = "streaming:mq:store";
 
-/// Marks a broker that is being emptied for good: nothing new is sent there. It holds the broker's time of the mark, in
-/// milliseconds.
+/// The key that marks a broker as draining, so that producers stop sending to it. Its value is the time of the mark in
+/// milliseconds, by the broker's clock.
 pub const DRAINING: &str = "streaming:mq:draining";
 
-/// A partition of a topic: the stream that holds its messages.
+/// The stream that holds the messages of one partition.
 #[must_use]
 pub fn partition(topic: &str, partition: u32) -> Key {
     format!("stream:topic:{topic}:p:{partition}").into()
 }
 
-/// A channel: the stream of what is broadcast there.
+/// The stream that holds the messages of a broadcast channel.
 #[must_use]
 pub fn broadcast(channel: &str) -> Key {
     format!("stream:broadcast:{channel}").into()
 }
 
-/// The channel from the name of its stream; none for any other key.
+/// Parses the channel name from a [`broadcast`] key. Returns `None` for other keys.
 #[must_use]
 pub fn parse_broadcast(key: &str) -> Option<&str> {
     key.strip_prefix("stream:broadcast:").filter(|channel| crate::name::is_name(channel))
 }
 
-/// Finds the partitions of a topic, or of all topics, and a little more, by `SCAN`.
+/// A `SCAN` pattern for the partitions of one topic or of all topics. It also matches other keys, so filter the result
+/// with [`parse_partition`].
 #[must_use]
 pub fn partition_pattern(topic: Option<&str>) -> alloc::string::String {
     format!("stream:topic:{}:p:*", topic.unwrap_or("*"))
 }
 
-/// The topic and the number of a partition from the name of its stream; none for any other key.
+/// Parses the topic and partition number from a [`partition`] key. Returns `None` for other keys.
 #[must_use]
 pub fn parse_partition(key: &str) -> Option<(&str, u32)> {
     let (topic, number) = key.strip_prefix("stream:topic:")?.rsplit_once(":p:")?;
@@ -77,68 +79,67 @@ pub fn parse_partition(key: &str) -> Option<(&str, u32)> {
     if plain && crate::name::is_name(topic) { Some((topic, number.parse().ok()?)) } else { None }
 }
 
-/// The dead letters of a topic, of all its groups and partitions on this broker.
+/// The dead-letter stream of a topic, shared by all its groups and partitions on a broker.
 #[must_use]
 pub fn dead_letters(topic: &str) -> Key {
     format!("stream:topic:{topic}:dlq").into()
 }
 
-/// The topic from the name of its dead letters; none for any other key.
+/// Parses the topic from a [`dead_letters`] key. Returns `None` for other keys.
 #[must_use]
 pub fn parse_dead_letters(key: &str) -> Option<&str> {
     key.strip_prefix("stream:topic:")?.strip_suffix(":dlq").filter(|topic| crate::name::is_name(topic))
 }
 
-/// What a broker knows about a topic: the partition count and what is kept.
+/// The hash with a topic's partition count and retention.
 #[must_use]
 pub fn meta(topic: &str) -> Key {
     format!("streaming:mq:topic:{topic}:meta").into()
 }
 
-/// The registry of a topic's groups, so that a group whose consumers are away is not forgotten.
+/// The registry of a topic's groups. It protects the messages of groups that have no running consumer.
 #[must_use]
 pub fn groups(topic: &str) -> Key {
     format!("streaming:mq:topic:{topic}:groups").into()
 }
 
-/// What a broker remembers of a group's leases: the newest token, the generation, which server process wrote it.
+/// The hash with a group's lease state: the newest token, the generation, and the run id of the server that wrote it.
 #[must_use]
 pub fn lease(topic: &str, group: &str) -> Key {
     format!("streaming:mq:lease:{topic}:{group}").into()
 }
 
-/// The members of a group that holds leases, with their deadlines.
+/// The sorted set of a partitioned group's consumers, scored by deadline.
 #[must_use]
 pub fn lease_members(topic: &str, group: &str) -> Key {
     format!("streaming:mq:lease:{topic}:{group}:members").into()
 }
 
-/// The members that are in line for partitions, with their places.
+/// The sorted set of the consumers that take a share of the partitions, scored by rank.
 #[must_use]
 pub fn lease_rank(topic: &str, group: &str) -> Key {
     format!("streaming:mq:lease:{topic}:{group}:rank").into()
 }
 
-/// Who owns which partition for a group (partitioned mode). Scripts that check an owner take it; competing mode has
-/// no owners and the key never exists.
+/// The hash of partition owners in a group, which scripts use to check ownership. It does not exist in competing mode.
 #[must_use]
 pub fn owners(topic: &str, group: &str) -> Key {
     format!("streaming:mq:lease:{topic}:{group}:own").into()
 }
 
-/// What a group knows of a message of which there may be several copies.
+/// The key that records a group's deduplication state for one message id.
 #[must_use]
 pub fn once(topic: &str, group: &str, message: MessageId) -> Key {
     format!("{}{message}", once_prefix(topic, group)).into()
 }
 
-/// A group's own redeliveries for one partition.
+/// The stream from which a group reads the due retries of one partition.
 #[must_use]
 pub fn retry_stream(topic: &str, partition: u32, group: &str) -> Key {
     format!("stream:topic:{topic}:p:{partition}:retry:{group}").into()
 }
 
-/// The topic, partition and group of a retry stream from its name; none for any other key.
+/// Parses the topic, partition number and group from a [`retry_stream`] key. Returns `None` for other keys.
 #[must_use]
 pub fn parse_retry_stream(key: &str) -> Option<(&str, u32, &str)> {
     let (partition, group) = key.rsplit_once(":retry:")?;
@@ -146,19 +147,18 @@ pub fn parse_retry_stream(key: &str) -> Option<(&str, u32, &str)> {
     if crate::name::is_name(group) { Some((topic, number, group)) } else { None }
 }
 
-/// Where messages wait that are not due yet: a sorted set of items by their due times, a hash of what they are, and the
-/// index of all such sorted sets of a topic or group, by the earliest due time of each.
+/// The keys of a *bucket*, which holds one partition's scheduled messages or retries until they are due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bucket {
-    /// Items, by due time in milliseconds of the server's clock.
+    /// The sorted set of items, scored by due time in milliseconds of the server's clock.
     pub items: Key,
-    /// Item to packed fields.
+    /// The hash from each item to its packed fields.
     pub bodies: Key,
-    /// Partition to earliest due time.
+    /// The index shared by all buckets of the topic or group: a sorted set of partitions, scored by earliest due time.
     pub index: Key,
 }
 
-/// A group's retries of one partition that are not due yet.
+/// The bucket of a group's retries for one partition.
 #[must_use]
 pub fn retry_bucket(topic: &str, partition: u32, group: &str) -> Bucket {
     let index = retry_index(topic, group);
@@ -166,13 +166,13 @@ pub fn retry_bucket(topic: &str, partition: u32, group: &str) -> Bucket {
     Bucket { bodies: format!("{items}:body").into(), items: items.into(), index }
 }
 
-/// Which partitions have retries of a group that are not due yet.
+/// The index of the partitions in which a group has retries that are not due yet.
 #[must_use]
 pub fn retry_index(topic: &str, group: &str) -> Key {
     format!("streaming:mq:retry:{topic}:{group}").into()
 }
 
-/// A topic's scheduled messages of one partition.
+/// The bucket of a topic's scheduled messages for one partition.
 #[must_use]
 pub fn delay_bucket(topic: &str, partition: u32) -> Bucket {
     let index = delay_index(topic);
@@ -180,19 +180,19 @@ pub fn delay_bucket(topic: &str, partition: u32) -> Bucket {
     Bucket { bodies: format!("{items}:body").into(), items: items.into(), index }
 }
 
-/// Which partitions have scheduled messages.
+/// The index of the partitions that have scheduled messages.
 #[must_use]
 pub fn delay_index(topic: &str) -> Key {
     format!("streaming:mq:delay:{topic}").into()
 }
 
-/// Finds every key of a topic, and a little more, by `SCAN`.
+/// A `SCAN` pattern for all keys of a topic. It also matches other keys, so filter the result with [`is_of_topic`].
 #[must_use]
 pub fn topic_pattern(topic: &str) -> alloc::string::String {
     format!("stream*:{topic}*")
 }
 
-/// Whether a key is one of a topic's: a partition, a retry stream, dead letters, a bucket, the registry, a lease.
+/// Whether a key belongs to a topic: its streams, buckets, metadata, registry, leases or deduplication state.
 #[must_use]
 pub fn is_of_topic(key: &str, topic: &str) -> bool {
     const KINDS: [&str; 6] = [
@@ -207,13 +207,13 @@ pub fn is_of_topic(key: &str, topic: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
 }
 
-/// What the names of all keys begin with that say which messages a group has handled.
+/// The common prefix of a group's [`once`] keys.
 #[must_use]
 pub fn once_prefix(topic: &str, group: &str) -> alloc::string::String {
     format!("streaming:mq:once:{topic}:{group}:")
 }
 
-/// Never exists: for a script's argument that has nothing to name.
+/// A key that never exists. It fills a script's key argument that is not needed.
 #[must_use]
 pub fn nothing() -> Key {
     "streaming:mq:nothing".into()
@@ -233,7 +233,7 @@ mod tests {
         for key in buckets.chain(leases).chain(others) {
             assert!(is_of_topic(key.as_str(), "t"), "{key:?}");
             assert!(!is_of_topic(key.as_str(), "g") && !is_of_topic(key.as_str(), "tt"), "{key:?}");
-            // What SCAN's pattern lets through.
+            // The `SCAN` pattern must match the key.
             let (start, end) = ("stream", ":t");
             assert!(key.as_str().starts_with(start) && key.as_str().contains(end), "{key:?}");
         }

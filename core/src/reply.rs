@@ -1,7 +1,8 @@
-//! What a server answered: flat, in the order of the wire, read with shape-checked access.
+//! Parsed server replies, with accessors that check their structure.
 //!
-//! A reply is either a small scalar held in place or a [`Tree`]: one buffer and one list of [`Node`]s that point into
-//! it. Nothing is allocated per element, and nothing is looked at before somebody asks.
+//! A reply is either a scalar stored inline or a flat [`Tree`]: one buffer and a list of [`Node`]s that point into it.
+//! Elements need no allocations of their own, are decoded only on access, and are traversed without recursion. The RESP
+//! parser limits depth and size while it reads.
 
 mod build;
 mod entries;
@@ -30,71 +31,71 @@ pub(crate) use self::tape::parse_int;
 pub(crate) use self::tape::{Tape, Value};
 pub use self::view::{Items, Pairs, UnexpectedShape, View};
 
-/// One reply of a server, or one push.
+/// A RESP reply or push message.
 #[derive(Clone)]
 pub enum Reply {
-    /// No value: RESP2 `$-1` and `*-1`, RESP3 `_`.
+    /// A null: `$-1` or `*-1` in RESP2, `_` in RESP3.
     Nil,
-    /// A number.
+    /// An integer.
     Int(i64),
-    /// A short text of the server itself, as `OK`.
+    /// A simple string, such as `OK`.
     Status(Short),
-    /// A refusal.
+    /// An error reply.
     Error(ErrorReply),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Short),
-    /// Anything with children, and the scalars that are rare at the top: booleans, doubles, big numbers.
+    /// An aggregate, or a scalar that is rare at the top level: a boolean, double or big number.
     Tree(Tree),
 }
 
-/// What a value is.
+/// The RESP type of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// No value.
+    /// A null.
     Nil,
-    /// A 64-bit number.
+    /// A 64-bit integer.
     Int,
-    /// A short text of the server itself.
+    /// A simple string.
     Status,
-    /// A refusal.
+    /// An error.
     Error,
-    /// Bytes, also those of a verbatim string, without its format.
+    /// A bulk string, or a verbatim string without its format prefix.
     Bulk,
-    /// True or false.
+    /// A boolean.
     Bool,
-    /// A double, kept as its text.
+    /// A double, stored as text.
     Double,
-    /// A number of any length, kept as its text.
+    /// An integer of any length, stored as text.
     BigNumber,
-    /// Values in order.
+    /// An array.
     Array,
-    /// Values without an order.
+    /// A set.
     Set,
-    /// Keys and values in turn.
+    /// A map, stored as alternating keys and values.
     Map,
-    /// A message outside of the order of replies.
+    /// An out-of-band push message.
     Push,
 }
 
 impl Kind {
-    /// Whether it has children.
+    /// Whether values of this type contain other values.
     #[must_use]
     pub fn is_aggregate(self) -> bool {
         matches!(self, Self::Array | Self::Set | Self::Map | Self::Push)
     }
 
-    /// Whether its node is a range of bytes.
+    /// Whether the node holds a byte range.
     fn is_text(self) -> bool {
         matches!(self, Self::Status | Self::Error | Self::Bulk | Self::Double | Self::BigNumber)
     }
 }
 
-/// One value of a [`Tree`], 12 bytes. Values stand in the order of the wire, parents before children.
+/// One value of a [`Tree`], in 12 bytes. Nodes are stored in wire order, parents before children.
 ///
 /// | kind | `a` | `b` |
 /// | --- | --- | --- |
-/// | texts | start in the buffer | end in the buffer |
+/// | strings | start in the buffer | end in the buffer |
 /// | `Int` | upper half | lower half |
 /// | `Bool` | 1 or 0 | 0 |
 /// | aggregates | number of children; a map has two per pair | index of the node after the last descendant |
@@ -116,7 +117,7 @@ impl Node {
     }
 }
 
-/// A reply with children: one buffer, one list of nodes. Cloning it counts a reference.
+/// A reply stored as one buffer and a list of nodes. It is reference-counted, so cloning is cheap.
 #[derive(Clone)]
 pub struct Tree(Arc<Parts>);
 
@@ -126,7 +127,7 @@ struct Parts {
 }
 
 impl Tree {
-    /// The caller answers for it that ranges lie within the bytes and that counts and nodes agree.
+    /// The caller must ensure that all ranges are within `bytes` and that child counts match the nodes.
     pub(crate) fn new(bytes: Bytes, nodes: Box<[Node]>) -> Self {
         Self(Arc::new(Parts { bytes, nodes }))
     }
@@ -143,7 +144,7 @@ impl Tree {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// A cursor on its root.
+    /// Returns a view of the root value.
     #[must_use]
     pub fn view(&self) -> View<'_> {
         View::of_tree(self, 0)
@@ -151,7 +152,7 @@ impl Tree {
 }
 
 impl Reply {
-    /// A cursor on the value, or on the root of the tree.
+    /// Returns a view of the reply's value.
     #[must_use]
     pub fn view(&self) -> View<'_> {
         match self {
@@ -160,14 +161,15 @@ impl Reply {
         }
     }
 
-    /// Whether it is a push, which answers no command. What `SUBSCRIBE` is answered with looks like one and is none.
+    /// Whether this is a push message rather than the reply to a command. The confirmation of `SUBSCRIBE` has the push
+    /// type but counts as a reply.
     #[must_use]
     pub fn is_push(&self) -> bool {
         let is_answer = || self.view().items().and_then(|mut parts| parts.next()?.as_str()) == Some("subscribe");
         matches!(self, Self::Tree(_)) && self.view().kind() == Kind::Push && !is_answer()
     }
 
-    /// The refusal, if it is one.
+    /// Returns the error if this is an error reply.
     #[must_use]
     pub fn error(&self) -> Option<&ErrorReply> {
         match self {
@@ -176,31 +178,31 @@ impl Reply {
         }
     }
 
-    /// The entries of a stream read (`XREAD`, `XREADGROUP`), from RESP2 and RESP3 alike. Nil is a read without entries.
+    /// Parses the reply of `XREAD` or `XREADGROUP`, in RESP2 or RESP3. A null gives no entries.
     ///
     /// # Errors
     ///
-    /// If the reply is not streams with lists of entries.
+    /// The reply is not a list of streams with their entries.
     pub fn entries(&self) -> Result<Entries, UnexpectedShape> {
         let mut builder = EntriesBuilder::new();
         builder.read(self.view())?;
         Ok(builder.finish())
     }
 
-    /// A status, as `OK`.
+    /// Creates a simple string, such as `OK`.
     #[must_use]
     pub fn status(text: &str) -> Self {
         Self::Status(Short::new(text.as_bytes()))
     }
 
-    /// Bytes.
+    /// Creates a bulk string.
     #[must_use]
     pub fn bulk(bytes: &[u8]) -> Self {
         Self::Bulk(Short::new(bytes))
     }
 }
 
-/// The same value: attributes, framing and the place in the buffer do not count.
+/// Compares values. Attributes, framing and buffer positions are ignored.
 impl PartialEq for Reply {
     fn eq(&self, other: &Self) -> bool {
         self.view() == other.view()

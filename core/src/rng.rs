@@ -1,17 +1,18 @@
-//! Seeded randomness, one independent stream per purpose.
+//! Seeded randomness, with one independent stream per purpose.
 //!
-//! Splitting by purpose keeps runs comparable: a change that draws one more number for backoff does not shift the
-//! message ids of the same seed.
+//! Separate streams keep runs comparable: a change that draws one more number for backoff does not alter the message
+//! ids of the same seed.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
-/// Where all randomness of an engine comes from: 32 bytes, from the operating system in production, chosen in tests.
+/// The source of all randomness in an engine. In production, take the 32 bytes from the operating system. In tests, use
+/// a fixed value to make runs repeatable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Seed(pub [u8; 32]);
 
 impl Seed {
-    /// A seed from a small number, for tests and simulations.
+    /// Derives a seed from a number, for tests and simulations.
     #[must_use]
     pub fn from_u64(n: u64) -> Self {
         let mut bytes = [0; 32];
@@ -21,13 +22,14 @@ impl Seed {
 }
 
 impl core::fmt::Debug for Seed {
-    // A seed also keys the hash tables that strangers fill: it stays out of logs.
+    // The seed stays out of logs because it also keys the hash tables of GUIDs and addresses, which untrusted senders
+    // choose. Those tables are never iterated, so their order cannot affect a run.
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("Seed(..)")
     }
 }
 
-/// What a generator is for. Each purpose has its own stream of the seed.
+/// The use of a generator. Each purpose has its own stream of the seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub(crate) enum Purpose {
@@ -59,7 +61,7 @@ impl Rng {
         self.0.next_u64()
     }
 
-    /// A number in `low..=high`, near enough to uniform for delays (the bias is below 2⁻³² for ranges below 2³²).
+    /// Returns a number in `low..=high`. The bias is below 2⁻³² for ranges below 2³², which is enough for delays.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         let span = high.saturating_sub(low).saturating_add(1);
         let scaled = (u128::from(self.next_u64()) * u128::from(span)) >> 64;

@@ -1,11 +1,11 @@
-//! Which broker gets the next message.
+//! Round-robin choice of the broker for the next message.
 //!
-//! Brokers that can take one are kept in a dense list, so that a pick costs the same with ten brokers or a hundred
-//! thousand, and the same however many of them are unready.
+//! Available brokers are kept in a dense list, so a pick takes constant time whatever the size of the fleet and the
+//! number of unavailable brokers.
 //!
-//! With few brokers each message goes to the next one. With many, a burst that goes to all of them is a write for nearly
-//! each message, and most of what a message costs. So there messages that leave together go to one broker, up to `RUN` of
-//! them, and its next turns are passed over until the others have had as many.
+//! In a small fleet, each message goes to the next broker. In a large one, that would need a separate write for almost
+//! every message of a burst, and the write is most of a message's cost. With 8 or more brokers, up to 32 messages that
+//! are written together therefore go to one broker, which then skips turns until the others have caught up.
 
 use alloc::vec::Vec;
 
@@ -15,36 +15,37 @@ use crate::id::{BrokerId, Id};
 #[derive(Debug, Default)]
 pub struct Router {
     ready: Vec<BrokerId>,
-    /// Where in `ready` a broker stands, by its index; `NOWHERE` when it does not.
+    /// The position of each broker in `ready`, by id index, or `NOWHERE`.
     place: Vec<u32>,
-    /// By the same index: turns that a broker has taken in advance.
+    /// The turns that each broker has taken in advance, by id index.
     ahead: Vec<u32>,
     next: usize,
-    /// Who may take more, because what it has got has not left yet.
+    /// The broker whose current batch is not written yet and may still grow.
     open: Option<BrokerId>,
 }
 
 const NOWHERE: u32 = u32::MAX;
-/// Messages that may go to one of many brokers before it is somebody else's turn.
+/// The maximum number of consecutive messages for one broker in a large fleet.
 const RUN: u32 = 32;
-/// Where there are fewer brokers than this, each message goes to the next: a burst has enough for everybody.
+/// The fleet size from which messages are batched. Below it, a burst gives every broker several messages anyway.
 const MANY: usize = 8;
 
-/// By how much the counts of messages may differ among so many brokers that take them, since their set last changed.
+/// The maximum difference between the message counts of any two of `brokers` available brokers, since that set last
+/// changed.
 #[must_use]
 pub const fn apart(brokers: usize) -> u64 {
-    // What one had taken in advance before, and another since.
+    // One broker may have been a run ahead at the start, and another may be a run ahead now.
     if brokers < MANY { 1 } else { 2 * RUN as u64 }
 }
 
 impl Router {
-    /// A router without brokers.
+    /// Creates a router without brokers.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A broker can take messages from now on.
+    /// Adds a broker to the rotation.
     pub fn add(&mut self, broker: BrokerId) {
         let index = broker.index() as usize;
         if self.place.len() <= index {
@@ -58,7 +59,7 @@ impl Router {
         }
     }
 
-    /// A broker cannot take messages any more.
+    /// Removes a broker from the rotation.
     pub fn remove(&mut self, broker: BrokerId) {
         let Some(at) = self.find(broker) else { return };
         self.place[broker.index() as usize] = NOWHERE;
@@ -71,7 +72,7 @@ impl Router {
         }
     }
 
-    /// The next broker in turn; `None` when none can take a message.
+    /// Returns the broker for the next message, or `None` if the rotation is empty.
     pub fn pick(&mut self) -> Option<BrokerId> {
         let many = self.has_many();
         if let Some(broker) = self.open
@@ -84,7 +85,7 @@ impl Router {
             return Some(broker);
         }
         let mut next = self.next;
-        // Each turn that is passed over was taken in advance by a message.
+        // Skip one turn for each message that a broker took in advance.
         let broker = loop {
             let broker = self.pick_by(&mut next)?;
             match self.ahead.get_mut(broker.index() as usize) {
@@ -97,19 +98,20 @@ impl Router {
         Some(broker)
     }
 
-    /// Whether messages that leave together go to one broker.
+    /// Whether messages that are written together go to one broker.
     pub(crate) fn has_many(&self) -> bool {
         self.ready.len() >= MANY
     }
 
-    /// What a broker has got has left: the next message would be a write of its own, and is somebody else's.
+    /// Ends a broker's batch because its commands were written. The next message needs a new write anyway, so it goes
+    /// to the next broker.
     pub fn close(&mut self, broker: BrokerId) {
         if self.open == Some(broker) {
             self.open = None;
         }
     }
 
-    /// The next one in a rotation of its own: what goes that way changes nothing for the others.
+    /// Picks with a separate cursor, which does not affect the main rotation.
     pub(crate) fn pick_by(&self, next: &mut usize) -> Option<BrokerId> {
         if *next >= self.ready.len() {
             *next = 0;
@@ -119,7 +121,7 @@ impl Router {
         Some(broker)
     }
 
-    /// Who got the latest message that was nobody's run.
+    /// The broker that last got a turn of the main rotation.
     pub(crate) fn latest(&self) -> Option<BrokerId> {
         self.ready.get(self.next.checked_sub(1)?).copied()
     }
@@ -129,24 +131,25 @@ impl Router {
         self.open = None;
     }
 
-    /// The broker on which `weight` is highest: rendezvous hashing, so that losing one of n moves 1/n of the keys.
+    /// Returns the broker with the highest `weight`. This is rendezvous hashing: losing one of n brokers moves 1/n of
+    /// the keys.
     pub fn pick_highest(&self, weight: impl Fn(BrokerId) -> u64) -> Option<BrokerId> {
         self.ready.iter().copied().max_by_key(|broker| (weight(*broker), *broker))
     }
 
-    /// How many brokers can take a message.
+    /// The number of brokers in the rotation.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ready.len()
     }
 
-    /// Whether none can.
+    /// Whether the rotation is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ready.is_empty()
     }
 
-    /// Those that can take a message, in no particular order.
+    /// The brokers in the rotation, in no particular order.
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn ready(&self) -> &[BrokerId] {
         &self.ready
@@ -196,7 +199,7 @@ mod tests {
             assert!(most - least <= RUN, "{counts:?}");
             brokers.len()
         };
-        // One by one they go round.
+        // Messages that are written one at a time rotate over all brokers.
         assert_eq!((0..16).map(|_| together(1)).sum::<usize>(), 16);
         assert_eq!([together(1), together(10), together(RUN), together(2 * RUN)], [1, 1, 1, 2]);
         (0..1_000).for_each(|n| {

@@ -1,87 +1,95 @@
-//! The Lua scripts that run on brokers: their texts, their checksums, and what each is for.
+//! The Lua scripts that Flota runs on brokers, with their SHA-1 digests.
 //!
-//! One text for every supported server. Functions that several scripts use are in `scripts/lib` and are prepended.
-//! Every key is declared, except those with a constant name, which take their namespace from the first declared key.
-//! A script checks first, writes last and acknowledges last of all, because an error in the middle keeps what was done
-//! before. Each is safe to run again with the same arguments, because its reply may have been lost.
+//! All scripts follow these rules:
+//!
+//! - One text serves every supported server version. Shared functions are in `scripts/lib` and are prepended.
+//! - Keys are passed as arguments and never built from data. The only exceptions have constant names and take their
+//!   namespace from the first key.
+//! - Due times are compared with the server's `TIME`, because the clocks of services differ.
+//! - A script checks first, then writes, and acknowledges last, because an error does not roll back earlier writes.
+//! - A script is safe to run again with the same arguments, because its reply may be lost.
 
-/// A script. [`Command::Eval`](crate::command::Command::Eval) runs one, by checksum where the broker has it.
+/// One of Flota's Lua scripts. [`Command::Eval`](crate::command::Command::Eval) runs it, with `EVALSHA` if the broker
+/// has it cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Script {
-    /// Acknowledges entries of partitions that are the caller's.
+    /// Acknowledges entries if the caller still owns their partition.
     Ack,
-    /// Answers requests, gives them back, or drops them, and says how many more there are.
+    /// Replies to requests, requeues them or drops them, and returns how many more are waiting.
     CallAnswer,
-    /// Puts one value into a list together with the list's time to live.
+    /// Pushes to a list and sets the list's TTL atomically.
     CallAsk,
-    /// Gives back the requests that a server held and nobody has in hand.
+    /// Requeues the requests in a server's in-flight list that no handler is processing.
     CallRecover,
-    /// Takes requests in hand, says that their holder lives, and names one that does not.
+    /// Moves requests to a server's in-flight list, renews that server's deadline, and returns a server whose deadline
+    /// has passed.
     CallTake,
-    /// Takes scheduled messages out of their bucket.
+    /// Removes scheduled messages from their bucket.
     Cancel,
-    /// Takes over pending entries page by page: from the dead, from `@free`, or one's own lost replies. Moves poison to the
-    /// dead letters before any handler sees it.
+    /// Claims a page of pending entries from dead consumers, from `@free`, or from the caller's own lost reads. Entries
+    /// over the delivery limit are dead-lettered before a handler sees them.
     Claim,
-    /// Copies entries to the dead letters, then acknowledges them.
+    /// Copies entries to the dead-letter stream, then acknowledges them.
     Dead,
-    /// What waits in a group's buckets and when the first of it is due; which of its retry streams there are; what the
-    /// registry says of the group.
+    /// Returns the next due time of a group's buckets, its existing retry streams, and its registry entry.
     Due,
-    /// Registers a topic and its groups, and creates what is missing. Groups of which it hears something later begin anew.
+    /// Registers a topic and its groups, creates missing streams and groups, and resets groups that have a newer
+    /// version.
     Ensure,
-    /// Removes a consumer's name where it holds nothing.
+    /// Deletes a consumer from the streams in which it has no pending entries.
     Leave,
-    /// Gives messages of a list queue back, to be read next.
+    /// Returns messages to a list queue so that they are read next.
     ListBack,
-    /// Puts a message aside until it is due.
+    /// Adds a message to a list queue's delayed set.
     ListDelay,
-    /// Moves what is due to its list queue, and says when the next will be.
+    /// Moves due messages to their list queue and returns the next due time.
     ListDue,
-    /// Prolongs the time that held messages of a list queue are safe from others.
+    /// Extends the deadline after which other clients requeue a list queue's messages in flight.
     ListHold,
-    /// Takes messages of a list queue, no more than one answer should have: each into a list of its own, or for good.
+    /// Takes messages from a list queue, up to a reply size limit. Each is moved to its own in-flight list, or is
+    /// popped in at-most-once mode.
     ListTake,
-    /// Moves what is due from a bucket to its stream.
+    /// Moves due messages from a bucket to their stream.
     Move,
-    /// Writes down how often an entry in hand has been delivered.
+    /// Sets the delivery count of a pending entry.
     Note,
-    /// Claims messages for one of their copies, or notes that they are done with.
+    /// Deduplicates: reserves message ids for one delivery each, or marks them as handled.
     Once,
-    /// Adds entries that were taken from another broker.
+    /// Adds entries that a drain moved from another broker.
     Put,
-    /// Removes names of consumers that hold nothing and have been idle for long.
+    /// Deletes consumers that have no pending entries and have been idle for a long time.
     Reap,
-    /// Recreates a deleted group where it was, on a stream that has not been replaced.
+    /// Recreates a deleted group at its last position, unless the stream has been replaced.
     Rejoin,
-    /// Hands entries to `@free`, claimable at once.
+    /// Transfers pending entries to `@free`, from which any consumer can claim them immediately.
     Release,
-    /// Keeps held entries from being claimed by others.
+    /// Resets the idle time of entries in flight, so that other consumers do not claim them.
     Renew,
-    /// Moves dead letters back.
+    /// Moves dead letters back for redelivery.
     Replay,
-    /// Copies entries to the group's bucket, until their retry is due, then acknowledges them.
+    /// Copies entries to the group's retry bucket, then acknowledges them.
     Retry,
-    /// Puts a message into a topic's bucket until it is due.
+    /// Stores a message in a topic's delay bucket until it is due.
     Schedule,
-    /// Drops a group's retries of messages that it skips.
+    /// Deletes a group's retries of the messages that a reset skips.
     Skip,
-    /// Where channels' streams begin and end, and whether what was read last is still there.
+    /// Returns the first and last ids of channel streams, and whether the entry read last still exists.
     Start,
-    /// The last generated id of each stream.
+    /// Returns the last generated id of each stream.
     Tail,
-    /// Takes what a group that nobody consumes has not done with, to bring it to another broker.
+    /// Takes the unacknowledged entries of a group without consumers, so that a drain can move them to another broker.
     Take,
-    /// A lease: heartbeat, expiry, renewal, release, sharing and granting of partitions in one call per group.
+    /// Sends a consumer's lease heartbeat. One call per group also expires, renews, releases, balances and grants
+    /// partitions.
     Tick,
-    /// Removes what every registered group has done with, and what is beyond the topic's caps.
+    /// Deletes the entries that every registered group has acknowledged, and those over the topic's retention limits.
     Trim,
-    /// What waits in a bucket, with how long it still has to.
+    /// Lists the messages in a bucket with their remaining delays.
     Waits,
 }
 
 impl Script {
-    /// All of them.
+    /// All scripts.
     pub const ALL: [Self; 34] = [
         Self::Ack,
         Self::CallAnswer,
@@ -119,7 +127,7 @@ impl Script {
         Self::Waits,
     ];
 
-    /// The Lua text.
+    /// The Lua source.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
@@ -191,7 +199,7 @@ impl Script {
         }
     }
 
-    /// The SHA-1 of the text, as `EVALSHA` takes it.
+    /// The SHA-1 digest of the source in hexadecimal, for `EVALSHA`.
     #[must_use]
     pub const fn sha1(self) -> &'static str {
         match self {
@@ -237,7 +245,7 @@ impl Script {
     }
 }
 
-/// The consumer that holds entries given back; anybody claims from it at once.
+/// The name of the placeholder consumer that holds released entries. Any consumer may claim them immediately.
 pub const FREE: &str = "@free";
 
 #[cfg(test)]

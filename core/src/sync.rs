@@ -1,7 +1,7 @@
-//! The primitives of everything threads share, in two editions: std's, and loom's under `--cfg loom`, which explores
-//! every interleaving.
+//! Synchronisation primitives: std's, or loom's under `--cfg loom`, which explores every interleaving.
 //!
-//! `Arc` is std's in both. Wakers are made from it, methods take `self: &Arc<Self>`, and its counting is std's to check.
+//! `Arc` is always std's, because wakers are built from it and methods take `self: &Arc<Self>`. Its reference counting
+//! is not under test.
 
 pub(crate) use alloc::sync::Arc;
 
@@ -12,15 +12,15 @@ use ::loom::sync as edition;
 use ::std::sync as edition;
 
 pub(crate) mod atomic {
-    //! Atomic numbers.
+    //! Atomic integers.
 
     pub(crate) use super::edition::atomic::{AtomicUsize, Ordering};
 }
 
 pub(crate) use edition::MutexGuard;
 
-/// A mutex without poison: what it guards is consistent whenever the lock is free, so a panic elsewhere must not take
-/// the rest of the process with it.
+/// A mutex that ignores poisoning. Its data is consistent whenever the lock is free, so a panic in one thread need not
+/// spread to the others.
 #[derive(Debug)]
 pub(crate) struct Mutex<T>(edition::Mutex<T>);
 

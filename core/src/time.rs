@@ -1,23 +1,26 @@
-//! Time as an input: integer points in time that only a caller can supply.
+//! Time as an input to the engine.
 //!
-//! The core has no clock. [`Mono`] orders deadlines and comes from a clock that keeps running while the machine
-//! sleeps (`CLOCK_BOOTTIME` on Linux), because a lease held across a suspend must be seen as lapsed. [`Wall`] names
-//! minute buckets and stamps messages and never decides a deadline.
+//! The engine has no clock, so the caller passes [`Now`] with every input. The types are plain integers with saturating
+//! arithmetic, which makes runs replayable.
+//!
+//! [`Mono`] decides all deadlines. Read it from a clock that keeps running while the machine is suspended
+//! (`CLOCK_BOOTTIME` on Linux), so that a lease held across a suspend is seen as expired. [`Wall`] is used only for
+//! timestamps and for the per-minute request lists.
 
 use core::ops::{Add, Sub};
 use core::time::Duration;
 
-/// A point on the process's own monotonic clock, in microseconds since an arbitrary origin.
+/// A reading of the process's monotonic clock, in microseconds since an arbitrary origin.
 ///
-/// Arithmetic saturates: a deadline beyond the end of time is "never", not an overflow.
+/// Arithmetic saturates, so a deadline that would overflow becomes [`Mono::NEVER`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mono(pub u64);
 
 impl Mono {
-    /// The end of time: a deadline that is never reached.
+    /// A deadline that is never reached.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// The time that has passed since `earlier`; zero when `earlier` is later.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
@@ -40,11 +43,11 @@ impl Sub<Duration> for Mono {
     }
 }
 
-/// A wall clock reading: milliseconds since 1970-01-01 UTC. It may step in either direction.
+/// A reading of the wall clock, in milliseconds since the Unix epoch. It may jump in either direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Wall(pub i64);
 
-/// Before 1970 as the beginning of 1970; beyond the end of time as that.
+/// Times before the Unix epoch become 0, and times out of range saturate.
 #[cfg(feature = "std")]
 #[allow(clippy::disallowed_types, reason = "an argument: no clock is read")]
 impl From<std::time::SystemTime> for Wall {
@@ -54,12 +57,12 @@ impl From<std::time::SystemTime> for Wall {
     }
 }
 
-/// What every input carries: both clocks, read together.
+/// The current time on both clocks. Every input to the engine carries one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Orders deadlines.
+    /// The monotonic time, which decides deadlines.
     pub mono: Mono,
-    /// Stamps messages and names minute buckets.
+    /// The wall-clock time, which is used for timestamps and request list names.
     pub wall: Wall,
 }
 

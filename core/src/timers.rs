@@ -1,9 +1,10 @@
-//! Deadlines of many timers and the earliest of them. For embedders who build their own machine.
+//! A set of timers that yields the earliest deadline. It is public for programs that build their own state machines.
 //!
-//! Most timers here guard liveness: every datagram moves a deadline to "now and the usual time", and hardly any is ever
-//! reached. Such deadlines arrive in order, so they are kept in a few sorted lists (`runs`) where moving to the end
-//! costs the same however many there are; in a heap each move would cost its depth. What fits no list goes into a heap
-//! (`heap`). The earliest deadline is the earliest of a handful of heads: exact, in constant time. Nothing is rounded.
+//! Most of Flota's timers are liveness timeouts: each datagram moves one to "now plus a fixed delay", and it rarely
+//! fires. Such deadlines arrive in order, so they are kept in four sorted lists (*runs*), where a move to the end takes
+//! constant time instead of the logarithmic time of a heap. Deadlines that fit no run go into a 4-ary heap. The
+//! earliest deadline is the minimum of five heads, so it is exact and takes constant time. The `timers` benchmark
+//! compares this with std's collections.
 
 mod heap;
 mod runs;
@@ -13,7 +14,7 @@ use alloc::vec::Vec;
 use heap::Heap;
 use runs::Runs;
 
-/// Names one registered timer. Once removed it names nothing, also when its place is used again.
+/// The handle of a registered timer. It becomes stale when the timer is removed, even if the slot is reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimerSlot {
     generation: u32,
@@ -26,10 +27,10 @@ impl core::fmt::Debug for TimerSlot {
     }
 }
 
-/// Registered timers, each armed or not, and the earliest deadline among them.
+/// A set of registered timers, each of which may be armed with a deadline.
 ///
-/// Equal deadlines are ordered by when they were armed. Memory is that of the most timers ever registered at once;
-/// only [`register`](Self::register) allocates.
+/// Timers with equal deadlines fire in the order in which they were armed. Memory use follows the peak number of
+/// registered timers, and only [`register`](Self::register) allocates.
 #[derive(Debug)]
 pub struct Timers<T> {
     slots: Vec<Slot<T>>,
@@ -37,21 +38,21 @@ pub struct Timers<T> {
     runs: Runs,
     heap: Heap,
     armed: usize,
-    /// Armings that no run could take since a run last gave up a timer for one.
+    /// The number of deadlines that fitted no run since a run was last shortened.
     refused: u8,
     last_sequence: u64,
 }
 
 #[derive(Debug)]
 struct Slot<T> {
-    /// Meaningless while nothing holds the timer.
+    /// Valid only while the timer is armed.
     key: Key,
     generation: u32,
     held: Held,
     what: Option<T>,
 }
 
-/// Where an armed timer is.
+/// The structure that holds a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Held {
     Nowhere,
@@ -59,20 +60,21 @@ enum Held {
     Run(u8),
 }
 
-/// The order of deadlines. No two armings have the same.
+/// The sort key of a deadline. Every call of `arm` produces a distinct one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Key {
     at: Mono,
-    /// Which arming this is, so that equal deadlines come in the order in which they were armed.
+    /// Counts calls of `arm`, so that equal deadlines fire in the order in which they were armed.
     sequence: u64,
 }
 
-/// One in this many armings that fit no run shortens a run: rare enough to be free where delays are random and no run
-/// would be of use, often enough to recover from deadlines far ahead within a fraction of one round of re-arming.
+/// One in this many deadlines that fit no run shortens a run. That is rare enough to cost nothing when delays are
+/// random and runs are useless, and frequent enough to evict distant deadlines within a fraction of one round of
+/// re-arming.
 const REFUSED_PER_SHORTENING: u8 = 8;
 
 impl Key {
-    /// One wide comparison instead of two branches: the order of heap siblings is not predictable.
+    /// Uses one wide comparison instead of two branches, because the order of heap siblings is unpredictable.
     fn is_before(self, other: Self) -> bool {
         self.rank() < other.rank()
     }
@@ -97,17 +99,17 @@ impl<T> Default for Timers<T> {
 }
 
 impl<T: Copy> Timers<T> {
-    /// No timers.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a timer that is not armed. `what` says what the timer is for and comes back when it is due.
+    /// Adds an unarmed timer. [`pop_due`](Self::pop_due) returns `what` when the timer fires.
     ///
     /// # Panics
     ///
-    /// With 2³² - 1 timers registered at once, which no configured limit allows.
+    /// Panics if 2³² - 1 timers are registered. No configured limit allows this many.
     pub fn register(&mut self, what: T) -> TimerSlot {
         if let Some(index) = self.free.pop() {
             let slot = &mut self.slots[index as usize];
@@ -122,7 +124,7 @@ impl<T: Copy> Timers<T> {
         TimerSlot { generation: 0, index }
     }
 
-    /// Arms the timer for `at`, or moves it there. Returns `false`, and does nothing, if the slot was removed.
+    /// Sets the timer's deadline to `at`. Returns `false`, without effect, if the timer was removed.
     pub fn arm(&mut self, slot: TimerSlot, at: Mono) -> bool {
         let Some(timer) = self.timer(slot) else { return false };
         let held = timer.held;
@@ -140,8 +142,8 @@ impl<T: Copy> Timers<T> {
         true
     }
 
-    /// Arms the timer for `at`, or moves it there if it is armed for later. Returns `false`, and does nothing, if the
-    /// slot was removed.
+    /// Sets the timer's deadline to `at`, unless it already has an earlier one. Returns `false`, without effect, if the
+    /// timer was removed.
     pub fn arm_no_later(&mut self, slot: TimerSlot, at: Mono) -> bool {
         match self.deadline(slot) {
             Some(armed) if armed <= at => true,
@@ -149,7 +151,7 @@ impl<T: Copy> Timers<T> {
         }
     }
 
-    /// Forgets the deadline and keeps the timer. Returns whether it was armed; `false` as well if the slot was removed.
+    /// Clears the deadline but keeps the timer. Returns whether it was armed, and `false` if it was removed.
     pub fn disarm(&mut self, slot: TimerSlot) -> bool {
         let was_armed = self.timer(slot).is_some_and(|timer| timer.held != Held::Nowhere);
         if was_armed {
@@ -158,12 +160,12 @@ impl<T: Copy> Timers<T> {
         was_armed
     }
 
-    /// Removes the timer, armed or not, and returns what it was for; `None` if that was done before.
+    /// Removes the timer and returns its value, or `None` if it was already removed.
     pub fn remove(&mut self, slot: TimerSlot) -> Option<T> {
         self.timer(slot)?;
         self.disarm(slot);
         let timer = &mut self.slots[slot.index as usize];
-        // A slot whose generations are used up is retired: a name must never come back.
+        // Retire a slot whose generations are exhausted, so that no handle is ever reused.
         if let Some(next) = timer.generation.checked_add(1) {
             timer.generation = next;
             self.free.push(slot.index);
@@ -171,7 +173,7 @@ impl<T: Copy> Timers<T> {
         timer.what.take()
     }
 
-    /// When the timer is due; `None` if it is not armed or was removed.
+    /// The timer's deadline, or `None` if it is unarmed or removed.
     #[must_use]
     pub fn deadline(&self, slot: TimerSlot) -> Option<Mono> {
         self.timer(slot).filter(|timer| timer.held != Held::Nowhere).map(|timer| timer.key.at)
@@ -183,7 +185,7 @@ impl<T: Copy> Timers<T> {
         self.earliest().map(|(key, _)| key.at)
     }
 
-    /// What the earliest deadline is for: the reason of the wait until [`next`](Self::next).
+    /// The value of the timer with the earliest deadline.
     #[must_use]
     pub fn next_what(&self) -> Option<T> {
         let (_, index) = self.earliest()?;
@@ -201,7 +203,7 @@ impl<T: Copy> Timers<T> {
         Some((TimerSlot { generation: timer.generation, index }, timer.what?))
     }
 
-    /// How many timers are armed.
+    /// The number of armed timers.
     #[must_use]
     pub fn len(&self) -> usize {
         self.armed
@@ -213,21 +215,21 @@ impl<T: Copy> Timers<T> {
         self.armed == 0
     }
 
-    /// Every timer that is registered, armed or not.
+    /// All registered timers, armed or not.
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn registered(&self) -> impl Iterator<Item = (TimerSlot, T)> + '_ {
         let numbered = self.slots.iter().zip(0u32..);
         numbered.filter_map(|(slot, index)| Some((TimerSlot { generation: slot.generation, index }, slot.what?)))
     }
 
-    /// How many timers are armed, counted one by one.
+    /// Counts the armed timers one by one, for audits.
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn armed_recount(&self) -> usize {
         self.slots.iter().filter(|slot| slot.held != Held::Nowhere).count()
     }
 
     fn timer(&self, slot: TimerSlot) -> Option<&Slot<T>> {
-        // A retired slot keeps its last generation, but holds nothing.
+        // A retired slot keeps its last generation but has no value.
         self.slots.get(slot.index as usize).filter(|timer| timer.generation == slot.generation && timer.what.is_some())
     }
 
@@ -242,7 +244,7 @@ impl<T: Copy> Timers<T> {
         earliest
     }
 
-    /// Puts a timer that no run holds where `key` belongs. `held` says whether the heap holds it so far.
+    /// Inserts a timer that is in no run into a run or the heap. `held` tells whether it is in the heap already.
     fn hold(&mut self, index: u32, held: Held, key: Key) -> Held {
         match self.run_for(key) {
             Some(run) => {
@@ -263,7 +265,7 @@ impl<T: Copy> Timers<T> {
         }
     }
 
-    /// The run whose end `key` continues most closely, or an unused one.
+    /// Chooses the run whose last deadline is closest before `key`, or else an empty run.
     fn run_for(&mut self, key: Key) -> Option<u8> {
         let (mut before, mut unused, mut after) = (None, None, None);
         for (run, last) in self.runs.lasts() {
@@ -291,9 +293,9 @@ impl<T: Copy> Timers<T> {
         None
     }
 
-    /// Gives the last timer of a run to the heap.
+    /// Moves the last timer of a run to the heap.
     ///
-    /// Without this a few deadlines far ahead would keep the runs from the many until they are due.
+    /// Otherwise a few distant deadlines would block the runs for all other timers until they fire.
     fn shorten(&mut self, run: u8) {
         if let Some(last) = self.runs.last(run) {
             let timer = &mut self.slots[last as usize];

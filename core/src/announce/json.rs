@@ -1,18 +1,20 @@
-//! An announcement as one line of JSON, for people and for tests.
+//! Formats an announcement as one line of JSON.
 //!
-//! Written by hand because the shape is fixed and the only difficulty is a strange name.
+//! It needs no JSON library, because the structure is fixed and only the strings need escaping.
 
 use core::fmt::{Result, Write};
 
 use super::{Announcement, Reject, Status, Transport};
 
 impl Announcement<'_> {
-    /// Writes it as one JSON object without white space or a newline, keys in this order: `status`, `name`, `guid`,
-    /// `address`, and for an `up` also `interval_ms` and `transport` (`plain`, `tls` or `unspecified`).
+    /// Writes the announcement as one JSON object, without white space or a newline.
+    ///
+    /// The keys are `status`, `name`, `guid` and `address`, in this order. An `up` also has `interval_ms` and
+    /// `transport` (`plain`, `tls` or `unspecified`).
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Writing to `out` failed.
     pub fn write_json(&self, out: &mut impl Write) -> Result {
         let status = match self.status {
             Status::Up { .. } => "up",
@@ -21,7 +23,7 @@ impl Announcement<'_> {
         write!(out, r#"{{"status":"{status}","name":""#)?;
         Escaped(out).write_str(self.name)?;
         write!(out, r#"","guid":"{}","address":""#, self.guid)?;
-        // Nothing in a parsed address needs it, but a host name can also come from elsewhere.
+        // A parsed address needs no escaping, but a caller can construct any host name.
         write!(Escaped(out), "{}", self.address)?;
         out.write_char('"')?;
         if let Status::Up { interval, transport } = self.status {
@@ -37,17 +39,17 @@ impl Announcement<'_> {
 }
 
 impl Reject {
-    /// Writes it as one JSON object: `{"reject":"TooLong"}`.
+    /// Writes the reason as one JSON object, such as `{"reject":"TooLong"}`.
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Writing to `out` failed.
     pub fn write_json(self, out: &mut impl Write) -> Result {
         write!(out, r#"{{"reject":"{self}"}}"#)
     }
 }
 
-/// Writes the inside of a JSON string. Only what JSON demands is escaped; other characters stay readable.
+/// Writes the contents of a JSON string, escaping only the characters that JSON requires.
 pub(crate) struct Escaped<'a, W>(pub(crate) &'a mut W);
 
 impl<W: Write> Write for Escaped<'_, W> {

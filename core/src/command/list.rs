@@ -1,4 +1,4 @@
-//! The commands on lists, as they go over the wire: those of list queues, and those of requests and replies.
+//! The list commands used by list queues and by request and reply.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -8,43 +8,44 @@ use bytes::Bytes;
 use super::ArgSink;
 use crate::key::Key;
 
-/// A command on lists.
+/// A Redis list command.
 #[derive(Clone)]
 pub enum OnList {
     /// `LPUSH list message`.
     Push(Key, Bytes),
-    /// `BRPOP list seconds`: takes the oldest message, and waits for one.
+    /// `BRPOP list seconds`: pops the oldest message of a list queue, waiting if there is none.
     Pop {
-        /// The list.
+        /// The list to pop from.
         from: Key,
         /// How long to wait, in milliseconds.
         block_ms: u32,
     },
-    /// `BLMOVE list holder RIGHT LEFT seconds`: takes the oldest message in hand, and waits for one.
+    /// `BLMOVE list holder RIGHT LEFT seconds`: moves the oldest message of a list queue to an in-flight list, waiting
+    /// if there is none.
     Take {
-        /// The list.
+        /// The source list.
         from: Key,
-        /// Where it lies meanwhile.
+        /// The list that holds the message until it is settled.
         to: Key,
         /// How long to wait, in milliseconds.
         block_ms: u32,
     },
-    /// `DEL key…`: what was in these hands is done.
+    /// `DEL key…`: acknowledges messages by deleting their in-flight lists.
     Delete(Vec<Key>),
-    /// `BLPOP list… seconds`: takes the first value of the first list that has any, and waits for one.
+    /// `BLPOP list… seconds`: pops the head of the first non-empty list, waiting if all are empty.
     Left {
-        /// The lists.
+        /// The lists to pop from.
         from: Vec<Key>,
         /// How long to wait, in milliseconds.
         block_ms: u32,
     },
-    /// `LPOP list count`: takes the first values.
+    /// `LPOP list count`: pops up to `count` values from the head.
     LeftMany(Key, u32),
-    /// `BLMOVE list holder LEFT LEFT seconds`: takes the first value in hand, and waits for one.
+    /// `BLMOVE list holder LEFT LEFT seconds`: moves the head of a list to an in-flight list, waiting if there is none.
     TakeLeft {
-        /// The list.
+        /// The source list.
         from: Key,
-        /// Where it lies meanwhile.
+        /// The list that holds the value until it is settled.
         to: Key,
         /// How long to wait, in milliseconds.
         block_ms: u32,
@@ -116,7 +117,7 @@ impl OnList {
     }
 }
 
-/// Seconds with a fraction, as these commands take them. Nothing would mean for ever.
+/// Formats a timeout as fractional seconds. The minimum is 1 ms, because 0 would block forever.
 fn seconds(ms: u32) -> alloc::string::String {
     let ms = ms.max(1);
     format!("{}.{:03}", ms / 1_000, ms % 1_000)

@@ -1,10 +1,10 @@
-//! Building a reply by hand: for whoever plays the server without a wire between.
+//! Builds replies in code, for model brokers, tests and custom RESP parsers.
 
 use alloc::vec::Vec;
 
 use super::{Kind, Node, Reply, Tape, Value};
 
-/// Builds one reply, values in order. An aggregate takes the next `n` values as its children.
+/// Builds one reply from its values in wire order. An aggregate takes the next `n` values as its children.
 ///
 /// ```
 /// use flota_core::reply::ReplyBuilder;
@@ -16,7 +16,7 @@ use super::{Kind, Node, Reply, Tape, Value};
 ///
 /// # Panics
 ///
-/// Its methods panic when a value follows the last one, [`finish`](Self::finish) when values are missing.
+/// Adding a value to a complete reply panics, and so does calling [`finish`](Self::finish) on an incomplete one.
 #[derive(Default)]
 pub struct ReplyBuilder {
     bytes: Vec<u8>,
@@ -25,68 +25,68 @@ pub struct ReplyBuilder {
 }
 
 impl ReplyBuilder {
-    /// Nothing yet.
+    /// Creates an empty builder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// No value.
+    /// Adds a null.
     pub fn nil(&mut self) -> &mut Self {
         self.put(|tape| tape.scalar(Node { kind: Kind::Nil, a: 0, b: 0 }))
     }
 
-    /// A number.
+    /// Adds an integer.
     pub fn int(&mut self, n: i64) -> &mut Self {
         self.put(|tape| tape.scalar(Node::int(n)))
     }
 
-    /// True or false.
+    /// Adds a boolean.
     pub fn bool(&mut self, yes: bool) -> &mut Self {
         self.put(|tape| tape.scalar(Node { kind: Kind::Bool, a: yes.into(), b: 0 }))
     }
 
-    /// A status, as `OK`.
+    /// Adds a simple string, such as `OK`.
     pub fn status(&mut self, text: &str) -> &mut Self {
         self.text(Kind::Status, text.as_bytes())
     }
 
-    /// A refusal: the code, a space, the text.
+    /// Adds an error. `text` is the error code, a space and the message.
     pub fn error(&mut self, text: &str) -> &mut Self {
         self.text(Kind::Error, text.as_bytes())
     }
 
-    /// Bytes.
+    /// Adds a bulk string.
     pub fn bulk(&mut self, bytes: &[u8]) -> &mut Self {
         self.text(Kind::Bulk, bytes)
     }
 
-    /// A double, as its text.
+    /// Adds a double, given as text.
     pub fn double(&mut self, text: &str) -> &mut Self {
         self.text(Kind::Double, text.as_bytes())
     }
 
-    /// An array of the next `n` values.
+    /// Starts an array of the next `n` values.
     pub fn array(&mut self, n: u32) -> &mut Self {
         self.put(|tape| tape.aggregate(Kind::Array, n))
     }
 
-    /// A set of the next `n` values.
+    /// Starts a set of the next `n` values.
     pub fn set(&mut self, n: u32) -> &mut Self {
         self.put(|tape| tape.aggregate(Kind::Set, n))
     }
 
-    /// A map of the next `pairs` keys and values, in turn.
+    /// Starts a map of the next `pairs` pairs, each a key followed by its value.
     pub fn map(&mut self, pairs: u32) -> &mut Self {
         self.put(|tape| tape.aggregate(Kind::Map, pairs * 2))
     }
 
-    /// A push of the next `n` values.
+    /// Starts a push message of the next `n` values.
     pub fn push(&mut self, n: u32) -> &mut Self {
         self.put(|tape| tape.aggregate(Kind::Push, n))
     }
 
-    /// The reply.
+    /// Returns the complete reply.
     #[must_use]
     pub fn finish(mut self) -> Reply {
         assert!(self.whole, "a reply is finished before its last value is there");

@@ -1,4 +1,4 @@
-//! The entries of streams, out of whatever reply they came in: ranges into one buffer, ids as numbers.
+//! Stream entries extracted from a reply, stored as ranges into its buffer with parsed ids.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use super::foreign::Cache;
 use super::{Items, Kind, Node, Reply, Short, StreamId, Tree, UnexpectedShape, View};
 
-/// Entries in the order of the reply. They share one buffer, which lives until the last slice of it is dropped.
+/// Stream entries in reply order. They share one buffer, which is freed when the last slice of it is dropped.
 #[derive(Clone, Default)]
 pub struct Entries {
     bytes: Bytes,
     streams: Vec<Range>,
     entries: Vec<Entry>,
-    /// Names and values in turn.
+    /// Alternating field names and values.
     texts: Vec<Range>,
     cache: Cache,
 }
@@ -26,7 +26,7 @@ struct Range {
 #[derive(Clone, Copy)]
 struct Entry {
     id: StreamId,
-    /// Where its names and values begin, and how many texts they are; [`Entry::DELETED`] if it has none any more.
+    /// The entry's start and length in `Entries::texts`. The length is [`Entry::DELETED`] for a deleted entry.
     first: u32,
     texts: u32,
     stream: u32,
@@ -34,7 +34,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// No count of texts can be odd.
+    /// A real length is always even, so this value is free.
     const DELETED: u32 = u32::MAX;
 
     fn texts(&self) -> core::ops::Range<usize> {
@@ -43,10 +43,10 @@ impl Entry {
     }
 }
 
-/// Methods that take an index panic when it is not below [`len`](Self::len) or [`streams`](Self::streams).
+/// Methods that take an index panic if it is not below [`len`](Self::len) or [`streams`](Self::streams).
 impl Entries {
-    /// Values of a list instead of a stream, from the `skip`th on: each is an entry without an id and with one field, whose
-    /// name is empty. A single value is one of them, nil is none.
+    /// Converts list values to entries, skipping the first `skip`. Each entry has the id `0-0` and one field with an
+    /// empty name. A bulk string gives one entry, and a null gives none.
     #[must_use]
     pub fn of_values(reply: &Reply, skip: usize) -> Self {
         let whole =
@@ -70,7 +70,7 @@ impl Entries {
         }
     }
 
-    /// One entry without an id, of these names and values.
+    /// Creates a single entry with these fields and the id `0-0`.
     pub(crate) fn of_fields<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let (mut bytes, mut texts) = (Vec::new(), Vec::new());
         for text in fields.into_iter().flat_map(|(name, value)| [name, value]) {
@@ -89,25 +89,25 @@ impl Entries {
         }
     }
 
-    /// How many entries there are.
+    /// The number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// How many streams the reply named. A stream may have no entries.
+    /// The number of streams in the reply, including those without entries.
     #[must_use]
     pub fn streams(&self) -> usize {
         self.streams.len()
     }
 
-    /// The key of a stream; empty where the reply does not name it.
+    /// The key of a stream. It is empty if the reply does not include keys.
     #[must_use]
     pub fn stream_key(&self, stream: usize) -> &[u8] {
         self.text(self.streams[stream])
@@ -119,25 +119,26 @@ impl Entries {
         self.entries[entry].id
     }
 
-    /// Which of the reply's streams an entry stands in.
+    /// The index of the stream that contains an entry.
     #[must_use]
     pub fn stream(&self, entry: usize) -> usize {
         self.entries[entry].stream as usize
     }
 
-    /// How often it has been delivered, where the reply says so; 0 elsewhere.
+    /// The delivery count of an entry, or 0 if the reply does not include it.
     #[must_use]
     pub fn deliveries(&self, entry: usize) -> u32 {
         self.entries[entry].deliveries
     }
 
-    /// Whether the server answered nil instead of fields: the entry is pending, its content is deleted.
+    /// Whether the entry is pending but was deleted from its stream. The server then returns a null in place of its
+    /// fields.
     #[must_use]
     pub fn is_deleted(&self, entry: usize) -> bool {
         self.entries[entry].texts == Entry::DELETED
     }
 
-    /// The bytes that its names and values take in the reply.
+    /// The number of bytes that an entry's fields occupy in the reply.
     #[must_use]
     pub fn size(&self, entry: usize) -> u32 {
         let texts = &self.texts[self.entries[entry].texts()];
@@ -145,32 +146,32 @@ impl Entries {
         ends.map_or(0, |(first, last)| last.end.saturating_sub(first.start))
     }
 
-    /// Names and values of an entry, in order.
+    /// The field names and values of an entry, in order.
     #[must_use]
     pub fn fields(&self, entry: usize) -> Fields<'_> {
         Fields { of: self, texts: self.entries[entry].texts() }
     }
 
-    /// The value of the first field of that name.
+    /// The value of an entry's first field with this name.
     #[must_use]
     pub fn field(&self, entry: usize, name: &[u8]) -> Option<&[u8]> {
         self.find(entry, name).map(|at| self.text(at))
     }
 
-    /// The same as a slice that keeps the whole buffer alive.
+    /// Like [`field`](Self::field), but returns an owned slice, which keeps the whole buffer alive.
     #[must_use]
     pub fn field_slice(&self, entry: usize, name: &[u8]) -> Option<Bytes> {
         self.find(entry, name).map(|at| self.slice(at))
     }
 
-    /// The value of the `nth` field as a slice that keeps the whole buffer alive.
+    /// The value of the `nth` field as an owned slice, which keeps the whole buffer alive.
     #[must_use]
     pub fn value_slice(&self, entry: usize, nth: usize) -> Option<Bytes> {
         let texts = self.texts.get(self.entries[entry].texts())?;
         texts.get(nth.checked_mul(2)?.checked_add(1)?).map(|at| self.slice(*at))
     }
 
-    /// One entry with a buffer of its own: what to keep when the others may go.
+    /// Copies one entry into its own buffer, so that keeping it does not keep the whole batch alive.
     #[must_use]
     pub fn single(&self, entry: usize) -> Self {
         let Entry { id, texts, stream, deliveries, .. } = self.entries[entry];
@@ -205,7 +206,7 @@ impl Entries {
     }
 }
 
-/// Texts on their way to another buffer, no larger than the one they come from.
+/// A new buffer for copied strings. It is never larger than the source, so its offsets fit in 32 bits.
 #[derive(Default)]
 struct Texts {
     bytes: Vec<u8>,
@@ -225,7 +226,7 @@ impl core::fmt::Debug for Entries {
     }
 }
 
-/// Names and values of one entry.
+/// An iterator over the field names and values of one entry.
 #[derive(Clone)]
 pub struct Fields<'a> {
     of: &'a Entries,
@@ -247,7 +248,7 @@ impl<'a> Iterator for Fields<'a> {
 
 impl ExactSizeIterator for Fields<'_> {}
 
-/// Collects entries from the values of one reply, whatever stands around them.
+/// Collects stream entries from any parts of a single reply.
 #[derive(Default)]
 pub struct EntriesBuilder<'a> {
     tree: Option<&'a Tree>,
@@ -255,17 +256,17 @@ pub struct EntriesBuilder<'a> {
 }
 
 impl<'a> EntriesBuilder<'a> {
-    /// Nothing yet.
+    /// Creates an empty builder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A whole stream read: a map of keys to lists (RESP3), an array of `[key, list]` (RESP2), or nil.
+    /// Adds the reply of a stream read: a map from keys to lists (RESP3), an array of `[key, list]` (RESP2), or a null.
     ///
     /// # Errors
     ///
-    /// If it is something else.
+    /// The reply has another structure.
     pub fn read(&mut self, reply: View<'a>) -> Result<(), UnexpectedShape> {
         const STREAMS: UnexpectedShape = UnexpectedShape { expected: "streams, each a key and a list of entries" };
         if reply.is_nil() {
@@ -286,11 +287,11 @@ impl<'a> EntriesBuilder<'a> {
         Ok(())
     }
 
-    /// The entries that follow stand in the stream of this key.
+    /// Starts a new stream. Entries added from now on belong to it.
     ///
     /// # Errors
     ///
-    /// If it is not a text.
+    /// `key` is not a string.
     pub fn stream(&mut self, key: View<'a>) -> Result<(), UnexpectedShape> {
         const KEY: UnexpectedShape = UnexpectedShape { expected: "the key of a stream as bytes" };
         self.belongs(key)?;
@@ -299,11 +300,11 @@ impl<'a> EntriesBuilder<'a> {
         Ok(())
     }
 
-    /// A list as `XRANGE` answers: `[[id, fields], …]`, where nil fields mean a deleted entry.
+    /// Adds a list in the format of `XRANGE`: `[[id, fields], …]`. Null fields mark a deleted entry.
     ///
     /// # Errors
     ///
-    /// If it is something else.
+    /// The list has another structure.
     pub fn range(&mut self, list: View<'a>) -> Result<(), UnexpectedShape> {
         const LIST: UnexpectedShape = UnexpectedShape { expected: "a list of entries, each an id and its fields" };
         self.belongs(list)?;
@@ -315,11 +316,11 @@ impl<'a> EntriesBuilder<'a> {
         Ok(())
     }
 
-    /// A list as the claim script answers: `[[id, deliveries, fields], …]`.
+    /// Adds a list in the format of the claim script: `[[id, deliveries, fields], …]`.
     ///
     /// # Errors
     ///
-    /// If it is something else.
+    /// The list has another structure.
     pub fn claimed(&mut self, list: View<'a>) -> Result<(), UnexpectedShape> {
         const LIST: UnexpectedShape =
             UnexpectedShape { expected: "claimed entries, each an id, a count and its fields" };
@@ -333,18 +334,19 @@ impl<'a> EntriesBuilder<'a> {
         Ok(())
     }
 
-    /// One entry. Nil fields mean that its content is deleted; `deliveries` 0 that nobody said how many there were.
+    /// Adds one entry. Null `fields` mark a deleted entry, and `deliveries` is 0 if the count is unknown.
     ///
     /// # Errors
     ///
-    /// If the id is not one, or the fields are not texts in pairs, or they come from another reply than those before.
+    /// The id is invalid, the fields are not pairs of strings, or the values come from a different reply than earlier
+    /// ones.
     pub fn entry(&mut self, id: View<'a>, deliveries: u32, fields: View<'a>) -> Result<(), UnexpectedShape> {
         self.belongs(id)?;
         self.belongs(fields)?;
         self.add(id, deliveries, fields)
     }
 
-    /// One entry of a reply that is known already.
+    /// Adds one entry whose values are known to belong to this reply.
     fn add(&mut self, id: View<'a>, deliveries: u32, fields: View<'a>) -> Result<(), UnexpectedShape> {
         const ID: UnexpectedShape = UnexpectedShape { expected: "an entry id such as 1700000000000-0" };
         const FIELDS: UnexpectedShape = UnexpectedShape { expected: "the fields of an entry as name-value pairs" };
@@ -365,13 +367,13 @@ impl<'a> EntriesBuilder<'a> {
         Ok(())
     }
 
-    /// The entries.
+    /// Returns the collected entries.
     #[must_use]
     pub fn finish(self) -> Entries {
         self.built
     }
 
-    /// Ranges mean nothing in another reply's buffer.
+    /// Checks that all values come from one reply, because ranges are valid only in its buffer.
     fn belongs(&mut self, view: View<'a>) -> Result<(), UnexpectedShape> {
         const TREE: UnexpectedShape = UnexpectedShape { expected: "entries, found a scalar" };
         let tree = view.tree().ok_or(TREE)?;
@@ -386,7 +388,7 @@ impl<'a> EntriesBuilder<'a> {
         }
     }
 
-    /// An entry is three nodes (itself, its id, its fields) and one for each text.
+    /// Reserves space for a list. Each entry has three nodes (the pair, the id and the field list) plus one per string.
     fn reserve(&mut self, list: View<'a>) {
         let entries = array(list).map_or(0, |items| items.len());
         self.built.entries.reserve(entries);
@@ -402,7 +404,7 @@ fn array(view: View<'_>) -> Option<Items<'_>> {
     if view.kind() == Kind::Array { view.items() } else { None }
 }
 
-/// The children, if there are exactly that many.
+/// Returns the elements of an array that has exactly `N`.
 fn exactly<const N: usize>(view: View<'_>) -> Option<[View<'_>; N]> {
     let mut items = array(view)?;
     if items.len() != N {

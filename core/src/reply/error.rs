@@ -1,70 +1,70 @@
-//! Refusals of a server, and what sort each is.
+//! Error replies and their classification.
 
 use alloc::boxed::Box;
 use alloc::string::String;
 
-/// The text of a refusal: a code, a space, an explanation.
+/// A server's error reply: an error code, a space and a message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ErrorReply(Box<str>);
 
-/// What a refusal means for whoever sent the command. The code a server puts in front decides.
+/// The category of an error reply, determined by its error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ErrorClass {
-    /// `OOM`: memory is full; what takes memory is refused, the rest goes on.
+    /// `OOM`: memory is full. Commands that allocate fail, and others still work.
     Oom,
-    /// `MISCONF`: the server cannot save and refuses writes.
+    /// `MISCONF`: the server cannot persist its data and rejects writes.
     Misconf,
-    /// `NOREPLICAS`: too few replicas, writes are refused.
+    /// `NOREPLICAS`: the server has too few replicas and rejects writes.
     NoReplicas,
-    /// `READONLY`: a replica, perhaps a demoted master.
+    /// `READONLY`: the server is a replica, possibly a demoted primary.
     ReadOnly,
-    /// `LOADING`: still reading its data set.
+    /// `LOADING`: the server is still loading its data.
     Loading,
-    /// `BUSY`: a script runs for too long.
+    /// `BUSY`: a script has exceeded its time limit and is still running.
     Busy,
-    /// `MASTERDOWN`: a replica without its master.
+    /// `MASTERDOWN`: the server is a replica that has lost its primary.
     MasterDown,
-    /// `NOAUTH`: it wants a password.
+    /// `NOAUTH`: the server requires authentication.
     NoAuth,
-    /// `WRONGPASS`: it wants another one.
+    /// `WRONGPASS`: the user name or password is wrong.
     WrongPass,
-    /// `NOPERM`: the user may not do this.
+    /// `NOPERM`: the user's ACL forbids the command or key.
     NoPerm,
-    /// `NOSCRIPT`: it does not know the script.
+    /// `NOSCRIPT`: the script is not cached.
     NoScript,
-    /// `NOGROUP`: no such stream or no such group.
+    /// `NOGROUP`: the stream or consumer group does not exist.
     NoGroup,
-    /// `WRONGTYPE`: the key holds something else.
+    /// `WRONGTYPE`: the key holds a value of another type.
     WrongType,
-    /// `BUSYGROUP`: the group is there already.
+    /// `BUSYGROUP`: the consumer group already exists.
     BusyGroup,
-    /// `UNBLOCKED`: a blocked command was woken with an error.
+    /// `UNBLOCKED`: a blocking command was interrupted.
     Unblocked,
-    /// `EXECABORT`: a transaction was refused as a whole.
+    /// `EXECABORT`: a transaction was discarded.
     ExecAbort,
-    /// `NOPROTO`: it does not speak this version of RESP.
+    /// `NOPROTO`: the server does not support this RESP version.
     NoProto,
-    /// `ERR unknown command` or subcommand: an older server, or a renamed command.
+    /// `ERR unknown command` or subcommand: the server is too old, or the command was renamed.
     UnknownCommand,
-    /// Anything else.
+    /// Any other error.
     Other,
 }
 
 impl ErrorReply {
-    /// From what the server sent. What is not UTF-8 is replaced.
+    /// Creates an error from the server's text. Invalid UTF-8 is replaced.
     #[must_use]
     pub fn new(text: &[u8]) -> Self {
         Self(String::from_utf8_lossy(text).into())
     }
 
-    /// The text as it came.
+    /// The full text, including the error code.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.0
     }
 
-    /// What sort of refusal it is.
+    /// The category of the error.
     #[must_use]
     pub fn class(&self) -> ErrorClass {
         ErrorClass::of(&self.0)
@@ -103,7 +103,7 @@ impl ErrorClass {
         self.is_transient() || self == Self::Oom
     }
 
-    /// The class of a refusal, from its text.
+    /// Classifies the text of an error reply.
     #[must_use]
     pub fn of(text: &str) -> Self {
         let text = unwrapped(text);
@@ -132,13 +132,14 @@ impl ErrorClass {
 }
 
 fn is_unknown_command(text: &str) -> bool {
-    // Servers before 7 begin this sentence with a capital in some places.
+    // Servers before Redis 7 capitalise this message in some places.
     let says = |start: &str| text.get(4..4 + start.len()).is_some_and(|is| is.eq_ignore_ascii_case(start));
     says("unknown command") || says("unknown subcommand") || says("unknown redis command")
 }
 
-/// Redis 6.2 wraps an error inside a script into `ERR Error running script (call to f_…): @user_script:1: NOGROUP …`,
-/// where a command refused before it ran has a dash in front of its code. From 7.0 on the code stands in front.
+/// Extracts an error raised inside a script. Redis 6.2 wraps it as `ERR Error running script (call to f_…):
+/// @user_script:1: NOGROUP …`, with a dash before the code if the command was rejected before it ran. From 7.0 on, the
+/// code comes first.
 fn unwrapped(text: &str) -> &str {
     if !text.starts_with("ERR Error running script") {
         return text;
@@ -147,7 +148,7 @@ fn unwrapped(text: &str) -> &str {
     inner.map_or(text, |inner| inner.strip_prefix('-').unwrap_or(inner))
 }
 
-/// What follows `:1: ` or `: 1: `.
+/// Returns the text after `:1: ` or `: 1: `.
 fn after_line_number(text: &str) -> Option<&str> {
     let text = text.strip_prefix(':')?;
     let text = text.strip_prefix(' ').unwrap_or(text);

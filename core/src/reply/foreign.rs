@@ -27,7 +27,7 @@ const FOLDED: &[u8] = b"folded-fields";
 /// See `scripts/lib/foreign.lua`.
 const ESCAPE: &[u8] = b"foreign:";
 
-/// Who wrote an entry. The stream decides that, because a foreign entry may have any field names.
+/// The author of an entry. The stream determines it, because a foreign entry may have any field names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writer {
     /// An entry of a partition or a channel.

@@ -2,22 +2,23 @@
 
 use core::fmt;
 
-/// `ms-seq`: the server's clock and a counter within the millisecond. Unique within one stream of one server, no further.
+/// A stream entry id, written `ms-seq`. It is unique only within one stream of one server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StreamId {
-    /// Milliseconds since 1970 by the server's clock.
+    /// Milliseconds since the Unix epoch, by the server's clock.
     pub ms: u64,
-    /// The counter within that millisecond.
+    /// The sequence number within that millisecond.
     pub seq: u64,
 }
 
 impl StreamId {
-    /// Before every entry.
+    /// `0-0`, which precedes every entry.
     pub const MIN: Self = Self { ms: 0, seq: 0 };
-    /// Not before any entry.
+    /// The largest possible id.
     pub const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
 
-    /// Reads what a server prints: two decimal numbers of 64 bits without signs or leading zeros, one dash between.
+    /// Parses an id as a server prints it: two 64-bit decimal numbers, without signs or leading zeros, separated by a
+    /// dash.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (ms, rest) = leading_number(text)?;
@@ -27,7 +28,8 @@ impl StreamId {
     }
 }
 
-/// The number at the start, and what follows it. Each answer to a send and each entry that is read has two.
+/// Parses the leading number and returns it with the rest. This is on the hot path: every send reply and every entry
+/// has two numbers.
 fn leading_number(text: &[u8]) -> Option<(u64, &[u8])> {
     let (mut n, mut digits) = text.first_chunk().and_then(eight_digits).map_or((0, 0), |n| (n, 8));
     while let Some(digit) = text.get(digits).map(|byte| byte.wrapping_sub(b'0')).filter(|digit| *digit <= 9) {
@@ -38,9 +40,11 @@ fn leading_number(text: &[u8]) -> Option<(u64, &[u8])> {
     if matches!(number, [] | [b'0', _, ..]) { None } else { Some((n, rest)) }
 }
 
-/// Eight digits at once: neighbours become pairs, pairs fours, and these the number. None if one is no digit.
+/// Parses eight digits in parallel by combining them into pairs, then fours, then one number. Returns `None` if a byte
+/// is not a digit.
 fn eight_digits(text: &[u8; 8]) -> Option<u64> {
-    // The first digit is the lowest byte. One that is no digit has a bit in its upper half now, or gets one by six more.
+    // The first digit is the lowest byte. After the XOR, a non-digit has a bit in its upper nibble, or gets one by
+    // adding 6.
     let digits = u64::from_le_bytes(*text) ^ 0x3030_3030_3030_3030;
     if (digits | digits.wrapping_add(0x0606_0606_0606_0606)) & 0xf0f0_f0f0_f0f0_f0f0 != 0 {
         return None;

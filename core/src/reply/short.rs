@@ -1,24 +1,24 @@
-//! Bytes that are usually few: an entry id, `OK`, a name.
+//! A byte string optimised for short values, such as an entry id or `OK`.
 
 use alloc::boxed::Box;
 use bytes::Bytes;
 
-/// Up to 30 bytes in place; more in a buffer of their own.
+/// A byte string that stores up to 30 bytes inline and longer values on the heap.
 #[derive(Clone)]
 pub struct Short(Store);
 
 #[derive(Clone)]
 enum Store {
     Inline { len: u8, bytes: [u8; Short::INLINE] },
-    // Boxed to keep the whole at 32 bytes: a long scalar reply is rare, a short one comes with every send.
+    // Boxed to keep the type at 32 bytes. Long scalar replies are rare, but every send gets a short one.
     Long(Box<Bytes>),
 }
 
 impl Short {
-    /// How many bytes fit in place.
+    /// The maximum number of bytes stored inline.
     pub const INLINE: usize = 30;
 
-    /// A copy of the bytes.
+    /// Copies the bytes.
     #[must_use]
     pub fn new(from: &[u8]) -> Self {
         let mut bytes = [0; Self::INLINE];
@@ -46,7 +46,7 @@ impl Short {
         core::str::from_utf8(self.as_bytes()).ok()
     }
 
-    /// The bytes in a buffer that can be shared: a copy if they were held in place, a reference otherwise.
+    /// Returns a shareable buffer. Inline bytes are copied, and heap bytes are shared.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         match &self.0 {

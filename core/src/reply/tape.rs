@@ -1,20 +1,20 @@
-//! Writing the nodes of one reply, in order: who is whose child, and when the reply is whole.
+//! Collects the nodes of one reply in wire order, and tracks nesting to detect its end.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{ErrorReply, Kind, Node, Reply, Short, Tree};
 
-/// Room kept from one reply to the next, in nodes. A rare giant gives its memory back.
+/// The capacity kept between replies, in nodes. The extra memory of a larger reply is freed.
 const KEEP_NODES: usize = 1 << 14;
 
-/// What became of the reply with the value just written.
+/// Whether the value just written completed the reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub(crate) enum Value {
-    /// More values are to come.
+    /// More values must follow.
     More,
-    /// That was the last one.
+    /// The reply is complete.
     Last,
 }
 
@@ -24,10 +24,10 @@ pub(crate) struct Tape {
     open: Vec<Open>,
 }
 
-/// An aggregate that still waits for children.
+/// An aggregate whose children are incomplete.
 struct Open {
     left: u32,
-    /// Its node; for attributes, where their nodes begin.
+    /// The index of the aggregate's node or, for attributes, of their first node.
     node: u32,
     attributes: bool,
 }
@@ -59,7 +59,7 @@ impl Tape {
         Value::More
     }
 
-    /// What follows describes the value after it: it is walked and then forgotten.
+    /// Starts RESP3 attributes, which are parsed and then discarded.
     #[cfg(feature = "std")]
     pub(crate) fn attributes(&mut self, children: u32) -> Value {
         if children > 0 {
@@ -79,7 +79,7 @@ impl Tape {
         }
     }
 
-    /// A value has ended, and with it every parent whose last child it was.
+    /// Ends a value, and every ancestor that it completes.
     fn close_parents(&mut self) -> Value {
         while let Some(parent) = self.open.last_mut() {
             parent.left -= 1;
@@ -97,7 +97,7 @@ impl Tape {
         Value::Last
     }
 
-    /// Takes the reply whose ranges point into `bytes`, and is empty again.
+    /// Builds the reply, whose ranges point into `bytes`, and clears the tape.
     pub(crate) fn take(&mut self, bytes: &[u8]) -> Reply {
         assert!(self.open.is_empty() && !self.nodes.is_empty(), "a reply is taken when its last value is there");
         let root = self.nodes[0];
@@ -121,7 +121,7 @@ fn range(bytes: &[u8], node: Node) -> &[u8] {
     &bytes[node.a as usize..node.b as usize]
 }
 
-/// A decimal number with at most a minus in front, and nothing else.
+/// Parses a decimal integer with an optional minus sign and no other characters.
 pub(crate) fn parse_int(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -130,7 +130,7 @@ pub(crate) fn parse_int(text: &[u8]) -> Option<i64> {
     if digits.is_empty() {
         return None;
     }
-    // Downwards, because there is one more negative number than positive ones.
+    // Accumulate negatively, because `i64::MIN` has no positive counterpart.
     let below = digits.iter().try_fold(0i64, |n, b| {
         let digit = b.wrapping_sub(b'0');
         if digit > 9 { None } else { n.checked_mul(10)?.checked_sub(i64::from(digit)) }

@@ -1,4 +1,4 @@
-//! Looking into a reply: every access names the shape it expects and answers `None` for another one.
+//! Typed access to the values of a reply. Each accessor returns `None` if the value has another type.
 
 use bytes::Bytes;
 use core::fmt;
@@ -6,22 +6,22 @@ use core::fmt;
 use super::tape::parse_int;
 use super::{Kind, Node, Reply, Tree};
 
-/// A cursor on one value of a reply. Copying it costs nothing; nothing here allocates.
+/// A borrowed view of one value in a reply. It is cheap to copy.
 #[derive(Clone, Copy)]
 pub struct View<'a>(At<'a>);
 
 #[derive(Clone, Copy)]
 enum At<'a> {
-    /// A scalar at the top.
+    /// A top-level scalar.
     Flat(&'a Reply),
     /// A node of a tree.
     Node { tree: &'a Tree, index: u32, node: Node },
 }
 
-/// A reply was not built the way the command's answer is.
+/// The error for a reply that does not have the structure expected for its command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnexpectedShape {
-    /// What was looked for.
+    /// A description of the expected structure.
     pub expected: &'static str,
 }
 
@@ -31,11 +31,11 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn of_tree(tree: &'a Tree, index: u32) -> Self {
-        // A tree has at least a root, and indexes come from its own nodes.
+        // Every tree has a root, and indexes come from its own nodes.
         Self(At::Node { tree, index, node: tree.nodes()[index as usize] })
     }
 
-    /// What the value is.
+    /// The RESP type of the value.
     #[must_use]
     pub fn kind(self) -> Kind {
         match self.0 {
@@ -48,13 +48,13 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether there is no value.
+    /// Whether the value is a null.
     #[must_use]
     pub fn is_nil(self) -> bool {
         self.kind() == Kind::Nil
     }
 
-    /// A number: one by type, or a text that is exactly a decimal number of 64 bits.
+    /// Returns an integer, or parses a string that holds exactly one 64-bit decimal integer.
     #[must_use]
     pub fn as_int(self) -> Option<i64> {
         match (self.kind(), self.0) {
@@ -65,7 +65,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// True or false.
+    /// Returns a RESP3 boolean.
     #[must_use]
     pub fn as_bool(self) -> Option<bool> {
         match self.0 {
@@ -74,19 +74,21 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The bytes of a bulk or status, or the digits of a double or big number. Never those of a refusal.
+    /// Returns the bytes of a bulk or simple string, or the text of a double or big number. Returns `None` for an
+    /// error.
     #[must_use]
     pub fn as_bytes(self) -> Option<&'a [u8]> {
         if self.kind() == Kind::Error { None } else { self.text() }
     }
 
-    /// The same as text, if it is UTF-8.
+    /// Like [`as_bytes`](Self::as_bytes), but also returns `None` if the bytes are not UTF-8.
     #[must_use]
     pub fn as_str(self) -> Option<&'a str> {
         core::str::from_utf8(self.as_bytes()?).ok()
     }
 
-    /// The same as a buffer that can be kept: inside a tree a reference to the whole reply, at the top usually a copy.
+    /// Like [`as_bytes`](Self::as_bytes), but returns an owned buffer. Inside a tree it shares the whole reply's
+    /// buffer; a top-level value is usually copied.
     #[must_use]
     pub fn slice(self) -> Option<Bytes> {
         match self.0 {
@@ -96,7 +98,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The text of a refusal, as far as it is UTF-8.
+    /// Returns the text of an error, up to the first invalid UTF-8.
     #[must_use]
     pub fn error(self) -> Option<&'a str> {
         match self.0 {
@@ -108,7 +110,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The children of an array, set or push; keys and values of a map in turn.
+    /// Iterates over the elements of an array, set or push message, or over the alternating keys and values of a map.
     #[must_use]
     pub fn items(self) -> Option<Items<'a>> {
         match self.0 {
@@ -119,7 +121,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The pairs of a map, or of what RESP2 sends for one: an array of even length, keys and values in turn.
+    /// Iterates over the pairs of a map, or of its RESP2 form: an array of alternating keys and values.
     #[must_use]
     pub fn pairs(self) -> Option<Pairs<'a>> {
         let items = self.items()?;
@@ -127,13 +129,13 @@ impl<'a> View<'a> {
         paired.then_some(Pairs(items))
     }
 
-    /// The value that stands under a key in a map, or in what RESP2 sends for one. The first, if there are several.
+    /// Returns the first value with this key in a map or its RESP2 form.
     #[must_use]
     pub fn value_of(self, key: &[u8]) -> Option<Self> {
         self.pairs()?.find(|(is, _)| is.as_bytes() == Some(key)).map(|(_, value)| value)
     }
 
-    /// The bytes of any kind that has text, refusals included.
+    /// The bytes of any string-like value, including an error.
     fn text(self) -> Option<&'a [u8]> {
         match self.0 {
             At::Flat(Reply::Status(text) | Reply::Bulk(text)) => Some(text.as_bytes()),
@@ -143,7 +145,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The tree it belongs to.
+    /// The tree that contains the value.
     pub(super) fn tree(self) -> Option<&'a Tree> {
         match self.0 {
             At::Node { tree, .. } => Some(tree),
@@ -151,7 +153,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Where its text lies within the tree's bytes.
+    /// The range of the value's text in the tree's buffer.
     pub(super) fn range(self) -> Option<(u32, u32)> {
         match self.0 {
             At::Node { node: Node { kind, a, b }, .. } => {
@@ -162,14 +164,14 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The values of a map or of an array of even length, if none of them has children itself.
+    /// The child nodes of a map or even-length array, if none of them has children.
     pub(super) fn flat_pairs(self) -> Option<&'a [Node]> {
         let count = self.pairs()?.0.left as usize;
         let below = self.nodes().get(1..)?;
         (below.len() == count).then_some(below)
     }
 
-    /// It and all that is below it, parents first.
+    /// The nodes of the value and its descendants, parents first.
     pub(super) fn nodes(self) -> &'a [Node] {
         match self.0 {
             At::Node { tree, index, node } => {
@@ -181,7 +183,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// The children of a value.
+/// An iterator over the elements of an aggregate.
 #[derive(Clone)]
 pub struct Items<'a> {
     tree: &'a Tree,
@@ -207,7 +209,7 @@ impl<'a> Iterator for Items<'a> {
 
 impl ExactSizeIterator for Items<'_> {}
 
-/// Keys and values.
+/// An iterator over the key-value pairs of a map.
 #[derive(Clone)]
 pub struct Pairs<'a>(Items<'a>);
 
@@ -232,14 +234,14 @@ impl PartialEq for View<'_> {
         if mine.len() <= 1 && theirs.len() <= 1 {
             return same_value(*self, *other);
         }
-        // Kinds and counts in the order of the wire decide the whole structure.
+        // The kinds and child counts in wire order determine the whole structure.
         let (Some(a), Some(b)) = (self.tree(), other.tree()) else { return false };
         let at = |tree, node: &Node, index| View(At::Node { tree, index, node: *node });
         mine.len() == theirs.len() && mine.iter().zip(theirs).all(|(m, t)| same_value(at(a, m, 0), at(b, t, 0)))
     }
 }
 
-/// Equal by themselves, children aside.
+/// Compares two values without their children.
 fn same_value(a: View<'_>, b: View<'_>) -> bool {
     let count = |v: View<'_>| v.items().map(|items| items.left);
     a.kind() == b.kind() && a.as_bool() == b.as_bool() && count(a) == count(b) && a.text() == b.text() && {

@@ -1,15 +1,15 @@
-//! A 4-ary min-heap of timers that knows where each one is.
+//! An indexed 4-ary min-heap of timers.
 
 use super::Key;
 use alloc::vec::Vec;
 
-/// Four children lie together in two cache lines and make the heap half as deep as two would.
+/// Four siblings fit in two cache lines, and the heap is half as deep as a binary one.
 const ARITY: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Heap {
     entries: Vec<Entry>,
-    /// By slot index: where the slot's entry is. Meaningless for a slot that has none.
+    /// The position of each slot's entry, by slot index. It is valid only for slots in the heap.
     positions: Vec<u32>,
 }
 
@@ -36,14 +36,14 @@ impl Heap {
         self.sift_up(self.entries.len() - 1);
     }
 
-    /// Moves a timer that is in the heap.
+    /// Changes the key of a timer that is in the heap.
     pub(super) fn change(&mut self, index: u32, key: Key) {
         let position = self.position(index);
         self.entries[position].key = key;
         self.sift(position);
     }
 
-    /// Takes out a timer that is in the heap.
+    /// Removes a timer that is in the heap.
     pub(super) fn remove(&mut self, index: u32) {
         let position = self.position(index);
         self.entries.swap_remove(position);
@@ -59,7 +59,7 @@ impl Heap {
     }
 
     fn sift(&mut self, position: usize) {
-        // At most one of the two moves anything, and only an entry that did not move up can move down.
+        // An entry can need to move down only if it did not move up.
         if self.sift_up(position) == position {
             self.sift_down(position);
         }
@@ -101,7 +101,7 @@ impl Heap {
 
     fn place(&mut self, position: usize, entry: Entry) {
         self.entries[position] = entry;
-        // Fits: there are no more entries than slots, and a slot's index is 32 bits.
+        // The cast is lossless: there are no more entries than slots, and slot indexes have 32 bits.
         self.positions[entry.index as usize] = position as u32;
     }
 }

@@ -1,22 +1,22 @@
-//! A few lists of timers, each sorted because it only grows at its end.
+//! Doubly linked lists of timers, which stay sorted because the caller only appends later deadlines.
 //!
-//! The lists are threaded through one table by slot index, so taking a timer out of the middle touches two neighbours
-//! and nothing is allocated. What the order is, the caller knows.
+//! The links are stored in one table by slot index, so removing a timer touches only its two neighbours and nothing is
+//! allocated.
 
 use alloc::vec::Vec;
 
-/// Enough for the handful of fixed delays that a machine arms over and over (liveness, command, reconnect, lease), few
-/// enough to look at all of them on each operation.
+/// The number of runs. It covers the few fixed delays in frequent use (liveness, command, reconnect, lease) and is
+/// small enough to scan in every operation.
 const RUNS: usize = 4;
 
-/// No timer: the end of a list. Never a slot index.
+/// The end-of-list marker. It is never a slot index.
 pub(super) const NONE: u32 = u32::MAX;
 
 #[derive(Debug)]
 pub(super) struct Runs {
     runs: [Run; RUNS],
-    /// By slot index. Eight bytes each and apart from the rest of the slot: neighbours in a run are far apart in
-    /// memory, and this much of many timers stays in the cache.
+    /// The links by slot index. Neighbours in a run are far apart in memory, so these 8-byte entries are kept separate
+    /// from the slots to fit more of them in the cache.
     links: Vec<Link>,
 }
 
@@ -44,12 +44,12 @@ impl Runs {
         self.links.resize(slots, Link { previous: NONE, next: NONE });
     }
 
-    /// The first timer of each run that has any.
+    /// The first timer of each non-empty run.
     pub(super) fn firsts(&self) -> impl Iterator<Item = u32> + '_ {
         self.runs.iter().map(|run| run.first).filter(|first| *first != NONE)
     }
 
-    /// Each run, with its last timer if it has any.
+    /// The number of each run, with its last timer if it has one.
     pub(super) fn lasts(&self) -> impl Iterator<Item = (u8, Option<u32>)> + '_ {
         (0..).zip(&self.runs).map(|(number, run)| (number, Some(run.last).filter(|last| *last != NONE)))
     }
@@ -58,7 +58,7 @@ impl Runs {
         Some(self.runs[usize::from(run)].last).filter(|last| *last != NONE)
     }
 
-    /// Adds a timer that is in no run to the end of this one.
+    /// Appends a timer that is in no run.
     pub(super) fn append(&mut self, run: u8, index: u32) {
         let run = &mut self.runs[usize::from(run)];
         self.links[index as usize] = Link { previous: run.last, next: NONE };
@@ -69,7 +69,7 @@ impl Runs {
         run.last = index;
     }
 
-    /// Takes a timer out of the run it is in.
+    /// Removes a timer from its run.
     pub(super) fn remove(&mut self, run: u8, index: u32) {
         let run = &mut self.runs[usize::from(run)];
         let Link { previous, next } = self.links[index as usize];

@@ -1,6 +1,6 @@
-//! The bare engine in a loop around `poll(2)`: no async, no runtime, one thread.
+//! Runs the engine in a single-threaded loop around `poll(2)`, without an async runtime.
 //!
-//! It sends a hundred messages over the brokers it is given, handles them, and stops.
+//! The program sends 100 messages to the given brokers, consumes them and exits.
 //!
 //! ```sh
 //! cargo run -p flota-examples --bin blocking 127.0.0.1:6379 127.0.0.1:6380
@@ -40,7 +40,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     while !app.stopped {
         app.wait(until, &clock)?;
         app.connections.retain(|_, connection| connection.read(&mut engine, clock.now()));
-        // After the sockets: whoever has answered in time is not given up.
+        // Fire timers only after reading the sockets, so that a reply that arrived in time does not time out.
         engine.handle_timeout(clock.now());
         until = app.carry_out(&mut engine, &clock);
     }
@@ -57,7 +57,7 @@ struct App {
 }
 
 impl App {
-    /// Does what the engine says until it has nothing more to say; until when it can wait.
+    /// Executes all of the engine's outputs and returns its next deadline.
     fn carry_out(&mut self, engine: &mut Engine, clock: &Clock) -> Option<Mono> {
         loop {
             match engine.poll_output() {
@@ -74,7 +74,7 @@ impl App {
                     }
                 }
                 Output::Hangup(conn) => drop(self.connections.remove(&conn)),
-                // Only who announces a broker says anything.
+                // Only an announcer sends datagrams.
                 Output::Datagram { .. } => {}
                 Output::Event(event) => self.hear(engine, clock, event),
                 Output::Wait(until) => {
@@ -92,7 +92,7 @@ impl App {
             Event::Done { result, .. } => self.stored += u32::from(result.is_ok()),
             Event::Delivery(delivery) => {
                 println!("{}", String::from_utf8_lossy(delivery.body()));
-                // It cannot be settled already: it has just come.
+                // This cannot fail, because the delivery is new.
                 let _ = engine.settle(clock.now(), delivery.delivery, Verdict::Done, false);
                 self.handled += 1;
                 if self.handled == MESSAGES {
@@ -105,14 +105,14 @@ impl App {
         }
     }
 
-    /// Sleeps until a socket is ready or the engine wants to be called.
+    /// Sleeps until a socket is ready or the engine's deadline passes.
     fn wait(&self, until: Option<Mono>, clock: &Clock) -> Result<(), Box<dyn Error>> {
         let watched = self.connections.values().map(|connection| {
             let wants = if connection.wants_write() { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
             PollFd::new(connection.stream(), wants)
         });
         let mut sockets: Vec<_> = watched.collect();
-        // Who has more to say than is read at once is read again, after the others.
+        // Do not sleep if a connection has unread input.
         let until = if self.connections.values().any(Connection::has_more) { Some(Mono(0)) } else { until };
         let time = until.map(|at| Timespec::try_from(at.since(clock.now().mono))).transpose()?;
         match poll(&mut sockets, time.as_ref()) {
@@ -122,7 +122,7 @@ impl App {
     }
 }
 
-/// Waits for the connection: simple, and the whole loop stands still for a broker that does not answer.
+/// Connects with a blocking call. This is simple, but an unresponsive broker stalls the whole loop.
 fn dial(to: &Endpoint) -> std::io::Result<TcpStream> {
     let stream = match to {
         Endpoint::Ip(address) => TcpStream::connect_timeout(address, Duration::from_secs(1))?,

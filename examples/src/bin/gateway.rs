@@ -1,7 +1,7 @@
-//! The engine inside of somebody else's event loop: a gateway on mio that turns each datagram into a stored message.
+//! Runs the engine inside an existing event loop: a mio gateway that stores each UDP datagram as a message.
 //!
-//! The loop is the gateway's. [`Flota`] is one of its parts, beside the socket it listens on: it has some tokens, wants to
-//! be called at some time, and never blocks.
+//! The gateway owns the loop. [`Flota`] is one component of it, with its own mio tokens and one deadline, and never
+//! blocks.
 //!
 //! ```sh
 //! cargo run -p flota-examples --bin gateway 127.0.0.1:6379
@@ -24,7 +24,7 @@ use mio::net::{TcpStream, UdpSocket};
 use mio::{Events, Interest, Poll, Registry, Token};
 
 const GATEWAY: Token = Token(0);
-/// The gateway ends after so many messages; a real one would not.
+/// The example exits after storing this many messages.
 const MESSAGES: u32 = 100;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -61,7 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// An engine with its sockets, as a part of a loop.
+/// An engine and its sockets, as a component of an event loop.
 struct Flota {
     engine: Engine,
     clock: Clock,
@@ -71,7 +71,7 @@ struct Flota {
 }
 
 enum Phase {
-    /// Nothing is said to it before the engine has heard that it is there.
+    /// The connection is not established yet. The engine sends no commands before `handle_connected`.
     Dialling(TcpStream),
     Open(Box<Connection<TcpStream>>),
 }
@@ -84,9 +84,9 @@ impl Flota {
         Ok(Self { engine, clock, sockets: BTreeMap::new(), next_token: GATEWAY.0 + 1, stored: 0 })
     }
 
-    /// Lets time pass and does what the engine says; until when it can wait.
+    /// Fires due timers, executes the engine's outputs and returns its next deadline.
     fn turn(&mut self, registry: &Registry) -> Option<Mono> {
-        // mio tells of each arrival once: who had more to say than is read at once is read again.
+        // mio is edge-triggered, so it does not report a socket with leftover input again.
         for token in self.unread() {
             self.ready(token);
         }
@@ -119,7 +119,7 @@ impl Flota {
     }
 
     fn dial(&mut self, registry: &Registry, conn: ConnId, to: &Endpoint) -> io::Result<()> {
-        let Endpoint::Ip(address) = to else { return Err(io::Error::other("this gateway resolves no names")) };
+        let Endpoint::Ip(address) = to else { return Err(io::Error::other("host names are not supported; use an IP")) };
         let mut stream = TcpStream::connect(*address)?;
         let token = Token(self.next_token);
         self.next_token += 1;
@@ -128,7 +128,8 @@ impl Flota {
         Ok(())
     }
 
-    /// Gives the system what waits; whether it took any. What it does not take goes when the socket is ready again.
+    /// Writes queued commands and returns whether any were written. The rest is written when the socket is writable
+    /// again.
     fn write(&mut self) -> bool {
         let (engine, now) = (&mut self.engine, self.clock.now());
         let mut wrote = false;
@@ -140,13 +141,13 @@ impl Flota {
         wrote
     }
 
-    /// Sockets that were not read to their end.
+    /// The sockets that still have unread input.
     fn unread(&self) -> Vec<Token> {
         let has_more = |phase: &Phase| matches!(phase, Phase::Open(connection) if connection.has_more());
         self.sockets.iter().filter(|(_, (_, phase))| has_more(phase)).map(|(token, _)| *token).collect()
     }
 
-    /// Something has happened to one of its sockets.
+    /// Handles a readiness event for one of the engine's sockets.
     fn ready(&mut self, token: Token) {
         let now = self.clock.now();
         let Some((conn, phase)) = self.sockets.remove(&token) else { return };
@@ -170,7 +171,7 @@ impl Flota {
     }
 }
 
-/// Whether a dial has come to its end, and to which.
+/// Whether a non-blocking connect has completed. Returns the error if it failed.
 fn is_connected(stream: &TcpStream) -> io::Result<bool> {
     if let Some(error) = stream.take_error()? {
         return Err(error);

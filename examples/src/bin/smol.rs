@@ -1,4 +1,5 @@
-//! The client on smol, or on any executor: the driver is a future on `async-io`, and here a thread of its own polls it.
+//! Runs the client on smol or any other executor. The driver is a future built on `async-io`, polled here on its own
+//! thread.
 //!
 //! ```sh
 //! cargo run -p flota-examples --bin smol 127.0.0.1:6379
@@ -26,6 +27,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         client.close(Duration::from_secs(5)).await?;
         Ok::<_, Box<dyn Error>>(())
     })?;
-    driving.join().map_err(|_| "the driver has panicked")?;
+    driving.join().map_err(|_| "the driver panicked")?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! One datagram: reading it, refusing it, writing it.
+//! Measures parsing, rejecting and encoding one announcement.
 
 use core::hint::black_box;
 use core::time::Duration;
@@ -9,7 +9,7 @@ use flota_core::announce::parse;
 fn announce(c: &mut Criterion) {
     let mut group = c.benchmark_group("announce");
     group.bench_function("parse", |b| b.iter(|| parse(black_box(USUAL))));
-    // The last thing that is tested: as far as a refusal can get.
+    // The first replaced byte is near the end of the GUID, so the reason is `BadGuid`.
     let refused = USUAL.map(|byte| if byte == b'1' { b'?' } else { byte });
     group.bench_function("reject", |b| b.iter(|| parse(black_box(&refused))));
     let said = parse(USUAL).expect("an announcement");

@@ -1,4 +1,4 @@
-//! The engine's part of a send and of a delivery, without the wire.
+//! Measures the engine's work for a send and a delivery, without encoding or I/O.
 
 use core::time::Duration;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
@@ -18,7 +18,7 @@ fn send(c: &mut Criterion) {
     group.finish();
 }
 
-/// A read's answer, its deliveries, their verdicts, the acknowledgement and its answer. The figure is for all of them.
+/// Times a whole batch: the read reply, its deliveries and verdicts, the acknowledgement and its reply.
 fn delivery(c: &mut Criterion) {
     let mut group = c.benchmark_group("engine/deliveries");
     group.throughput(Throughput::Elements(ENTRIES));
@@ -37,7 +37,7 @@ fn delivery(c: &mut Criterion) {
     group.finish();
 }
 
-/// A read's answer by itself, and the verdicts on its deliveries by themselves: done, or to be tried again after a backoff.
+/// Times the read reply and the verdicts separately. The verdicts are either all `Done` or all `Retry`.
 fn parts(c: &mut Criterion) {
     let verdicts = [("settle", Verdict::Done), ("retry", Verdict::Retry { reason: "busy".into(), after: None })];
     let wire = read_reply(ENTRIES as usize);
@@ -74,7 +74,7 @@ fn parts(c: &mut Criterion) {
     group.finish();
 }
 
-/// A second in which nothing comes: reads that end, claims of what others may have left, looks at what is due.
+/// Times one idle second: read timeouts, claim scans and checks for due messages.
 fn idle(c: &mut Criterion) {
     let mut group = c.benchmark_group("engine/idle_second");
     for partitions in [1, 100, 1_000] {

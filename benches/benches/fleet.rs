@@ -1,6 +1,6 @@
-//! What one announcement costs in fleets of different sizes, and one expiry.
+//! Measures one announcement and one expiry in fleets of different sizes.
 //!
-//! `hear` is all of it; what `parse` takes of that does not depend on the size of the fleet.
+//! `hear` is the whole cost of an announcement. `parse` is the part of it that does not depend on the fleet size.
 
 use core::hint::black_box;
 use core::time::Duration;
@@ -19,7 +19,7 @@ fn hear(c: &mut Criterion) {
         let mut turns = order.iter().cycle();
         let mut listener = Listener::hearing(size);
         let mut step = || listener.hear(*turns.next().expect("an endless order") as usize);
-        // Into the steady state, so that the first samples are like the last.
+        // Warm up to the steady state, so that early and late samples are comparable.
         (0..8 * size).for_each(|_| {
             black_box(step());
         });
@@ -43,7 +43,7 @@ fn parse_only(c: &mut Criterion) {
     group.finish();
 }
 
-/// Everybody falls silent at once; the figure is for one of them.
+/// All brokers go silent at once. The result is the time per broker.
 fn expire(c: &mut Criterion) {
     let mut group = c.benchmark_group("fleet/expire");
     group.sample_size(10);

@@ -1,4 +1,4 @@
-//! Leases of exclusive partitions: what a member does for them while nothing changes, and what is asked before each message.
+//! Measures partition leases: a renewal when nothing changes, and the validity check before each message.
 
 use core::hint::black_box;
 use core::time::Duration;
@@ -7,7 +7,7 @@ use flota_core::reply::{Reply, ReplyBuilder};
 use flota_core::time::Mono;
 use flota_core::topic::lease::{Contact, Lease, Scope, Terms, Want};
 
-/// So many brokers, and so many partitions on each, which cannot have more than a thousand.
+/// The cases, as (brokers, partitions per broker). A broker has at most 1,000 partitions per topic.
 const GROUPS: [(usize, u32); 3] = [(1, 1), (1, 100), (10, 1_000)];
 
 fn leases(c: &mut Criterion) {
@@ -18,7 +18,7 @@ fn leases(c: &mut Criterion) {
         let same = same();
         group.bench_function(BenchmarkId::from_parameter(brokers as u32 * partitions), |b| {
             b.iter(|| {
-                // Each time that the last of them is due, and before any belief ends.
+                // Advance until every tick is due, which is before any lease expires.
                 now = leases.iter().filter_map(Lease::next_at).max().expect("a member that goes on").max(now);
                 for lease in &mut leases {
                     lease.on_read(now);
@@ -33,7 +33,7 @@ fn leases(c: &mut Criterion) {
     c.bench_function("leases/believed", |b| b.iter(|| black_box(&lease).believed(now, black_box(500))));
 }
 
-/// A member that has all partitions.
+/// A member that holds all partitions.
 fn holding(partitions: u32, now: &mut Mono) -> Lease {
     let scope = Scope { store: "store".into(), topic: "orders".into(), group: "billing".into() };
     let mut lease = Lease::new(Terms::new(scope.into(), "member".into(), partitions));

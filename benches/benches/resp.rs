@@ -1,4 +1,4 @@
-//! The wire: a command to bytes, and bytes to a reply.
+//! Measures RESP: encoding a command and decoding a reply.
 
 use core::hint::black_box;
 use core::time::Duration;

@@ -1,4 +1,4 @@
-//! Picking a broker, of few or many, with all of them ready or half.
+//! Measures picking a broker in fleets of different sizes, with all or half of the brokers ready.
 
 use core::time::Duration;
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
@@ -7,7 +7,7 @@ use flota_core::router::Router;
 
 const SIZES: [u32; 5] = [10, 100, 1_000, 10_000, 100_000];
 
-/// Which brokers cannot take a message.
+/// Selects the brokers that are not ready.
 type Unready = fn(broker: u32, of: u32) -> bool;
 
 fn pick(c: &mut Criterion) {

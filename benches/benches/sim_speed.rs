@@ -1,14 +1,14 @@
-//! How much faster than time the simulator is: a slow one is one that nobody runs.
+//! Measures the simulator's speed, in simulated seconds per second of CPU time, with all oracles on.
 //!
 //! ```sh
 //! cargo bench -p flota-benches --bench sim_speed
 //! ```
 //!
-//! Every run is judged by all oracles, as always. What counts is the time on the processor, whatever else it does. Each
-//! line has a floor, an order of magnitude below what a machine of 2025 does, and missing one is a failure: on any
-//! machine that means that something grows where it should not.
-//! A word after `--` chooses the lines that contain it. `FLOTA_LARGE=1` adds a thousand brokers and two thousand services:
-//! they take about six minutes and 7 GB.
+//! Each case has a floor, about a tenth of its speed on a machine from 2025. The benchmark fails below the floor,
+//! because on any machine that indicates a scaling bug.
+//!
+//! A word after `--` selects the cases whose names contain it. `FLOTA_LARGE=1` adds a case with 1,000 brokers and 2,000
+//! services, which takes about six minutes and 7 GB.
 
 use std::cell::Cell;
 use std::process::ExitCode;
@@ -23,15 +23,15 @@ use flota_sim::{Report, World};
 struct Case {
     name: &'static str,
     plan: Plan,
-    /// Simulated seconds per second, at least.
+    /// The minimum simulated seconds per CPU second.
     floor: f64,
 }
 
 fn main() -> ExitCode {
     let mut cases = vec![
-        Case { name: "ten brokers come and go, idle", plan: Scenario::Idle.draw(0, 1_800_000), floor: 400.0 },
-        Case { name: "200 commands a second", plan: steady(Fidelity::Fast), floor: 40.0 },
-        Case { name: "the same, driver and client real", plan: steady(Fidelity::Full), floor: 8.0 },
+        Case { name: "10 idle brokers join and leave", plan: Scenario::Idle.draw(0, 1_800_000), floor: 400.0 },
+        Case { name: "200 commands/s, engine only", plan: steady(Fidelity::Fast), floor: 40.0 },
+        Case { name: "200 commands/s, driver and client", plan: steady(Fidelity::Full), floor: 8.0 },
         Case { name: "100 brokers, 200 services", plan: part_of_large(100, 200), floor: 0.4 },
     ];
     if std::env::var_os("FLOTA_LARGE").is_some() {
@@ -39,7 +39,7 @@ fn main() -> ExitCode {
     }
     let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     cases.retain(|case| wanted.is_empty() || wanted.iter().any(|word| case.name.contains(word.as_str())));
-    println!("{:34} {:>10} {:>9} {:>12} {:>11} {:>9}", "", "simulated", "took", "commands/sim", "events/s", "ratio");
+    println!("{:34} {:>10} {:>9} {:>12} {:>11} {:>9}", "", "simulated", "CPU time", "commands", "events/s", "ratio");
     let mut slow = false;
     for case in cases {
         slow |= !measure(case);
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     if slow { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Runs one case and prints its line. Whether it was fast enough.
+/// Runs one case and prints its line. Returns whether it reached its floor without violating an invariant.
 #[allow(clippy::cast_precision_loss, reason = "counts of a minute")]
 fn measure(case: Case) -> bool {
     let (report, commands, took) = run(case.plan);
@@ -58,7 +58,7 @@ fn measure(case: Case) -> bool {
         case.name,
         commands as f64 / simulated,
         report.events as f64 / took,
-        if ratio < case.floor { format!("  too slow: at least {} ×", case.floor) } else { String::new() }
+        if ratio < case.floor { format!("  too slow: the floor is {} ×", case.floor) } else { String::new() }
     );
     for violation in &report.violations {
         println!("    invariant {}: {}", violation.invariant, violation.text);
@@ -80,13 +80,13 @@ fn run(plan: Plan) -> (Report, u64, f64) {
     (report, commands.get(), (processor_time() - began).as_secs_f64())
 }
 
-/// What this thread has used so far.
+/// The CPU time that this thread has used.
 fn processor_time() -> Duration {
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(u64::try_from(used.tv_sec).unwrap_or(0), u32::try_from(used.tv_nsec).unwrap_or(0))
 }
 
-/// Three brokers and four services that send and consume: some 200 commands in each simulated second, for ten minutes.
+/// Three brokers and four services that send and consume, at about 200 commands per simulated second for ten minutes.
 fn steady(fidelity: Fidelity) -> Plan {
     const MS: u64 = 600_000;
     let consume = Consume { topic: 0, group: 0, in_flight: 64, handler_us: 5_000, exclusive: None };
@@ -107,7 +107,7 @@ fn steady(fidelity: Fidelity) -> Plan {
     }
 }
 
-/// The scenario `large`, with fewer hosts.
+/// The scenario `large` without faults, cut to the given numbers of hosts.
 fn part_of_large(brokers: usize, services: usize) -> Plan {
     let mut plan = Scenario::Large.draw(0, Scenario::Large.usual_ms());
     plan.brokers.truncate(brokers);

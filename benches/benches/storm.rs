@@ -1,11 +1,12 @@
-//! A broker restarts, and two hundred services want it back: simulated, so the same on every machine.
+//! Measures how 200 services reconnect after a broker restarts. It is simulated, so every machine gives the same
+//! result.
 //!
 //! ```sh
 //! cargo bench -p flota-benches --bench storm
 //! ```
 //!
-//! Each service sends and consumes. It fails when somebody is not connected half a minute after the broker is back, or when
-//! an oracle objects: no message is lost, and each is handled.
+//! Each service sends and consumes. The benchmark fails if a service is not connected 30 s after the restart, or if an
+//! oracle reports a violation, such as a lost or unhandled message.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,13 +20,16 @@ use flota_sim::seen::{Host, What};
 
 const SERVICES: u32 = 200;
 const AWAY_FROM_MS: u64 = 10_000;
-/// The longest backoff.
+/// The maximum reconnect backoff.
 const PATIENCE_MS: u64 = 30_000;
 
 fn main() -> ExitCode {
-    println!("{:24} {:>9} {:>14} {:>14} {:>19}", "", "away", "half are back", "all are back", "dials in one 10 ms");
+    println!(
+        "{:24} {:>9} {:>14} {:>14} {:>19}",
+        "", "downtime", "half connected", "all connected", "peak connects/10 ms"
+    );
     let mut all_good = true;
-    for (name, interval_ms) in [("announced each second", 1_000), ("known by configuration", 0)] {
+    for (name, interval_ms) in [("announced every second", 1_000), ("configured", 0)] {
         for away_ms in [2_000, 60_000] {
             all_good &= restart(name, interval_ms, away_ms);
         }
@@ -33,12 +37,12 @@ fn main() -> ExitCode {
     if all_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What was seen after the broker was back.
+/// Observations after the broker has restarted.
 #[derive(Default)]
 struct Storm {
-    /// When each service could use it, in microseconds.
+    /// For each service, the microseconds until the broker was ready again.
     back: BTreeMap<u32, u64>,
-    /// Connections that it accepted, by time.
+    /// The number of connections that the broker accepted in each 10 ms window.
     accepted: BTreeMap<u64, u32>,
 }
 
@@ -79,7 +83,7 @@ fn plan(interval_ms: u64, away_ms: u64) -> Plan {
     let broker = BrokerPlan { interval_ms, service_us: 5, ..BrokerPlan::default() };
     let consume = Consume { topic: 0, group: 0, in_flight: 64, handler_us: 5_000, exclusive: None };
     let service = ServicePlan { consumes: vec![consume], ..ServicePlan::default() };
-    // Each service sends something each ten seconds.
+    // Each service sends one message every 10 s.
     let work = |n: u64| Work { at_ms: 1_000 + n * 50, service: (n % u64::from(SERVICES)) as u32, ..Work::default() };
     Plan {
         scenario: "storm".to_string(),

@@ -1,6 +1,6 @@
-//! Timers of the core against the two collections of std that could hold them.
+//! Compares the core's timers with implementations on `BTreeSet` and `BinaryHeap`.
 //!
-//! After every operation the earliest deadline is read, because a machine reports how long to wait after every input.
+//! Every operation also reads the earliest deadline, because the engine reports it after every input.
 
 use core::cmp::Reverse;
 use core::hint::black_box;
@@ -11,16 +11,16 @@ use flota_core::timers::{TimerSlot, Timers};
 use std::collections::{BTreeSet, BinaryHeap};
 
 const SIZES: [usize; 3] = [10, 1_000, 100_000];
-/// Every timer is re-armed to this many steps per timer from now: a member is silent for three intervals, then gone.
+/// A timer is re-armed this many intervals ahead, like the expiry of a broker that may miss three announcements.
 const SILENT_INTERVALS: u64 = 3;
 
-/// What every candidate does. Timers are numbered from 0 and all armed from the start.
+/// A timer implementation. Timers are numbered from 0, and all are armed at the start.
 trait Candidate {
     const NAME: &'static str;
     fn with_armed(deadlines: &[u64]) -> Self;
-    /// Moves a deadline and returns the earliest.
+    /// Moves one deadline and returns the earliest deadline.
     fn rearm(&mut self, timer: usize, at: u64) -> u64;
-    /// Takes the earliest, arms it again for `delay` after its deadline and returns the earliest.
+    /// Pops the earliest timer, re-arms it `delay` after its deadline, and returns the new earliest deadline.
     fn pop_and_arm(&mut self, delay: u64) -> u64;
 }
 
@@ -62,7 +62,7 @@ impl Candidate for Core {
     }
 }
 
-/// An ordered set of what is armed, and each timer's own key to find it there.
+/// An ordered set of armed timers, and each timer's key in that set.
 struct Tree {
     armed: BTreeSet<(u64, u64, u32)>,
     keys: Vec<(u64, u64, u32)>,
@@ -106,7 +106,7 @@ impl Candidate for Tree {
     }
 }
 
-/// A heap that is only pushed to; an entry whose sequence is not its timer's last is dropped when it surfaces.
+/// A heap with lazy deletion: an outdated entry is dropped when it reaches the top.
 struct LazyHeap {
     heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
     current: Vec<u64>,
@@ -154,7 +154,7 @@ impl Candidate for LazyHeap {
     }
 }
 
-/// Xorshift: cheap enough not to be what is measured, and the same on every run.
+/// A xorshift generator: deterministic, and too cheap to affect the measurement.
 struct Noise(u64);
 
 impl Noise {
@@ -166,12 +166,12 @@ impl Noise {
     }
 }
 
-/// The order in which timers are re-armed, over and over. Half-width: the table should not push them out of the cache.
+/// A round-robin order for re-arming timers. It uses `u32`, so that the table does not evict the timers from the cache.
 fn in_turn(size: usize) -> Vec<u32> {
     (0..size as u32).collect()
 }
 
-/// Each timer once per interval, but every interval in another order: datagrams of a fleet, as jitter spreads them.
+/// Each timer appears once per interval, and each interval is shuffled, like announcements with jitter.
 fn jittered(size: usize) -> Vec<u32> {
     let mut noise = Noise(7);
     let mut order = Vec::new();
@@ -199,7 +199,7 @@ fn rearm<C: Candidate>(c: &mut Criterion, group: &str, order_of: fn(usize) -> Ve
             now += 1;
             candidate.rearm(timer, now + silence)
         };
-        // Into the steady state, so that the first samples are like the last.
+        // Warm up to the steady state, so that early and late samples are comparable.
         (0..8 * size).for_each(|_| {
             black_box(step());
         });

@@ -19,16 +19,16 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::ops::Sub;
 
-/// The system's allocator, which counts for the thread that calls it.
+/// The system allocator, with per-thread counters.
 #[derive(Debug)]
 pub struct CountingAllocator;
 
-/// What a thread has allocated. Freeing is not counted.
+/// The allocations of one thread. Deallocations are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Calls that obtained memory; growing what one has is one as well.
+    /// The number of allocations and reallocations.
     pub allocations: u64,
-    /// Bytes obtained; of a growth, only what was added.
+    /// The bytes allocated. A reallocation counts only its growth.
     pub bytes: u64,
 }
 
@@ -41,16 +41,16 @@ impl Sub for Counts {
 }
 
 thread_local! {
-    // Per thread, so that neither a reporter's nor a server's thread disturbs the figures. Constant and without a
-    // destructor, because the allocator may not allocate and runs until the thread's very end.
+    // The counters are per thread, so that reporter and server threads do not affect them. They have a constant
+    // initialiser and no destructor, because the allocator must not allocate and is used until the thread exits.
     static COUNTS: Cell<Counts> = const { Cell::new(Counts { allocations: 0, bytes: 0 }) };
 }
 
-/// Runs `work` and returns its result and what this thread allocated meanwhile.
+/// Runs `work` and returns its result with this thread's allocations during the call.
 ///
 /// # Panics
 ///
-/// If [`CountingAllocator`] is not the global allocator: zero would look like a good result.
+/// If [`CountingAllocator`] is not the global allocator, because a count of zero would look like a good result.
 pub fn count<R>(work: impl FnOnce() -> R) -> (R, Counts) {
     let probe = COUNTS.get();
     drop(std::hint::black_box(Box::new(0u8)));

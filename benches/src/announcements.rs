@@ -1,4 +1,4 @@
-//! Announcements of a large fleet, and an engine that hears them.
+//! Generates the announcements of a large fleet and feeds them to an engine.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -11,20 +11,20 @@ use flota_core::time::Mono;
 
 use crate::world::START;
 
-/// The announcement of one broker or another, always in the same buffer, as a socket would leave it there. A buffer for
-/// each of many brokers would measure how far away memory is.
+/// A reusable announcement buffer, like a socket's receive buffer. One buffer per broker would measure cache misses
+/// instead.
 #[derive(Clone, Debug)]
 pub struct Datagram {
     bytes: Vec<u8>,
 }
 
-/// The most usual announcement: 74 bytes.
+/// A typical announcement.
 pub const USUAL: &[u8; 74] = b"imq-broker\t2cc7c345-3569-44bb-b57a-b72d729d7012\tup\t10.0.14.12:6379\t1\tplain";
 
 const PATTERN: &[u8; 78] = b"imq-broker\t00000000-3569-44bb-b57a-b72d729d7012\tup\t10.100.100.100:6379\t1\tplain";
 const GUID_AT: usize = 11;
 const OCTETS_AT: [usize; 3] = [54, 58, 62];
-/// An octet of exactly three digits has this many values.
+/// The number of values used per octet: 100 to 199, which all have three digits.
 const OCTETS: usize = 100;
 
 impl Default for Datagram {
@@ -34,7 +34,7 @@ impl Default for Datagram {
 }
 
 impl Datagram {
-    /// The announcement of the broker with this number, below a million.
+    /// The announcement of broker number `broker`, which must be below one million.
     pub fn of(&mut self, broker: usize) -> &[u8] {
         let digits = [broker / OCTETS / OCTETS, broker / OCTETS % OCTETS, broker % OCTETS];
         for (digits, (octet, guid)) in digits.iter().zip(OCTETS_AT.iter().zip(GUID_AT..)) {
@@ -48,31 +48,31 @@ impl Datagram {
     }
 }
 
-/// Who sends every announcement here.
+/// The source address of every announcement.
 pub const SENDER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), 40_000);
 
-/// An engine that has heard this many brokers. None of them is ever connected.
+/// An engine that has discovered brokers but never connects to them.
 #[derive(Debug)]
 pub struct Listener {
-    /// It.
+    /// The engine under test.
     pub engine: Engine,
-    /// When it is.
+    /// The simulated time.
     pub now: flota_core::time::Now,
     datagram: Datagram,
 }
 
 impl Listener {
-    /// All brokers are announced, one after the other within a second.
+    /// Creates an engine and announces `brokers` brokers to it within one second.
     ///
     /// # Panics
     ///
-    /// If one of them is not admitted.
+    /// If a broker is not admitted.
     #[must_use]
     pub fn hearing(brokers: usize) -> Self {
         let mut config = Config::discover();
         config.limits.brokers = brokers as u32;
         config.limits.newcomers_burst = brokers as u32;
-        // Nobody answers the dials, and that is not what is measured.
+        // Connection attempts never complete, and their timeouts must not be measured.
         config.timing.connect = Duration::from_secs(1 << 30);
         let engine = Engine::new(config, Incarnation(1), Seed::from_u64(7), START).expect("a valid configuration");
         let mut listener = Self { engine, now: START, datagram: Datagram::default() };
@@ -83,14 +83,14 @@ impl Listener {
         listener
     }
 
-    /// One announcement, and what the engine says to it.
+    /// Handles one announcement and discards the outputs. Returns the engine's next deadline.
     pub fn hear(&mut self, broker: usize) -> Option<Mono> {
         self.now.mono.0 += 1;
         self.engine.handle_datagram(self.now, SENDER, self.datagram.of(broker));
         drain(&mut self.engine)
     }
 
-    /// Lets everybody expire who is not heard again. How many that were.
+    /// Advances time until all brokers expire, and returns their number.
     pub fn expire(&mut self) -> usize {
         self.now.mono = self.now.mono + Duration::from_secs(10);
         self.engine.handle_timeout(self.now);
@@ -99,7 +99,7 @@ impl Listener {
     }
 }
 
-/// Throws away what the engine says. Until when it waits.
+/// Discards the engine's outputs and returns its next deadline.
 pub fn drain(engine: &mut Engine) -> Option<Mono> {
     loop {
         if let Output::Wait(until) = engine.poll_output() {
@@ -108,8 +108,8 @@ pub fn drain(engine: &mut Engine) -> Option<Mono> {
     }
 }
 
-/// The order in which a fleet is heard, over and over: each broker once per interval, but every interval in another
-/// order, as jitter spreads them.
+/// An arrival order to cycle through. Each broker appears once per interval, and each interval is shuffled to model
+/// jitter.
 #[must_use]
 pub fn jittered(brokers: usize) -> Vec<u32> {
     const INTERVALS: usize = 4;
@@ -125,7 +125,7 @@ pub fn jittered(brokers: usize) -> Vec<u32> {
     order
 }
 
-/// Xorshift: cheap enough not to be what is measured, and the same on every run.
+/// A xorshift generator: deterministic, and too cheap to affect the measurement.
 #[derive(Debug)]
 pub struct Noise(pub u64);
 

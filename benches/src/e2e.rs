@@ -1,9 +1,11 @@
-//! What Flota does end to end, next to other ways to do the same in the same run.
+//! End-to-end benchmarks of Flota against other clients.
 //!
-//! Every turn of a contender is a process of its own, pinned: once with the server on another core, which is what a
-//! deployment looks like, and once on the server's core, which is the strict test of processor time per message. (Without
-//! that, a run on two cores flips between the two.) Contenders take turns inside a round, after a round that only warms up.
-//! Ratios are formed within a round, where the machine was the same for everybody; what is printed are medians over rounds.
+//! A *turn* is one run of one contender, as a separate process pinned to a core. Every workload is measured twice: with
+//! the server on another core, as in a deployment, and on the server's core, which is the strict test of CPU time per
+//! message. Unpinned processes would alternate between the two cases.
+//!
+//! Each contender has one turn per round, after a warm-up round. Ratios are computed within a round, where the
+//! machine's conditions are equal, and the output shows medians over the rounds.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -20,50 +22,50 @@ use contender::{Contender, Task, Turn, YARDSTICK};
 use flota_benches::server::Server;
 use job::{Job, Outcome};
 
-/// What to measure.
+/// The options of `e2e`.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// A look in less than a minute: few messages and rounds, fewer rows and contenders
+    /// Run a subset with fewer messages and rounds, in under a minute
     #[arg(long)]
     quick: bool,
-    /// Print JSON, one object per row and contender
+    /// Print one JSON object per workload and contender
     #[arg(long)]
     json: bool,
-    /// Other libraries, too: builds and installs them first
+    /// Also build, install and measure other libraries (needs cargo and npm)
     #[arg(long)]
     peers: bool,
-    /// Only these rows: send, consume, both, latency, loaded, broadcast, call, hold
+    /// Run only these workloads: send, consume, both, latency, loaded, broadcast, call, hold
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     rows: Vec<String>,
-    /// Only these contenders, and `raw`
+    /// Run only these contenders, plus the baseline `raw`
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     contenders: Vec<String>,
-    /// Rounds that count [default: 7, quick 3]
+    /// Number of measured rounds [default: 7, or 3 with --quick]
     #[arg(long)]
     rounds: Option<usize>,
-    /// Messages per turn [default: 200000, quick 50000]
+    /// Messages per contender and round, at least 1000 [default: 200000, or 50000 with --quick]
     #[arg(long)]
     messages: Option<u64>,
 }
 
-/// A row: the same task for everybody.
+/// A workload that every contender runs.
 struct Row {
     what: &'static str,
     size: u64,
     load: Load,
-    /// Whether `--quick` has it.
+    /// Whether `--quick` includes this workload.
     quick: bool,
 }
 
 #[derive(Clone, Copy)]
 enum Load {
-    /// As much as it can.
+    /// As fast as possible.
     Full,
     /// Messages per second.
     Rate(u64),
-    /// So many percent of what the yardstick sends and consumes at once.
+    /// A percentage of the baseline's rate when it sends and consumes at once.
     Percent(u64),
-    /// Callers at once.
+    /// The number of concurrent callers.
     Callers(u64),
 }
 
@@ -84,47 +86,47 @@ const ROWS: &[Row] = &[
     Row { what: "hold", size: 64, load: Load::Full, quick: true },
 ];
 
-/// What one contender came to in one row: medians over the rounds.
+/// The result of one contender in one workload, as medians over the rounds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Score {
-    /// The row: its job, the bytes of a body, and its load in words.
+    /// The name of the workload.
     pub(crate) what: String,
-    /// See `what`.
+    /// The body size in bytes.
     pub(crate) size: u64,
-    /// See `what`.
+    /// The label of the load, or empty for full speed.
     pub(crate) load: String,
-    /// `own` if the server has another core, `one` if it is the same.
+    /// `own` if the server and the client have a core each, `one` if they share a core.
     pub(crate) cores: String,
-    /// Who, with which settings and which promise.
+    /// The name of the contender.
     pub(crate) contender: String,
-    /// See `contender`.
+    /// The contender's runtime and number of tasks.
     pub(crate) setup: String,
-    /// See `contender`.
+    /// The contender's delivery guarantee.
     pub(crate) promise: String,
     /// Messages or calls per second.
     pub(crate) per_second: f64,
-    /// The yardstick's being 1.
+    /// The rate relative to the baseline.
     pub(crate) ratio: f64,
-    /// Processor seconds per million messages, of the contender.
+    /// The contender's CPU time per message, in microseconds.
     pub(crate) client_cpu: f64,
-    /// And of the server.
+    /// The server's CPU time per message, in microseconds.
     pub(crate) server_cpu: f64,
-    /// Processor time of a message, client and server together: the yardstick's divided by this one's. Where both share a
-    /// core that nobody else uses it is the same as `ratio`; where others do, it is the steadier one.
+    /// The baseline's total CPU time per message divided by this contender's. It equals `ratio` if the client and the
+    /// server share an otherwise idle core, and is steadier than `ratio` on a busy machine.
     pub(crate) cpu_ratio: f64,
-    /// Microseconds at the 50th, 99th and 99.9th percentile; zero where it is not measured.
+    /// The p50, p99 and p99.9 latency in microseconds, or zero if not measured.
     pub(crate) latency: [f64; 3],
-    /// Its 50th percentile, the yardstick's being 1.
+    /// The p50 latency relative to the baseline.
     pub(crate) latency_ratio: f64,
-    /// Memory per 10,000 messages in hand.
+    /// Bytes of memory per 10,000 messages in flight.
     pub(crate) bytes: f64,
 }
 
-/// Runs what is asked for and prints it.
+/// Runs the selected workloads and prints the results.
 ///
 /// # Errors
 ///
-/// When something is missing that it needs, or a contender fails.
+/// A required program is missing, or a contender fails.
 pub(crate) fn run(options: &Options) -> Outcome<()> {
     let contenders = contenders(options)?;
     warn_if_busy();
@@ -159,12 +161,12 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     Ok(())
 }
 
-/// Who waits for a core when an answer comes is measured as slow.
+/// Warns on a busy machine, where time spent waiting for a core distorts rates and latencies.
 fn warn_if_busy() {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split(' ').next().and_then(|last_minute| last_minute.parse().ok()).unwrap_or(0.0);
     if load > 0.5 {
-        eprintln!("The machine is busy (load {load}): trust processor time only, or run this with `chrt -r 5`");
+        eprintln!("warning: the machine is busy (load {load}); rely only on CPU time, or run under `chrt -r 5`");
     }
 }
 
@@ -178,26 +180,26 @@ fn contenders(options: &Options) -> Outcome<Vec<Contender>> {
     }
     if let Some(unknown) = options.contenders.iter().find(|name| all.iter().all(|who| who.name != **name)) {
         let names: Vec<&str> = all.iter().map(|who| who.name).collect();
-        return Err(format!("no contender named {unknown:?}; there are {}", names.join(", ")).into());
+        return Err(format!("unknown contender {unknown:?}; choose from {}", names.join(", ")).into());
     }
     all.retain(|who| who.name == YARDSTICK || chosen(&options.contenders, who.name));
     Ok(all)
 }
 
-/// Whether nothing was said, or this.
+/// Whether the filter is empty or contains `name`.
 fn chosen(said: &[String], name: &str) -> bool {
     said.is_empty() || said.iter().any(|said| said == name)
 }
 
-/// A core each, if there are two, and one for both: name, the server's and the contender's.
+/// The core placements, as (name, server core, client core): a core each if two are available, then one shared core.
 pub(crate) fn placements() -> Outcome<Vec<(&'static str, u32, u32)>> {
     let allowed = rustix::thread::sched_getaffinity(None)?;
     let mut cores = (0..u32::MAX).filter(|core| allowed.is_set(*core as usize)).take(allowed.count() as usize);
-    let first = cores.next().ok_or("no core to run on")?;
+    let first = cores.next().ok_or("no CPU core is available")?;
     match cores.next() {
         Some(second) => Ok(vec![("own", first, second), ("one", second, second)]),
         None => {
-            eprintln!("SKIPPED: a core each for server and client, as there is one in all");
+            eprintln!("SKIPPED: the measurements with a core each for server and client need two cores");
             Ok(vec![("one", first, first)])
         }
     }
@@ -214,7 +216,7 @@ impl Options {
 }
 
 impl Row {
-    /// For everybody, and its load in words. Latencies are measured for a second or two.
+    /// The task for all contenders, and the label of its load. Latency workloads run for one or two seconds.
     fn task(&self, options: &Options, capacity: u64) -> (Task, String) {
         let seconds = if options.quick { 1 } else { 2 };
         let (load, words) = match self.load {
@@ -227,7 +229,7 @@ impl Row {
         let count = match (self.what, self.load) {
             ("latency" | "loaded", _) => load * seconds,
             ("hold", _) => 10_000,
-            // Ten hear each.
+            // Each message reaches ten subscribers.
             ("broadcast", _) => options.messages() / 4,
             (_, Load::Callers(1)) => options.messages() / 100,
             (_, Load::Callers(_)) => options.messages() / 10,
@@ -237,14 +239,15 @@ impl Row {
     }
 }
 
-/// How many messages per second the yardstick sends and consumes at once.
+/// The baseline's messages per second when it sends and consumes at once.
 fn capacity(yardstick: &Contender, servers: &mut [Server], core: u32, options: &Options) -> Outcome<u64> {
     let task = Task { what: "both", count: options.messages(), size: 64, load: 0 };
     let rounds = rounds(&[yardstick], servers, core, task, 3)?;
     Ok(medians(&rounds, 0).per_second as u64)
 }
 
-/// Everybody's turn in each round. The first round warms caches and the server's allocator, and does not count.
+/// Runs every contender once per round. An extra first round warms the caches and the server's allocator, and is
+/// discarded.
 fn rounds(
     able: &[&Contender],
     servers: &mut [Server],
@@ -262,7 +265,7 @@ fn rounds(
     Ok(all)
 }
 
-/// Of the contender with this place in each round; the first one is the yardstick.
+/// The medians of the contender at index `who` in each round. Index 0 is the baseline.
 fn medians(rounds: &[Vec<Turn>], who: usize) -> Score {
     let median = |of: &dyn Fn(&Turn, &Turn) -> f64| {
         let mut of: Vec<f64> = rounds.iter().map(|turns| of(&turns[who], &turns[0])).collect();
@@ -285,22 +288,22 @@ fn medians(rounds: &[Vec<Turn>], who: usize) -> Score {
     }
 }
 
-/// Which contender to play, and its job.
+/// The arguments of the internal `contender` command.
 #[derive(Args, Debug)]
 pub(crate) struct Play {
     name: String,
-    /// 1 is tokio's current-thread runtime, 0 its default one with a worker for each core it may use
+    /// Number of tokio workers: 0 for one per available core, 1 for the current-thread runtime
     workers: usize,
     senders: u64,
     #[arg(num_args = 5)]
     job: Vec<String>,
 }
 
-/// Does a job and prints what it came to.
+/// Runs one job and prints its result as JSON.
 ///
 /// # Errors
 ///
-/// When it cannot.
+/// The arguments are invalid, or the job fails.
 pub(crate) fn play(play: Play) -> Outcome<()> {
     let job = Job::parse(&play.job)?;
     let mut runtime = match play.workers {
@@ -311,7 +314,7 @@ pub(crate) fn play(play: Play) -> Outcome<()> {
         runtime.worker_threads(play.workers);
     }
     let runtime = runtime.enable_all().build()?;
-    // Spawned, because the thread that blocks is not one of the workers.
+    // Spawn the job, because the thread that calls `block_on` is not a worker.
     let done = match play.name.as_str() {
         "raw" => runtime.spawn(raw::run(job, false)),
         "raw-usual" => runtime.spawn(raw::run(job, true)),

@@ -1,4 +1,4 @@
-//! What it costs to hear a large fleet.
+//! Measures the cost of receiving the announcements of a large fleet.
 
 use std::net::UdpSocket;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,30 +15,29 @@ use serde::Serialize;
 
 use crate::e2e::job::{Outcome, percentiles};
 
-/// What came of it.
+/// The results of the discovery benchmark.
 #[derive(Debug, Serialize)]
 pub(crate) struct Hearing {
     pub(crate) announcing: usize,
-    /// Announcements that one core takes in per second when it does nothing else.
+    /// Announcements per second that an engine processes on a dedicated core.
     pub(crate) per_second: f64,
-    /// The same when a client reads them from its socket.
+    /// Announcements per second that a client reads from its socket and processes.
     pub(crate) from_socket: f64,
-    /// The part of a core that they take at one per broker and second, in percent.
+    /// The CPU use in percent of a core, at one announcement per broker and second.
     pub(crate) percent_of_core: f64,
-    /// Of brokers that fell silent: how much later than due that was noticed, in milliseconds at the 50th, 99th and 99.9th
-    /// percentile.
+    /// The p50, p99 and p99.9 delay between a silent broker's deadline and its expiry, in milliseconds.
     pub(crate) late_ms: [f64; 3],
 }
 
-/// An engine that hears each of so many brokers once a second, of which every tenth falls silent; and a client that hears
-/// them as fast as they come.
+/// Measures an engine that receives one announcement per broker and second while every tenth broker goes silent. Also
+/// measures the maximum rates of an engine and of a client.
 ///
 /// # Errors
 ///
-/// When there is no socket for it.
+/// A socket cannot be opened.
 pub(crate) fn announcements(brokers: usize) -> Outcome<Hearing> {
     const SILENT_AFTER: Duration = Duration::from_secs(1);
-    // The announced second, and the usual grace.
+    // The announced interval of 1 s plus the default grace period of 5 s.
     const DUE_MS: f64 = 6_000.0;
     let order = jittered(brokers);
     let mut listener = Listener::hearing(brokers);
@@ -86,20 +85,20 @@ pub(crate) fn announcements(brokers: usize) -> Outcome<Hearing> {
     })
 }
 
-/// How many announcements a client takes from its socket in a second of its thread's processor time. They come faster than
-/// that, on the same core: the client never waits for one.
+/// The announcements that a client reads from its socket per second of its thread's CPU time. The sender shares the
+/// core and is faster, so the client never waits.
 fn from_socket(brokers: usize) -> Outcome<f64> {
     const FOR: Duration = Duration::from_secs(2);
-    // As many as a socket holds.
+    // The number of datagrams that fit in a socket buffer.
     const TOGETHER: usize = 128;
-    // Nobody listens at the announced addresses: each is dialled once.
+    // The announced addresses refuse connections. The long backoff below limits each to one attempt.
     let datagram = |n: usize| {
         let (high, low) = (n / 250, n % 250 + 1);
         format!("imq-broker\t{n:08x}-3569-44bb-b57a-b72d729d7012\tup\t127.1.{high}.{low}:1\t5000\tplain").into_bytes()
     };
     let datagrams: Vec<Vec<u8>> = (0..brokers).map(datagram).collect();
     let sender = UdpSocket::bind("127.0.0.1:0")?;
-    // Free a moment ago.
+    // Find a free port.
     let to = UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
     let mut config = Config::discover();
     config.discovery = Some(Discovery { listen: to, ..Discovery::default() });
@@ -112,12 +111,12 @@ fn from_socket(brokers: usize) -> Outcome<f64> {
     let first = (0..CpuSet::MAX_CPU).find(|core| cores.is_set(*core)).unwrap_or(0);
     let mut one = CpuSet::new();
     one.set(first);
-    // The thread that sends inherits it.
+    // The sending thread inherits this affinity.
     sched_setaffinity(None, &one)?;
     let measured = std::thread::scope(|scope| {
         scope.spawn(|| {
             for (datagram, n) in datagrams.iter().cycle().zip(1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-                // What is lost was one too many.
+                // Lost datagrams do not matter: the sender is meant to outpace the client.
                 let _ = sender.send_to(datagram, to);
                 if n % TOGETHER == 0 {
                     std::thread::yield_now();
@@ -126,7 +125,7 @@ fn from_socket(brokers: usize) -> Outcome<f64> {
         });
         let measured = runtime.block_on(async {
             let client = connect(config).await?;
-            // Until it has dialled them all in vain.
+            // Wait until every connection attempt has failed.
             client.until(|known| known.iter().filter(|broker| broker.unready.is_some()).count() == brokers).await?;
             let (before, cpu) = (client.inspect().await?.stats.datagrams, processor_time());
             tokio::time::sleep(FOR).await;
@@ -140,7 +139,7 @@ fn from_socket(brokers: usize) -> Outcome<f64> {
     measured
 }
 
-/// What this thread has used.
+/// The CPU time that this thread has used.
 fn processor_time() -> Duration {
     let used = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(used.tv_sec.unsigned_abs(), u32::try_from(used.tv_nsec).unwrap_or(0))

@@ -1,9 +1,9 @@
-//! What several benches need: a count of allocations, engines in the state that a measurement starts from, and servers.
+//! Shared benchmark support: an allocation counter, prepared engines, and Redis servers.
 
 pub mod allocations;
 pub mod announcements;
 pub mod server;
 pub mod world;
 
-/// What anything here may fail with.
+/// A result with a boxed error.
 pub type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;

@@ -1,4 +1,4 @@
-//! Every speed claim of the project, as a command: `cargo run --release -p flota-benches -- e2e`.
+//! The commands that measure the figures in `docs/performance.md`: `cargo run --release -p flota-benches -- e2e`.
 
 use clap::Parser;
 
@@ -11,23 +11,40 @@ mod scale;
 
 use e2e::job::Outcome;
 
-/// Measures Flota. Everything it needs it starts itself and stops again.
+/// Benchmarks for Flota. Each command starts and stops the Redis servers that it needs.
 #[derive(Parser)]
 #[command(name = "flota-benches")]
+#[command(after_help = "Examples:
+  flota-benches e2e --quick
+  flota-benches tls --rounds 5")]
 enum Command {
-    /// Throughput, latency, processor time and memory, next to loops by hand in the same run.
+    /// Measure throughput, latency, CPU time and memory against a hand-written Redis loop
+    #[command(after_help = "Examples:
+  flota-benches e2e --quick
+  flota-benches e2e --rows send,consume --contenders flota
+  flota-benches e2e --rounds 5 --json > docs/performance/e2e.jsonl")]
     E2e(e2e::Options),
-    /// What more costs: processor time per message with more brokers, partitions and messages in hand, and hearing ten
-    /// thousand brokers.
+    /// Measure the cost of more brokers, partitions and messages in flight, and of discovering 10,000 brokers
+    #[command(after_help = "Examples:
+  flota-benches scale --rounds 1
+  flota-benches scale --json > docs/performance/scale.jsonl")]
     Scale(scale::Options),
-    /// Throughput over mutual TLS, relative to plaintext.
+    /// Measure throughput over mutual TLS, relative to plaintext
+    #[command(after_help = "Examples:
+  flota-benches tls --rounds 5")]
     Tls(e2e::tls::Options),
-    /// Sends per second of one client that several threads share.
+    /// Measure the send rate of one client that 1, 2, 4 and 8 threads share
+    #[command(after_help = "Examples:
+  flota-benches producers --messages 50000")]
     Producers(producers::Options),
-    /// Writes tables and drawings of `docs/performance.md` from what the others printed with `--json`.
+    /// Regenerate the tables and plots of docs/performance.md from the saved results, without measuring
+    #[command(after_help = "Examples:
+  flota-benches publish")]
     Publish,
-    /// Plays one contender, once, for one of the other commands.
+    /// Run one contender once (used internally by the other commands)
     #[command(hide = true)]
+    #[command(after_help = "Examples:
+  flota-benches contender flota 0 256 PORT send 1000 64 0")]
     Contender(e2e::Play),
 }
 

@@ -1,19 +1,19 @@
-//! Two kinds of drawings, as SVG: bars in groups, and lines over steps.
+//! Grouped bar charts and line charts, as SVG.
 
 use std::fmt::Write;
 
-/// What one contender came to, at each group or step.
+/// The values of one contender, one per group or step.
 pub(crate) struct Series {
-    /// What the legend says.
+    /// The label in the legend.
     pub(crate) name: String,
-    /// In the order of the groups; zero is not drawn.
+    /// The values in group order. A zero is not drawn.
     pub(crate) values: Vec<f64>,
 }
 
 const WIDTH: f64 = 760.0;
 const COLOURS: [&str; 8] = ["#9a9a9a", "#c2410c", "#f59e0b", "#1d4ed8", "#0f766e", "#7c3aed", "#be185d", "#4d7c0f"];
 
-/// A bar for each value, with its number, from left to right; groups from top to bottom.
+/// A chart of labelled horizontal bars, with the groups from top to bottom.
 pub(crate) fn bars(title: &str, groups: &[String], series: &[Series]) -> String {
     const LEFT: f64 = 160.0;
     const BAR: f64 = 13.0;
@@ -39,7 +39,7 @@ pub(crate) fn bars(title: &str, groups: &[String], series: &[Series]) -> String 
     frame(title, series, y, &body)
 }
 
-/// A line for each series, on a logarithmic scale.
+/// A chart with one line per series, on a logarithmic scale.
 pub(crate) fn lines(title: &str, steps: &[String], series: &[Series]) -> String {
     const LEFT: f64 = 70.0;
     const TOP: f64 = 80.0;
@@ -80,7 +80,7 @@ fn text(body: &mut String, x: f64, y: f64, anchor: &str, text: &str) {
     let _ = writeln!(body, r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{text}</text>"#);
 }
 
-/// Title and legend above the body, on white: it is looked at on dark pages, too.
+/// Adds the title, the legend and a white background, which keeps the chart readable on dark pages.
 fn frame(title: &str, series: &[Series], height: f64, body: &str) -> String {
     let mut legend = String::new();
     let mut x = 14.0;

@@ -10,20 +10,20 @@ use tokio::runtime::Builder;
 
 use crate::e2e::job::Outcome;
 
-/// How much to send.
+/// The options of `producers`.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// Messages of each thread, up to 256 of them under way
+    /// Messages per thread; each thread keeps up to 256 in flight
     #[arg(long, default_value_t = 200_000)]
     messages: u32,
 }
 
 pub(crate) fn run(options: &Options) -> Outcome<()> {
-    // The driver has a thread of its own.
+    // The driver runs on its own thread.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     println!("{:>7}  {:>10}", "threads", "sends/s");
     for threads in [1, 2, 4, 8] {
-        // A new one each time: what lies there takes memory.
+        // Start a new server for each run, because stored messages use memory.
         let server = Server::start(0)?;
         let client = runtime.block_on(connect(Config::brokers([format!("127.0.0.1:{}", server.port)])?))?;
         runtime.block_on(client.ready())?;

@@ -1,6 +1,6 @@
-//! From measurements to `docs/performance.md`: its tables, and a drawing each for throughput, latency and scaling.
+//! Generates the tables and plots of `docs/performance.md`.
 //!
-//! The measurements are what `e2e --json`, the same with `--peers`, and `scale --json` have printed, in `docs/performance/`.
+//! The inputs are in `docs/performance/`: the output of `e2e --json`, `e2e --peers --json` and `scale --json`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -12,18 +12,18 @@ use crate::e2e::job::Outcome;
 use crate::plot::{Series, bars, lines};
 use crate::scale::PerMessage;
 
-/// Reads what was measured, and writes.
+/// Reads the saved results and rewrites the tables and plots.
 ///
 /// # Errors
 ///
-/// When a file is missing, or is not what it should be.
+/// A file is missing or has no results, or the page lacks a table marker.
 pub(crate) fn run() -> Outcome<()> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let folder = docs.join("performance");
     let mut scores: Vec<Score> = read(&folder.join("e2e.jsonl"))?;
     let ours = names(&scores, |score| score.contender.clone());
     let peers: Vec<Score> = read(&folder.join("peers.jsonl"))?;
-    // Raw was in both runs, so the ratios to it can stand side by side.
+    // Both runs include raw, so their ratios are comparable.
     scores.extend(peers.into_iter().filter(|score| !ours.contains(&score.contender)));
     let rows = names(&scores, row);
     scores.sort_by_key(|score| rows.iter().position(|name| *name == row(score)));
@@ -39,22 +39,22 @@ pub(crate) fn run() -> Outcome<()> {
     Ok(std::fs::write(page, text)?)
 }
 
-/// The lines of a file that are a `T`: a run may say other things, too.
+/// Parses the lines of a file that are a `T`. Other lines are skipped, because a run prints several kinds.
 fn read<T: DeserializeOwned>(path: &Path) -> Outcome<Vec<T>> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let all: Vec<T> = text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-    if all.is_empty() { Err(format!("{} has no measurement", path.display()).into()) } else { Ok(all) }
+    if all.is_empty() { Err(format!("{} contains no results", path.display()).into()) } else { Ok(all) }
 }
 
-/// Puts a table between its two marks.
+/// Replaces the text between a table's two markers.
 fn replace(page: &str, mark: &str, table: &str) -> Outcome<String> {
     let (begin, end) = (format!("<!-- {mark} -->\n"), format!("<!-- end of {mark} -->"));
-    let (before, rest) = page.split_once(&begin).ok_or_else(|| format!("performance.md has no {begin:?}"))?;
-    let (_, after) = rest.split_once(&end).ok_or_else(|| format!("performance.md has no {end:?}"))?;
+    let (before, rest) = page.split_once(&begin).ok_or_else(|| format!("performance.md lacks the marker {begin:?}"))?;
+    let (_, after) = rest.split_once(&end).ok_or_else(|| format!("performance.md lacks the marker {end:?}"))?;
     Ok(format!("{before}{begin}\n{table}\n{end}{after}"))
 }
 
-/// The names of `of`, each once, in their order.
+/// The distinct names in `of`, in order of first appearance.
 fn names<T>(of: &[T], name: impl Fn(&T) -> String) -> Vec<String> {
     let mut all = Vec::new();
     for name in of.iter().map(name) {
@@ -82,7 +82,11 @@ fn throughput(scores: &[Score]) -> String {
         let value = |group: &String| own.iter().find(|score| score.contender == name && row(score) == *group);
         Series { values: groups.iter().map(|group| value(group).map_or(0.0, |score| score.ratio)).collect(), name }
     });
-    bars("Messages per second, raw being 1; server and client on a core each", &groups, &series.collect::<Vec<_>>())
+    bars(
+        "Throughput relative to raw, one core each for client and server (higher is better)",
+        &groups,
+        &series.collect::<Vec<_>>(),
+    )
 }
 
 fn latency(scores: &[Score]) -> String {
@@ -102,23 +106,26 @@ fn latency(scores: &[Score]) -> String {
             });
         }
     }
-    lines("Microseconds from the due time of a message to its handler", &loads, &series)
+    lines("Latency from send to handler in µs, by load (log scale, lower is better)", &loads, &series)
 }
 
 fn scaling(scale: &[PerMessage]) -> String {
     let brokers = names(scale, |row| row.brokers.to_string());
-    let series = names(scale, |row| row.load.clone()).into_iter().map(|name| {
-        let of = scale.iter().filter(|row| row.load == name);
+    let mut labels = names(scale, PerMessage::label);
+    // Put raw before Flota for each load, so that the first colours match the other plots.
+    labels.chunks_mut(2).for_each(<[String]>::reverse);
+    let series = labels.into_iter().map(|name| {
+        let of = scale.iter().filter(|row| row.label() == name);
         Series { values: of.map(|row| row.client_cpu + row.server_cpu).collect(), name }
     });
-    let title = "Processor microseconds per message, client and servers together, by number of brokers";
+    let title = "Total CPU µs per message, by number of brokers (log scale, lower is better)";
     lines(title, &brokers, &series.collect::<Vec<_>>())
 }
 
-/// Of each row and contender, on both placements.
+/// One line per workload and contender, with both core placements.
 fn throughput_table(scores: &[Score]) -> String {
     let mut text =
-        "| | | own cores: thousand/s | of raw | one core: thousand/s | of raw | CPU: client | server | raw / its |\n\
+        "| Workload | Contender | Rate, own cores | vs raw | Rate, one core | vs raw | Client CPU µs | Server CPU µs | CPU efficiency |\n\
         | --- | --- | --: | --: | --: | --: | --: | --: | --: |\n"
             .to_string();
     for own in scores.iter().filter(|score| score.cores == "own" && !matches!(&*score.what, "latency" | "loaded")) {
@@ -143,8 +150,9 @@ fn throughput_table(scores: &[Score]) -> String {
 }
 
 fn latency_table(scores: &[Score]) -> String {
-    let mut text =
-        "| | | cores | p50 µs | p99 | p99.9 | p50 of raw |\n| --- | --- | --- | --: | --: | --: | --: |\n".to_string();
+    let mut text = "| Workload | Contender | Cores | p50 µs | p99 µs | p99.9 µs | p50 vs raw |\n\
+        | --- | --- | --- | --: | --: | --: | --: |\n"
+        .to_string();
     for score in scores.iter().filter(|score| score.latency[0] > 0.0) {
         let Score { contender, cores, latency: [p50, p99, p999], latency_ratio, .. } = score;
         let _ = writeln!(
@@ -157,8 +165,11 @@ fn latency_table(scores: &[Score]) -> String {
 }
 
 fn scaling_table(scale: &[PerMessage]) -> String {
-    let mut text = "| brokers | load | thousand/s | client CPU | server CPU | client, of one broker | both, of one broker |\n| --: | --- | --: | --: | --: | --: | --: |\n".to_string();
-    for PerMessage { brokers, load, per_second, client_cpu, server_cpu, client_ratio, ratio } in scale {
+    let mut text = "| Brokers | Contender | Thousand/s | Client CPU µs | Server CPU µs | Client CPU vs 1 broker | Total CPU vs 1 broker |\n\
+        | --: | --- | --: | --: | --: | --: | --: |\n".to_string();
+    for row in scale {
+        let PerMessage { brokers, per_second, client_cpu, server_cpu, client_ratio, ratio, .. } = row;
+        let load = row.label();
         let _ = writeln!(
             text,
             "| {brokers} | {load} | {:.0} | {client_cpu:.2} | {server_cpu:.2} | {client_ratio:.2} | {ratio:.2} |",

@@ -1,4 +1,4 @@
-//! What more costs: more brokers, partitions, messages in hand, and announcements.
+//! Measures how cost grows with brokers, partitions, messages in flight and announcements.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -9,66 +9,80 @@ use crate::e2e::placements;
 use crate::hearing::{Hearing, announcements};
 use flota_benches::server::Server;
 
-/// What to measure.
+/// The options of `scale`.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// Print JSON, one object per line of the table
+    /// Print one JSON object per result
     #[arg(long)]
     json: bool,
-    /// Rounds that count
+    /// Number of measured rounds
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Messages per turn: so many that getting to know 64 brokers does not count
+    /// Messages per run; use enough that connecting to 64 brokers is negligible
     #[arg(long, default_value_t = 400_000)]
     messages: u64,
 }
 
 const BROKERS: [usize; 4] = [1, 4, 16, 64];
+/// Ends the row ids of the baseline.
+const RAW_SUFFIX: &str = ", by hand";
 
-/// A message's processor time with so many brokers: medians over the rounds.
+/// The CPU time per message for one fleet size, as medians over the rounds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PerMessage {
-    /// How many.
+    /// The number of brokers.
     pub(crate) brokers: usize,
-    /// How many messages were under way at most, each way.
+    /// The row id: the maximum number of messages in flight in each direction, followed by [`RAW_SUFFIX`] for the
+    /// baseline.
     pub(crate) load: String,
     /// Messages per second.
     pub(crate) per_second: f64,
-    /// Processor seconds per million messages, of the client.
+    /// The client's CPU time per message, in microseconds.
     pub(crate) client_cpu: f64,
-    /// And of all servers together.
+    /// The CPU time of all servers per message, in microseconds.
     pub(crate) server_cpu: f64,
-    /// The client's with one broker being 1.
+    /// The client's CPU time relative to one broker.
     pub(crate) client_ratio: f64,
-    /// Both together, with one broker being 1.
+    /// The total CPU time relative to one broker.
     pub(crate) ratio: f64,
 }
 
-/// One thing in large numbers on one broker.
+impl PerMessage {
+    /// The contender and its load, as shown in tables and plots.
+    pub(crate) fn label(&self) -> String {
+        let (contender, load) = self.load.strip_suffix(RAW_SUFFIX).map_or(("flota", &*self.load), |load| ("raw", load));
+        format!("{contender}, {} in flight", load.trim_end_matches(" tasks"))
+    }
+}
+
+/// The cost of many partitions, or of many messages in flight, on one broker.
 #[derive(Debug, Serialize)]
 struct Many {
-    /// Of what.
+    /// The row id: the quantity that is scaled.
     what: &'static str,
-    /// How many.
+    /// The number of partitions or messages.
     many: u64,
-    /// Processor seconds per million messages, of the client.
+    /// The client's CPU time per message, in microseconds.
     client_cpu: f64,
-    /// Memory per message in hand, in bytes; 0 where that is not asked for.
+    /// Bytes of memory per message in flight, or 0 if not measured.
     bytes_each: f64,
 }
 
-/// Measures and prints.
+/// Runs the measurements and prints the results.
 ///
 /// # Errors
 ///
-/// When something is missing that it needs, or a measurement fails.
+/// A required program is missing, or a measurement fails.
 pub(crate) fn run(options: &Options) -> Outcome<()> {
     if !options.json {
-        println!("send and consume 64 B at once; CPU: processor seconds per million messages");
-        println!("brokers load                   per s  client CPU  server CPU  client of one  both of one");
+        println!(
+            "Sending and consuming 64 B messages at once. CPU is in µs per message; ratios are relative to one broker."
+        );
+        println!("brokers contender                  msg/s  client CPU  server CPU   client ratio  total ratio");
     }
     for row in messages(options)? {
-        let PerMessage { brokers, load, per_second, client_cpu, server_cpu, client_ratio, ratio } = &row;
+        let PerMessage { brokers, per_second, client_cpu, server_cpu, client_ratio, ratio, .. } = &row;
+        let load = row.label();
         if options.json {
             println!("{}", serde_json::to_string(&row)?);
         } else {
@@ -82,7 +96,8 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         if options.json {
             println!("{}", serde_json::to_string(&row)?);
         } else {
-            println!("{many:>7} {what}: client CPU {client_cpu:.2}, {bytes_each:.0} bytes for each message");
+            let what = what.replace("in hand", "in flight");
+            println!("{many:>7} {what}: {client_cpu:.2} µs of client CPU and {bytes_each:.0} bytes per message");
         }
     }
     let heard = announcements(10_000)?;
@@ -90,14 +105,16 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         println!("{}", serde_json::to_string(&heard)?);
     } else {
         let Hearing { announcing, per_second, from_socket, percent_of_core, late_ms: [p50, p99, p999] } = heard;
-        println!("\n{announcing} brokers announce themselves each second: {percent_of_core:.1} % of a core");
-        println!("one core takes in {per_second:.0} announcements per second, from a socket {from_socket:.0}");
-        println!("silence noticed after it was due, ms: p50 {p50:.0}, p99 {p99:.0}, p99.9 {p999:.0}");
+        println!(
+            "\ndiscovery of {announcing} brokers, each announced once per second: {percent_of_core:.1} % of a core"
+        );
+        println!("maximum announcements per second: {per_second:.0} in the engine, {from_socket:.0} from a socket");
+        println!("delay in expiring a silent broker, in ms: p50 {p50:.0}, p99 {p99:.0}, p99.9 {p999:.0}");
     }
     Ok(())
 }
 
-/// Fleets of all sizes take turns, so that the machine is the same for them.
+/// Measures every fleet size in each round, so that all sizes run under the same conditions.
 fn messages(options: &Options) -> Outcome<Vec<PerMessage>> {
     let (_, server_core, client_core) = placements()?[0];
     let most = BROKERS[BROKERS.len() - 1];
@@ -114,7 +131,7 @@ fn messages(options: &Options) -> Outcome<Vec<PerMessage>> {
             let turn = |brokers: &usize| {
                 let player = if by_hand { "raw" } else { "flota" };
                 let load = if by_hand { tasks as u64 } else { 0 };
-                // Fewer where each costs many times as much.
+                // With few tasks, each message costs several times as much, so send fewer.
                 let count = if tasks > 256 { options.messages } else { options.messages / 4 };
                 let task = Task { what: "both", count, size: 64, load };
                 Contender::own(player, player, DEFAULT_RUNTIME, tasks)?.turn(
@@ -125,7 +142,7 @@ fn messages(options: &Options) -> Outcome<Vec<PerMessage>> {
             };
             rounds.push(BROKERS.iter().map(turn).collect::<Outcome<_>>()?);
         }
-        // The first one has warmed up.
+        // Discard the warm-up round.
         rounds.remove(0);
         for (at, brokers) in BROKERS.into_iter().enumerate() {
             let median = |of: &dyn Fn(&Turn, &Turn) -> f64| {
@@ -145,7 +162,7 @@ fn messages(options: &Options) -> Outcome<Vec<PerMessage>> {
     Ok(rows)
 }
 
-/// One broker, with few and with many partitions, and with few and many messages in hand that nobody has finished.
+/// Measures one broker with few and many partitions, and with few and many unsettled messages.
 fn many(options: &Options) -> Outcome<Vec<Many>> {
     let (_, server_core, client_core) = placements()?[0];
     let mut server = [Server::start(server_core)?];

@@ -1,4 +1,4 @@
-//! A `redis-server` to measure against.
+//! Starts and stops a `redis-server` for a benchmark.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -9,10 +9,10 @@ use flota_test_certs::Authority;
 
 use crate::Outcome;
 
-/// A server of this run, without persistence, on one core, stopped by its process id.
+/// A server without persistence, pinned to one core. Dropping it kills the process.
 pub struct Server {
     process: Child,
-    /// Where it listens, on the loopback network.
+    /// The server's port on the loopback interface.
     pub port: u16,
     /// The port and the authority of the TLS listener, if there is one.
     tls: Option<(u16, Authority)>,
@@ -21,11 +21,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts it and waits until it answers.
+    /// Starts a server on `core` and waits until it accepts connections.
     ///
     /// # Errors
     ///
-    /// When there is no free port, no `redis-server`, `setpriv` or `taskset`, or when it ends.
+    /// No port is free, `redis-server`, `setpriv` or `taskset` is missing, or the server exits.
     pub fn start(core: u32) -> Outcome<Self> {
         Self::spawn(core, free_port(20_000)?, &[])
     }
@@ -54,7 +54,7 @@ impl Server {
     fn spawn(core: u32, port: u16, more: &[String]) -> Outcome<Self> {
         let folder = std::env::temp_dir().join(format!("flota-bench-{}-{port}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
-        // It ends with us, however we end.
+        // `--pdeathsig` kills the server even if this process is killed.
         let mut process = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "taskset", "-c", &core.to_string()])
             .args(["redis-server", "--port", &port.to_string(), "--bind", "127.0.0.1"])
@@ -63,31 +63,31 @@ impl Server {
             .args(more)
             .stdout(Stdio::piped())
             .spawn()
-            .map_err(|error| format!("setpriv (util-linux) does not start: {error}"))?;
-        let output = process.stdout.take().ok_or("no output of redis-server")?;
+            .map_err(|error| format!("cannot start setpriv: {error}; install util-linux"))?;
+        let output = process.stdout.take().ok_or("cannot read the output of redis-server")?;
         let mut lines = BufReader::new(output).lines();
         if !lines.by_ref().map_while(Result::ok).any(|line| line.contains("Ready to accept connections")) {
-            return Err("redis-server ended before it was ready: is it installed?".into());
+            return Err("redis-server exited before it was ready; check that it is installed".into());
         }
         std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
         let connection = redis::Client::open(("127.0.0.1", port))?.get_connection()?;
         Ok(Self { process, port, tls: None, folder, connection })
     }
 
-    /// Forgets everything it has stored.
+    /// Deletes all data with `FLUSHALL`.
     ///
     /// # Errors
     ///
-    /// When it does not answer.
+    /// The server does not reply.
     pub fn flush(&mut self) -> Outcome<()> {
         Ok(redis::cmd("FLUSHALL").query(&mut self.connection)?)
     }
 
-    /// Processor seconds that it has used.
+    /// The CPU seconds that the server has used.
     ///
     /// # Errors
     ///
-    /// When it does not answer, or does not say.
+    /// The server does not reply, or `INFO` lacks the CPU fields.
     pub fn cpu(&mut self) -> Outcome<f64> {
         let info: String = redis::cmd("INFO").arg("cpu").query(&mut self.connection)?;
         let value = |name: &str| -> Outcome<f64> {
@@ -104,7 +104,7 @@ fn free_port(from: u16) -> Outcome<u16> {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended already; then there is nothing to stop.
+        // The server may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
         let _ = std::fs::remove_dir_all(&self.folder);

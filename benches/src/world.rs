@@ -1,4 +1,4 @@
-//! Engines in the state that a measurement starts from, and brokers that play along.
+//! Engines prepared for measurement, with scripted broker replies.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use flota_core::script::Script;
 use flota_core::time::{Mono, Now, Wall};
 use flota_core::topic::{Message, TopicSpec};
 
-/// When every measurement begins, on both clocks.
+/// The start time of every measurement, on both clocks.
 pub const START: Now = Now { mono: Mono(3_600_000_000), wall: Wall(1_700_000_000_000) };
 
-/// An engine with brokers that are ready.
+/// An engine whose brokers are ready.
 #[derive(Debug)]
 pub struct World {
-    /// It.
+    /// The engine under test.
     pub engine: Engine,
-    /// When it is.
+    /// The simulated time.
     pub now: Now,
     topic: Arc<TopicSpec>,
     body: Bytes,
-    /// What nobody has answered, and since when.
+    /// The unanswered commands, with the time at which each was sent.
     open: VecDeque<(ConnId, Command, Mono)>,
-    /// When the engine wants to be called.
+    /// The engine's next deadline.
     wakes: Option<Mono>,
     deliveries: Vec<DeliveryId>,
     bursts: Bursts,
@@ -39,18 +39,19 @@ pub struct World {
     servers: BTreeMap<ConnId, Endpoint>,
 }
 
-/// Sends of bursts whose answers are awaited, in their order.
+/// Tracks the burst sends that await replies, in order.
 #[derive(Debug, Default)]
 struct Bursts {
     conn: Option<ConnId>,
     sent: u64,
     answered: u64,
-    /// What else was asked on the way (a partition is trimmed now and then), after how many sends, and its answer.
+    /// Replies to other commands sent during bursts, such as an occasional trim, each with the number of sends before
+    /// it.
     others: VecDeque<(u64, Reply)>,
 }
 
 impl World {
-    /// This many configured brokers, ready, one topic registered on each.
+    /// An engine with `brokers` configured, ready brokers, and one topic registered on each.
     #[must_use]
     pub fn new(brokers: usize) -> Self {
         Self::with_partitions(brokers, 1)
@@ -76,13 +77,13 @@ impl World {
         world
     }
 
-    /// One broker with a subscription that reads there and has asked for entries.
+    /// An engine with one broker and a subscription whose first read is pending.
     #[must_use]
     pub fn subscribed(in_flight: u32) -> Self {
         Self::subscribed_to(1, in_flight)
     }
 
-    /// The same, of so many partitions.
+    /// Like [`subscribed`](Self::subscribed), for a topic with `partitions` partitions.
     #[must_use]
     pub fn subscribed_to(partitions: u32, in_flight: u32) -> Self {
         let mut world = Self::with_partitions(1, partitions);
@@ -92,26 +93,26 @@ impl World {
         world
     }
 
-    /// Puts a send of 64 bytes in.
+    /// Submits a message of 64 bytes.
     ///
     /// # Panics
     ///
-    /// If the engine refuses it.
+    /// If the engine refuses the send.
     pub fn submit(&mut self) {
         let message = Message::new(self.body.clone());
         let send = Send { topic: self.topic.clone(), message, policy: Policy::AtLeastOnce, wait: None };
         self.engine.submit(self.now, Op::Send(send)).expect("room for a send");
     }
 
-    /// The next command to a broker, on which connection, with no other outputs before it than events.
+    /// The next command and its connection. Only events may precede it.
     ///
     /// # Panics
     ///
-    /// If there is none.
+    /// If the engine has no command to send.
     pub fn command(&mut self) -> (ConnId, Command) {
         loop {
             match self.engine.poll_output() {
-                // A driver reports once per write that commands have left; here each answer proves it for one.
+                // A driver calls `handle_sent` once per write. Here each reply shows that its command was sent.
                 Output::Send { conn, command } => return (conn, command),
                 Output::Event(Event::Delivery(delivery)) => self.deliveries.push(delivery.delivery),
                 Output::Event(_) => {}
@@ -120,17 +121,17 @@ impl World {
         }
     }
 
-    /// Takes an answer, and throws away what the engine says to it. How many events that were.
+    /// Passes a reply to the engine, drains the outputs and returns the number of events.
     pub fn answer(&mut self, conn: ConnId, reply: Reply) -> usize {
         self.engine.handle_reply(self.now, conn, reply);
         self.events()
     }
 
-    /// Puts so many sends in, as one turn of a driver does, and calls back with each command that this gives.
+    /// Submits `sends` messages, as one driver turn does, and calls `on_command` with each resulting command.
     ///
     /// # Panics
     ///
-    /// If the engine refuses one, or says something else than to send it.
+    /// If the engine refuses a send, or outputs anything but commands.
     pub fn burst(&mut self, sends: usize, mut on_command: impl FnMut(&Command)) {
         (0..sends).for_each(|_| self.submit());
         loop {
@@ -152,11 +153,11 @@ impl World {
         }
     }
 
-    /// Answers the next so many sends of bursts, and what was asked between them. How many events that gave.
+    /// Replies to the next `sends` burst sends and to the commands between them. Returns the number of events.
     ///
     /// # Panics
     ///
-    /// If there was no burst.
+    /// If no burst was submitted.
     pub fn answer_burst(&mut self, sends: usize) -> usize {
         let conn = self.bursts.conn.expect("a burst before its answers");
         for _ in 0..sends {
@@ -170,11 +171,11 @@ impl World {
         self.events()
     }
 
-    /// A whole send: accepted, on the wire, answered, done.
+    /// Runs one send from submission to completion.
     ///
     /// # Panics
     ///
-    /// If it is not done then.
+    /// If the reply does not complete the send.
     pub fn send_one(&mut self) {
         self.submit();
         let (conn, command) = loop {
@@ -185,17 +186,17 @@ impl World {
         };
         drop(command);
         assert!(self.answer(conn, Reply::bulk(b"1700000000000-0")) > 0, "a send is done when it is answered");
-        // Now and then a partition is trimmed. Unanswered, that would fill the connection in the end.
+        // Reply to the occasional trim, or unanswered commands would eventually fill the connection.
         if !self.open.is_empty() {
             self.settle();
         }
     }
 
-    /// Takes the answer to the read that is under way.
+    /// Passes `reply` to the pending read.
     ///
     /// # Panics
     ///
-    /// If no read is.
+    /// If no read is pending.
     pub fn answer_read(&mut self, reply: Reply) {
         let at = self.open.iter().position(|(_, command, _)| matches!(command, Command::ReadGroup(_)));
         let (conn, ..) = self.open.remove(at.expect("a read under way")).expect("found there");
@@ -203,7 +204,8 @@ impl World {
         self.events();
     }
 
-    /// Settles every delivery in hand in the same way, in one burst, and has what that gives answered. How many that were.
+    /// Settles all deliveries in flight with `verdict` in one burst, and replies to the resulting commands. Returns the
+    /// number of deliveries.
     ///
     /// # Panics
     ///
@@ -221,7 +223,7 @@ impl World {
         settled
     }
 
-    /// Plays the brokers until nothing is left to answer but reads.
+    /// Replies to commands until only blocking reads are pending.
     pub fn settle(&mut self) {
         loop {
             self.events();
@@ -231,7 +233,7 @@ impl World {
         }
     }
 
-    /// Lets time pass in which nobody sends anything, so that all that happens is what the engine itself wants.
+    /// Advances time by `span` without any messages, so that only the engine's periodic work runs.
     pub fn pass(&mut self, span: Duration) {
         let until = self.now.mono + span;
         loop {
@@ -253,13 +255,13 @@ impl World {
         self.pass_to(until);
     }
 
-    /// Both clocks go on.
+    /// Advances both clocks.
     fn pass_to(&mut self, at: Mono) {
         let passed = at.since(START.mono).as_millis() as i64;
         self.now = Now { mono: at, wall: Wall(START.wall.0 + passed) };
     }
 
-    /// Takes the engine's outputs until it waits. How many events there were.
+    /// Drains the engine's outputs and returns the number of events.
     fn events(&mut self) -> usize {
         let mut events = 0;
         loop {
@@ -290,7 +292,7 @@ impl World {
     }
 }
 
-/// How long a read waits for the first entry.
+/// The block time of a read, or `None` for other commands.
 fn blocks(command: &Command) -> Option<Duration> {
     let block_ms = match command {
         Command::ReadGroup(read) => read.block_ms.unwrap_or(0),
@@ -300,7 +302,7 @@ fn blocks(command: &Command) -> Option<Duration> {
     Some(Duration::from_millis(block_ms.into()))
 }
 
-/// What a healthy broker says to a command.
+/// The reply of a healthy broker to `command`.
 fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
     let mut build = ReplyBuilder::new();
     match command {
@@ -317,7 +319,9 @@ fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
         Command::Consumers(..) => build.array(0),
         Command::Eval(eval, _) if eval.script == Script::Ensure => {
             let groups = eval.args.get(2..).unwrap_or_default();
-            let Some(Arg::Int(partitions)) = eval.args.first() else { panic!("a topic of how many partitions?") };
+            let Some(Arg::Int(partitions)) = eval.args.first() else {
+                panic!("the ensure script has no partition count")
+            };
             build.array(4).int(*partitions).int(1).array(groups.len() as u32);
             for arg in groups {
                 match arg {
@@ -329,7 +333,7 @@ fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
             build.int(1)
         }
         Command::Eval(eval, _) if eval.script == Script::Retry => {
-            let Some(Arg::Int(retried)) = eval.args.get(4) else { panic!("a retry of how many?") };
+            let Some(Arg::Int(retried)) = eval.args.get(4) else { panic!("the retry script has no entry count") };
             build.array(*retried as u32);
             for _ in 0..*retried {
                 build.bulk(b"1700000001000");
@@ -337,19 +341,19 @@ fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
             &mut build
         }
         Command::Eval(eval, _) if eval.script == Script::Due => {
-            // Nothing waits for its time.
+            // No retries or scheduled messages are waiting.
             build.array(4);
             build.array(2).int(-1).array(0);
             build.array(2).int(-1).array(0).array(0).bulk(b"1 live 0")
         }
-        // Nothing was there to remove.
+        // Nothing was trimmed.
         Command::Eval(eval, _) if eval.script == Script::Trim => {
             build.array(5).bulk(b"ok").int(0).int(0).bulk(b"").bulk(b"0 1 -1 -1")
         }
-        // Nothing of anybody is left to claim.
+        // There is nothing to claim.
         Command::Eval(eval, _) if eval.script == Script::Claim => build.array(4).bulk(b"").array(0).array(0).array(0),
         Command::Eval(eval, _) if eval.script == Script::Reap => build.int(0),
-        // Empty streams.
+        // The streams are empty.
         Command::Eval(eval, _) if eval.script == Script::Tail => {
             build.array(eval.keys.len() as u32);
             eval.keys.iter().for_each(|_| {
@@ -357,14 +361,14 @@ fn usual_answer(conn: ConnId, server: &Endpoint, command: &Command) -> Reply {
             });
             &mut build
         }
-        // Whether the topic has grown: it has not said so.
+        // The check for topic growth finds no stored partition count.
         Command::Raw(words) if words.first().is_some_and(|word| **word == *b"HMGET") => build.array(2).nil().nil(),
-        other => panic!("no usual answer to {other:?}"),
+        other => panic!("no scripted reply for {other:?}"),
     };
     build.finish()
 }
 
-/// What a broker answers to a read that finds this many entries of 64 bytes, as bytes.
+/// The RESP bytes of a read reply with `entries` messages of 64 bytes.
 #[must_use]
 pub fn read_reply(entries: usize) -> Vec<u8> {
     let key = "stream:topic:orders:p:0";

@@ -1,7 +1,7 @@
-//! One stage of a message's way, run so many times: for `costs.sh`, which counts what a processor executes.
+//! Repeats one stage of a message's path, so that `costs.sh` can count its instructions.
 //!
-//! `stages STAGE TIMES` prints how many allocations that took. Whatever comes before and after is the same for every number of times up to [`MOST`], so the
-//! difference between two runs is the stage's alone.
+//! `stages STAGE TIMES` prints the number of allocations. The setup is the same for any `TIMES` up to [`MOST`], so the
+//! difference between two runs is the cost of the stage alone.
 
 use std::hint::black_box;
 
@@ -15,10 +15,10 @@ use flota_core::op::Verdict;
 use flota_core::reply::{Reply, StreamId};
 use flota_core::topic::TopicSpec;
 
-/// Below the limit of unanswered commands on a connection.
+/// The maximum `TIMES`. It is below a connection's limit of unanswered commands.
 const MOST: usize = 10_000;
 const ENTRIES: usize = 100;
-/// Sends that a turn takes in, or answers that it reads.
+/// The number of sends or replies that one driver turn processes.
 const BURST: usize = 50;
 const STORED: &[u8] = b"$15\r\n1700000000000-0\r\n";
 
@@ -28,10 +28,11 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 fn main() {
     let mut args = std::env::args().skip(1);
     let (stage, times) = (args.next().unwrap_or_default(), args.next().and_then(|times| times.parse().ok()));
-    let times: usize = times.filter(|times| *times <= MOST).expect("usage: stages STAGE TIMES, at most 10000 times");
+    let times: usize =
+        times.filter(|times| *times <= MOST).expect("usage: stages STAGE TIMES (TIMES is at most 10000)");
     let ((), counted) = count(|| run(&stage, times));
     println!("{}", counted.allocations);
-    // What was set up is not taken down: that would count.
+    // Exit without cleanup, which would be counted.
     std::process::exit(0);
 }
 
@@ -47,11 +48,11 @@ fn run(stage: &str, times: usize) {
         "scan_entry" => scan_entries(times),
         "deliver" => deliver(times),
         "ack" => ack(times),
-        other => panic!("no stage {other:?}"),
+        other => panic!("unknown stage {other:?}"),
     }
 }
 
-/// One announcement of one of a thousand members, and its reading.
+/// Parses and handles announcements in a fleet of 1,000 brokers.
 fn hear(times: usize) {
     let mut listener = Listener::hearing(1_000);
     let order = jittered(1_000);
@@ -63,21 +64,21 @@ fn hear(times: usize) {
     std::mem::forget(listener);
 }
 
-/// From the submit to the bytes of an `XADD`.
+/// Covers the path from `submit` to the encoded `XADD`.
 fn submit(times: usize) {
     let (mut world, mut out) = filled();
     (0..times / BURST).for_each(|_| submit_burst(&mut world, &mut out));
     std::mem::forget(world);
 }
 
-/// A burst as one turn of a driver takes it in and writes it out.
+/// Submits and encodes one burst, as one driver turn does.
 fn submit_burst(world: &mut World, out: &mut Vec<u8>) {
     out.clear();
     world.burst(BURST, |command| encode(command, out));
     black_box(out);
 }
 
-/// A world in which every list has had its largest size before, without a send on the way.
+/// A world with no sends in flight, whose buffers have already grown to their full size.
 fn filled() -> (World, Vec<u8>) {
     let (mut world, mut out) = (World::new(1), Vec::new());
     (0..MOST / BURST).for_each(|_| submit_burst(&mut world, &mut out));
@@ -96,7 +97,7 @@ fn scan_stored(times: usize) {
     });
 }
 
-/// From a reply to the end of its send.
+/// Covers the path from an `XADD` reply to the completed send.
 fn stored(times: usize) {
     let (mut world, mut out) = filled();
     (0..MOST / BURST).for_each(|_| submit_burst(&mut world, &mut out));
@@ -112,7 +113,7 @@ fn scan_entries(times: usize) {
     });
 }
 
-/// From a read's reply to its entries' deliveries, their verdicts and an acknowledgement.
+/// Covers the path from a read reply through deliveries and verdicts to the acknowledgement.
 fn deliver(times: usize) {
     let wire = read_reply(ENTRIES);
     let mut replies: Vec<Reply> = (0..MOST / ENTRIES)
@@ -126,7 +127,7 @@ fn deliver(times: usize) {
     std::mem::forget((world, replies));
 }
 
-/// An entry's id on its way into an `XACK`'s bytes.
+/// Encodes entry ids into an `XACK`.
 fn ack(times: usize) {
     let topic = TopicSpec::new("orders", 1).expect("a name");
     let ids = (0..ENTRIES as u64).map(|seq| StreamId { ms: 1_700_000_000_000, seq }).collect();

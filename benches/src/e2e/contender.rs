@@ -1,4 +1,4 @@
-//! Who takes part, with which settings and which promises, and one turn of one of them.
+//! The contenders with their settings and guarantees, and how to run one turn.
 
 use std::ffi::OsString;
 use std::process::{Command, Stdio};
@@ -8,48 +8,48 @@ use serde::Deserialize;
 use super::job::Outcome;
 use flota_benches::server::Server;
 
-/// One way to do the work.
+/// One client implementation with its settings.
 #[derive(Debug)]
 pub(crate) struct Contender {
-    /// Its name in tables.
+    /// The name in the tables.
     pub(crate) name: &'static str,
-    /// Runtime, workers and tasks.
+    /// A description of the runtime, workers and tasks.
     pub(crate) setup: &'static str,
-    /// Who acknowledges, and who loses what when a process dies.
+    /// A description of when messages are acknowledged, and of what a crash loses.
     pub(crate) promise: &'static str,
-    /// What it can do.
+    /// The workloads that this contender supports.
     pub(crate) jobs: &'static [&'static str],
-    /// It gets no more messages than that, because it takes longer with them or cannot have more.
+    /// The maximum number of messages per turn, for contenders that are slow or have a limit.
     pub(crate) most: u64,
-    /// It connects to the TLS listener of its one server.
+    /// Whether the contender connects to the TLS listener of its single server.
     pub(crate) tls: bool,
-    /// Its program, with the arguments before the job's.
+    /// The program and its arguments. The job's arguments are appended.
     pub(crate) command: Vec<OsString>,
 }
 
-/// What everybody is compared with. First in each round.
+/// The name of the baseline, which runs first in each round.
 pub(crate) const YARDSTICK: &str = "raw";
 
-/// Tokio decides how many workers there are: one for each core that it may use, and that is one here.
+/// Lets tokio start one worker per available core. A pinned contender has one core.
 pub(crate) const DEFAULT_RUNTIME: usize = 0;
 const ALL_JOBS: &[&str] = &["send", "consume", "both", "latency", "loaded", "hold", "broadcast", "call"];
-pub(crate) const ACK_EACH: &str = "each acked when handled; others take over";
+pub(crate) const ACK_EACH: &str = "acked after each handler; other consumers recover from a crash";
 
-/// Those that this program plays itself.
+/// The contenders that are built into this program.
 ///
 /// # Errors
 ///
-/// When it does not know where it is.
+/// The path of the current executable is unknown.
 pub(crate) fn own() -> Outcome<Vec<Contender>> {
     Ok(vec![
         Contender {
             setup: "default runtime, 1 task, batches of 100",
-            promise: "a batch acked when read; nobody takes over",
+            promise: "acked per batch when read; no crash recovery",
             ..Contender::own(YARDSTICK, "raw", DEFAULT_RUNTIME, 1)?
         },
         Contender {
-            setup: "default runtime, a round trip for a request and one for its answer",
-            promise: "a request dies with its server",
+            setup: "default runtime, separate round trips for request and reply",
+            promise: "a crashed responder loses its request",
             jobs: &["call"],
             ..Contender::own("raw-usual", "raw-usual", DEFAULT_RUNTIME, 1)?
         },
@@ -61,50 +61,50 @@ pub(crate) fn own() -> Outcome<Vec<Contender>> {
         },
         Contender { setup: "current-thread, 256 tasks", ..Contender::own("flota-1", "flota", 1, 256)? },
         Contender {
-            setup: "2 workers although there is 1 core for them, 256 tasks",
+            setup: "2 workers on 1 core, 256 tasks",
             jobs: &["send", "consume", "both"],
             ..Contender::own("flota-2", "flota", 2, 256)?
         },
     ])
 }
 
-/// What a turn came to.
+/// The result of one turn.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Turn {
-    /// Messages.
+    /// The number of messages.
     pub(crate) count: u64,
-    /// How long they took.
+    /// The elapsed time.
     pub(crate) seconds: f64,
-    /// Processor seconds of the contender.
+    /// The contender's CPU seconds.
     pub(crate) cpu: f64,
-    /// Processor seconds of the server.
+    /// The server's CPU seconds.
     #[serde(skip)]
     pub(crate) server_cpu: f64,
-    /// Microseconds at the 50th, 99th and 99.9th percentile.
+    /// The p50, p99 and p99.9 latency in microseconds.
     pub(crate) latency: [f64; 3],
-    /// Memory of the contender.
+    /// The contender's memory use in bytes.
     pub(crate) bytes: u64,
 }
 
-/// What is asked of every contender alike.
+/// The work that every contender is given.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Task {
-    /// The job's name.
+    /// The name of the workload.
     pub(crate) what: &'static str,
-    /// Messages.
+    /// The number of messages.
     pub(crate) count: u64,
-    /// Bytes of a body.
+    /// The body size in bytes.
     pub(crate) size: u64,
-    /// Messages per second, or callers.
+    /// The rate, or the number of callers; see `Job::load`.
     pub(crate) load: u64,
 }
 
 impl Contender {
-    /// Played by this program, on so many workers and with so many tasks that send.
+    /// A contender that is built into this program, with `workers` tokio workers and `tasks` sending tasks.
     ///
     /// # Errors
     ///
-    /// When it does not know where it is.
+    /// The path of the current executable is unknown.
     pub(crate) fn own(name: &'static str, player: &str, workers: usize, tasks: usize) -> Outcome<Self> {
         let program = std::env::current_exe()?.into_os_string();
         let args = ["contender", player, &workers.to_string(), &tasks.to_string()].map(OsString::from);
@@ -112,11 +112,11 @@ impl Contender {
         Ok(Self { name, setup: "", promise: ACK_EACH, jobs: ALL_JOBS, most: u64::MAX, tls: false, command })
     }
 
-    /// One turn with these servers, which are emptied and, where something is to be consumed, filled before.
+    /// Runs one turn. The servers are flushed first, and then filled if the workload only consumes.
     ///
     /// # Errors
     ///
-    /// When the contender fails; what it said is on standard error.
+    /// The contender fails. Its own error is on standard error.
     pub(crate) fn turn(&self, servers: &mut [Server], core: u32, task: Task) -> Outcome<Turn> {
         let task = Task { count: task.count.min(self.most), ..task };
         servers.iter_mut().try_for_each(Server::flush)?;
@@ -143,7 +143,8 @@ impl Contender {
             .output()?;
         let text = String::from_utf8(output.stdout)?;
         let said = text.lines().last().unwrap_or_default();
-        serde_json::from_str(said).map_err(|_| format!("{}: {task:?} came to {said:?}", self.name).into())
+        serde_json::from_str(said)
+            .map_err(|_| format!("{} printed no valid result for {task:?}; last line: {said:?}", self.name).into())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Flota as an application uses it, with its defaults: each message sent, handled and acknowledged by itself.
+//! The Flota contender. It uses the default settings, and sends, handles and acknowledges each message individually.
 
 use std::convert::Infallible;
 use std::future::{Future, ready};
@@ -11,14 +11,14 @@ use super::job::{Figures, Job, Outcome, Tally, Watch, percentiles, resident};
 
 const LISTENERS: u64 = 10;
 
-/// Does a job over all of its servers, with so many tasks that each send one message after the other.
+/// Runs a job on all its servers. Each of the `senders` tasks sends one message at a time.
 pub(crate) async fn run(job: Job, senders: u64) -> Outcome<Figures> {
     let client = client(&job).await?;
     let topic = match job.what.as_str() {
         "partitions" => client.topic("bench").partitions(u32::try_from(job.load)?),
         _ => client.topic("bench"),
     };
-    // The default, unless a large fleet is to be kept busy.
+    // The default of 256, or more to keep a large fleet busy.
     let in_hand = u32::try_from(senders)?.max(256);
     match job.what.as_str() {
         "send" => {
@@ -41,7 +41,7 @@ pub(crate) async fn run(job: Job, senders: u64) -> Outcome<Figures> {
         "hold" => hold(job, topic).await,
         "broadcast" => broadcast(job, senders, client).await,
         "call" => call(job, client).await,
-        other => Err(format!("flota cannot do {other:?}").into()),
+        other => Err(format!("flota does not support the workload {other:?}").into()),
     }
 }
 
@@ -56,7 +56,7 @@ async fn client(job: &Job) -> Outcome<Client> {
     Ok(client)
 }
 
-/// Waits for each message's answer before the next.
+/// Sends `count` messages from `senders` tasks. Each task awaits one send before it starts the next.
 async fn send(count: u64, size: usize, senders: u64, topic: Topic) -> Outcome<()> {
     let (body, left) = (bytes::Bytes::from(vec![b'x'; size]), Arc::new(AtomicU64::new(count)));
     let sender = |_| {
@@ -74,7 +74,7 @@ async fn send(count: u64, size: usize, senders: u64, topic: Topic) -> Outcome<()
     Ok(())
 }
 
-/// Until all that the tally wants have been handled. What the consumer says at its end takes time, too, but not the messages'.
+/// Consumes until the tally is complete. The consumer's shutdown is not timed.
 async fn consume<F>(
     topic: &Topic,
     in_hand: u32,
@@ -103,7 +103,7 @@ fn count(tally: &Arc<Tally>) -> impl FnMut(Delivery) -> std::future::Ready<Resul
     }
 }
 
-/// Messages that became due together are given to one task.
+/// Measures latency. One task sends each batch of messages that are due together.
 async fn latency(job: Job, topic: Topic, in_hand: u32) -> Outcome<Figures> {
     let tally = Arc::new(Tally::new(job.count));
     let heard = tally.clone();
@@ -123,7 +123,7 @@ async fn latency(job: Job, topic: Topic, in_hand: u32) -> Outcome<Figures> {
     Ok(Figures { latency: tally.latency(), ..figures })
 }
 
-/// Handlers that have not finished when the last message has come.
+/// Reads all messages without settling any, and measures their memory.
 async fn hold(job: Job, topic: Topic) -> Outcome<Figures> {
     let in_flight = u32::try_from(job.count)?;
     let mut deliveries = topic.group("g").in_flight(in_flight).subscribe().await?;
@@ -134,7 +134,7 @@ async fn hold(job: Job, topic: Topic) -> Outcome<Figures> {
     Ok(Figures { bytes: resident()?.saturating_sub(before), ..watch.stop(held.len() as u64) })
 }
 
-/// Each listener is a client of its own, as in ten services.
+/// Each subscriber has its own client, as ten separate services would.
 async fn broadcast(job: Job, senders: u64, publisher: Client) -> Outcome<Figures> {
     let tally = Arc::new(Tally::new(job.count * LISTENERS));
     for _ in 0..LISTENERS {
@@ -166,11 +166,11 @@ async fn broadcast(job: Job, senders: u64, publisher: Client) -> Outcome<Figures
     Ok(watch.stop(job.count))
 }
 
-/// One client calls, another one answers.
+/// One client calls and another replies.
 async fn call(job: Job, caller: Client) -> Outcome<Figures> {
     let server = client(&job).await?;
     tokio::spawn(server.service("echo").serve(|request: Request| ready(request.body().to_string())));
-    // The first one waits until somebody answers.
+    // This untimed call waits until the responder is ready.
     caller.call("echo", "ready?").await?;
     let (watch, each) = (Watch::start(), job.count / job.load);
     let calls = (0..job.load).map(|_| {

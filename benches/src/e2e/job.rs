@@ -1,8 +1,8 @@
-//! What a contender is asked to do, and what it says about it.
+//! The input and output of a contender.
 //!
-//! A contender is a program that is started once for each measurement, pinned to a core, with the arguments
-//! `PORT[,PORT…] WHAT COUNT SIZE LOAD`. It connects to these servers on the loopback network, does that, prints one line
-//! of JSON and ends. This file is all that the Rust contenders share, those in `benches/peers` among them.
+//! A contender is a program that runs once per measurement, pinned to a core, with the arguments `PORT[,PORT…] WHAT
+//! COUNT SIZE LOAD`. It connects to those servers on loopback, runs the workload, prints one line of JSON and exits.
+//! This file is the only code that the Rust contenders share, including those in `benches/peers`.
 
 use std::error::Error;
 use std::fmt;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// What anything here may fail with.
+/// A result with a boxed error.
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// One measurement.
@@ -22,20 +22,25 @@ pub(crate) type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 pub(crate) struct Job {
     /// The servers' ports.
     pub(crate) ports: Vec<u16>,
-    /// `send`, `consume` what is there, `both` at once, the same over so many `partitions`, `latency` from the due time of a message to its handler
-    /// (`loaded` is the same with more of them), `hold` messages unfinished, `broadcast` to ten, or `call`.
+    /// The workload:
+    ///
+    /// - `send`, `consume` (stored messages), or `both` at once;
+    /// - `partitions`: `both` over `load` partitions;
+    /// - `latency`, or `loaded` at higher rates: the time from a message's scheduled send to its handler;
+    /// - `hold`: read messages without settling them;
+    /// - `broadcast` to ten subscribers, or `call`.
     pub(crate) what: String,
-    /// How many messages.
+    /// The number of messages.
     pub(crate) count: u64,
-    /// Bytes of a body; at least 8 for `latency`.
+    /// The body size in bytes; at least 8 for `latency`.
     pub(crate) size: usize,
-    /// Messages per second for `latency`, callers at once for `call`, partitions; for `both` by hand how many messages are under
-    /// way if not the usual number.
+    /// Messages per second for `latency`, concurrent callers for `call`, or the number of `partitions`. For the
+    /// baseline's `both`, a nonzero value overrides the number of messages in flight.
     pub(crate) load: u64,
 }
 
 impl Job {
-    /// From the arguments of a contender.
+    /// Parses the arguments of a contender.
     pub(crate) fn parse(args: &[String]) -> Outcome<Self> {
         let [ports, what, count, size, load] = args else {
             return Err("usage: CONTENDER PORT[,PORT...] WHAT COUNT SIZE LOAD".into());
@@ -45,31 +50,31 @@ impl Job {
         Ok(Self { ports, what: what.clone(), count, size, load })
     }
 
-    /// The body of a message for `latency`: when it is due, and `x` up to its size.
+    /// The body of a `latency` message: its due time, padded with `x`.
     pub(crate) fn body_due(&self, message: u64) -> Vec<u8> {
         let mut body = vec![b'x'; self.size.max(8)];
         body[..8].copy_from_slice(&self.due(message).to_le_bytes());
         body
     }
 
-    /// What [`body_due`](Self::body_due) says.
+    /// Reads the due time that [`body_due`](Self::body_due) wrote.
     pub(crate) fn due_of(body: &[u8]) -> u64 {
         body.first_chunk().map_or(0, |due| u64::from_le_bytes(*due))
     }
 
-    /// When a message is due, in nanoseconds since the beginning. Under load many are due together, twice a millisecond:
-    /// waking up for each of them would be most of the load.
+    /// The due time of a message, in nanoseconds since the start. Due times are rounded down to 0.5 ms, because at high
+    /// rates a wake-up per message would be most of the load.
     pub(crate) fn due(&self, message: u64) -> u64 {
         const TOGETHER: u64 = 500_000;
         message * 1_000_000_000 / self.load.max(1) / TOGETHER * TOGETHER
     }
 
-    /// Hands messages to `send` when they are due, whatever became of earlier ones: those that became due together, together.
-    /// Blocks its thread until the last one is sent.
+    /// Passes each batch of due messages to `send`, without waiting for earlier ones to complete. Blocks the thread
+    /// until the last batch.
     ///
     /// # Errors
     ///
-    /// When the system refuses exact timers.
+    /// The system refuses to reduce the timer slack.
     pub(crate) fn pace(&self, began: Instant, mut send: impl FnMut(Range<u64>)) -> Outcome<()> {
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
         let mut next = 0;
@@ -89,7 +94,7 @@ impl Job {
     }
 }
 
-/// Time and processor time since the work itself began: what it took to get ready is not in it.
+/// Measures elapsed time and CPU time, excluding setup.
 #[derive(Debug)]
 pub(crate) struct Watch {
     began: Instant,
@@ -97,36 +102,36 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Begins.
+    /// Starts measuring.
     pub(crate) fn start() -> Self {
         Self { cpu: processor_time(), began: Instant::now() }
     }
 
-    /// What a job says when it has handled so many messages.
+    /// The figures for `count` messages since the start.
     pub(crate) fn stop(&self, count: u64) -> Figures {
         let seconds = self.began.elapsed().as_secs_f64();
         Figures { count, seconds, cpu: (processor_time() - self.cpu).as_secs_f64(), ..Figures::default() }
     }
 }
 
-/// Of all threads of this process.
+/// The CPU time of all threads of this process.
 fn processor_time() -> Duration {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(used.tv_sec.unsigned_abs(), u32::try_from(used.tv_nsec).unwrap_or(0))
 }
 
-/// What a job came to. Displayed as a line of JSON.
+/// The result of a job. `Display` writes it as one line of JSON.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
-    /// Messages.
+    /// The number of messages.
     pub(crate) count: u64,
-    /// How long they took.
+    /// The elapsed time.
     pub(crate) seconds: f64,
-    /// Processor seconds of this process meanwhile.
+    /// The CPU seconds that this process used.
     pub(crate) cpu: f64,
-    /// Microseconds at the 50th, 99th and 99.9th percentile, where they were measured.
+    /// The p50, p99 and p99.9 latency in microseconds, if measured.
     pub(crate) latency: [f64; 3],
-    /// Memory that they took, where it was measured.
+    /// The memory that the messages used, if measured.
     pub(crate) bytes: u64,
 }
 
@@ -137,7 +142,7 @@ impl fmt::Display for Figures {
     }
 }
 
-/// Counts messages that arrive, and how long each took.
+/// Counts received messages and records their latencies.
 #[derive(Debug)]
 pub(crate) struct Tally {
     began: Instant,
@@ -148,23 +153,23 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Of so many, from now on.
+    /// Starts a tally that expects `wanted` messages.
     pub(crate) fn new(wanted: u64) -> Self {
         let micros = Mutex::new(Vec::new());
         Self { began: Instant::now(), wanted, arrived: AtomicU64::new(0), all: tokio::sync::Notify::new(), micros }
     }
 
-    /// How many are to arrive.
+    /// The number of messages expected.
     pub(crate) fn wanted(&self) -> u64 {
         self.wanted
     }
 
-    /// When it began: the zero of due times.
+    /// The start time, to which due times are relative.
     pub(crate) fn began(&self) -> Instant {
         self.began
     }
 
-    /// Some have arrived.
+    /// Counts received messages.
     pub(crate) fn add(&self, messages: u64) {
         let before = self.arrived.fetch_add(messages, Ordering::Relaxed);
         if before < self.wanted && before + messages >= self.wanted {
@@ -172,24 +177,24 @@ impl Tally {
         }
     }
 
-    /// One has arrived that was due so many nanoseconds after the beginning.
+    /// Counts one message that was due `due` nanoseconds after the start, and records its latency.
     pub(crate) fn add_due(&self, due: u64) {
         let late = self.began.elapsed().saturating_sub(Duration::from_nanos(due));
         self.micros.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).push(late.as_secs_f64() * 1e6);
         self.add(1);
     }
 
-    /// Whether all have arrived.
+    /// Whether all expected messages have arrived.
     pub(crate) fn is_complete(&self) -> bool {
         self.arrived.load(Ordering::Relaxed) >= self.wanted
     }
 
-    /// Waits until all have arrived. For one task.
+    /// Waits until all expected messages have arrived. Only one task may wait.
     pub(crate) async fn complete(&self) {
         self.all.notified().await;
     }
 
-    /// The percentiles of what came after the first tenth, which warms up.
+    /// The latency percentiles, excluding the first tenth of the messages as warm-up.
     pub(crate) fn latency(&self) -> [f64; 3] {
         let all = self.micros.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         percentiles(all[all.len() / 10..].to_vec())
@@ -202,11 +207,11 @@ pub(crate) fn percentiles(mut of: Vec<f64>) -> [f64; 3] {
     [0.5, 0.99, 0.999].map(|part| of.get((of.len() as f64 * part) as usize).copied().unwrap_or(0.0))
 }
 
-/// Memory of this process that is in use, in bytes.
+/// The resident memory of this process, in bytes.
 ///
 /// # Errors
 ///
-/// Where there is no `/proc`.
+/// `/proc` is unavailable.
 pub(crate) fn resident() -> Outcome<u64> {
     let text = std::fs::read_to_string("/proc/self/statm")?;
     let pages: u64 = text.split(' ').nth(1).ok_or("no resident pages in /proc/self/statm")?.parse()?;

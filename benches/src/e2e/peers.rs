@@ -1,4 +1,4 @@
-//! Other libraries as contenders. They are built or installed when they are asked for, each with its own dependencies.
+//! Other libraries as contenders. They have their own dependencies, and are built or installed only for `--peers`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use super::contender::{ACK_EACH, Contender};
 
 const JOBS: &[&str] = &["send", "consume", "both", "latency"];
 
-/// Those that can be had here. What is missing is said on standard error.
+/// The libraries that can be built or installed here. The others are reported on standard error as skipped.
 pub(crate) fn all() -> Vec<Contender> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers");
     let mut all = Vec::new();
@@ -22,7 +22,7 @@ pub(crate) fn all() -> Vec<Contender> {
         };
         let jobs = &["send", "consume", "both", "latency", "loaded"];
         all.push(contender("shove", "default runtime, 256 tasks", ACK_EACH, jobs, 100_000));
-        all.push(contender("apalis", "default runtime, 64 tasks, asks each 5 ms", ACK_EACH, JOBS, 7_000));
+        all.push(contender("apalis", "default runtime, 64 tasks, polls every 5 ms", ACK_EACH, JOBS, 7_000));
     }
     let node = folder.join("node");
     let mut install = Command::new("npm");
@@ -33,12 +33,17 @@ pub(crate) fn all() -> Vec<Contender> {
             Contender { name, setup: "Node, 64 loops", promise, jobs: JOBS, most, tls: false, command }
         };
         all.push(contender("bullmq", "bullmq.mjs", ACK_EACH, 10_000));
-        all.push(contender("imqueue", "imqueue.mjs", "gone when read: what a dying reader has is lost", 20_000));
+        all.push(contender(
+            "imqueue",
+            "imqueue.mjs",
+            "deleted when read; a crashed consumer loses its messages",
+            20_000,
+        ));
     }
     all
 }
 
-/// Whether this command, which makes these contenders, succeeds.
+/// Runs the command that builds or installs `contenders`, and returns whether it succeeded.
 fn has(contenders: &str, command: &mut Command) -> bool {
     eprintln!("preparing {contenders}: {command:?}");
     let why = match command.stdout(Stdio::null()).status() {

@@ -1,6 +1,6 @@
-//! The yardstick: what a Rust program does by hand with the `redis` crate, in batches of 100 and with nothing around it.
+//! The baseline: a hand-written loop on the `redis` crate that works in batches of 100.
 //!
-//! Each message has one field. Nobody takes over what a reader held that died, nothing is retried or trimmed.
+//! Each message has one field. Nothing is claimed from dead consumers, retried or trimmed.
 
 use std::sync::Arc;
 
@@ -13,12 +13,13 @@ const BATCH: usize = 100;
 const STREAM: &str = "raw";
 const GROUP: &str = "g";
 const LISTENERS: u64 = 10;
-/// How many answer requests, each on a connection of its own.
+/// The number of responders, each with its own connection.
 const SERVERS: u64 = 2;
-/// Of requests and answers, in seconds.
+/// The time to live of requests and replies, in seconds.
 const EXPIRY: u64 = 60;
 
-/// Does a job on the first of its servers. Calls may be made as is usual, or with the least that they need.
+/// Runs a job. Only `both` uses more than the first server. `as_usual` selects conventional calls instead of minimal
+/// ones.
 pub(crate) async fn run(job: Job, as_usual: bool) -> Outcome<Figures> {
     match job.what.as_str() {
         "send" => {
@@ -33,13 +34,13 @@ pub(crate) async fn run(job: Job, as_usual: bool) -> Outcome<Figures> {
         "hold" => hold(job).await,
         "broadcast" => broadcast(job).await,
         "call" => call(job, as_usual).await,
-        other => Err(format!("raw cannot do {other:?}").into()),
+        other => Err(format!("raw does not support the workload {other:?}").into()),
     }
 }
 
 async fn connect(job: &Job) -> Outcome<MultiplexedConnection> {
     let client = redis::Client::open(("127.0.0.1", job.ports[0]))?;
-    // A blocking read may take as long as it likes.
+    // Blocking reads must not time out.
     let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
     Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
 }
@@ -55,7 +56,7 @@ async fn send(connection: &mut MultiplexedConnection, job: &Job) -> Outcome<()> 
     Ok(())
 }
 
-/// How many messages go together.
+/// The number of messages per pipeline.
 fn batch(job: &Job) -> usize {
     if job.what == "both" && job.load > 0 { job.load as usize } else { BATCH }
 }
@@ -76,7 +77,7 @@ async fn consume(job: Job) -> Outcome<Figures> {
     Ok(watch.stop(job.count))
 }
 
-/// Over all servers at once, each of them with its share of the messages, and of those that are under way.
+/// Sends and consumes on all servers at once. The messages and the in-flight limit are divided among the servers.
 async fn both(job: Job) -> Outcome<Figures> {
     let servers = job.ports.len() as u64;
     let mut parts = Vec::new();
@@ -98,7 +99,7 @@ async fn both(job: Job) -> Outcome<Figures> {
     Ok(watch.stop(job.count))
 }
 
-/// Messages that became due together go in one pipeline.
+/// Measures latency. Messages that are due together share one pipeline.
 async fn latency(job: Job) -> Outcome<Figures> {
     let (reader, sender) = (Reader::new(&job).await?, connect(&job).await?);
     let tally = Arc::new(Tally::new(job.count));
@@ -120,7 +121,7 @@ async fn latency(job: Job) -> Outcome<Figures> {
     Ok(Figures { latency: tally.latency(), ..watch.stop(job.count) })
 }
 
-/// Reads and keeps what it has read.
+/// Reads all messages and keeps them in memory.
 async fn hold(job: Job) -> Outcome<Figures> {
     let reader = Reader::new(&job).await?;
     let before = resident()?;
@@ -135,7 +136,7 @@ async fn hold(job: Job) -> Outcome<Figures> {
     Ok(Figures { bytes: resident()?.saturating_sub(before), ..watch.stop(held.len() as u64) })
 }
 
-/// Of a group, alone, and how many entries it asks for.
+/// The only consumer of a group: its connection and its batch size.
 struct Reader(MultiplexedConnection, usize);
 
 impl Reader {
@@ -147,7 +148,7 @@ impl Reader {
         Ok(Self(connection, batch(job)))
     }
 
-    /// Until the tally is complete: a batch, with the acknowledgement of the one before in front.
+    /// Reads batches until the tally is complete. Each read is pipelined after the `XACK` of the previous batch.
     async fn read(mut self, tally: &Tally, mut on_body: impl FnMut(&[u8])) -> Outcome<()> {
         let mut ids: Vec<Vec<u8>> = Vec::with_capacity(self.1);
         loop {
@@ -172,7 +173,7 @@ impl Reader {
     }
 }
 
-/// Calls back with id and body of each entry in the replies to `XREAD` or `XREADGROUP`, without other copies of them.
+/// Calls `on_entry` with the id and body of each entry in `XREAD` or `XREADGROUP` replies, without copying them.
 fn each_entry(replies: Vec<Value>, mut on_entry: impl FnMut(Vec<u8>, Vec<u8>)) {
     let list = |value| if let Value::Array(list) = value { list } else { Vec::new() };
     for stream in replies.into_iter().flat_map(list) {
@@ -211,8 +212,8 @@ async fn broadcast(job: Job) -> Outcome<Figures> {
     Ok(watch.stop(job.count))
 }
 
-/// Each call has a list for its answer, which expires, and each caller a connection to wait on. As is usual, requests that
-/// nobody takes expire, too, and who answers takes a round trip for the request and another for its answer.
+/// Each call has its own expiring reply list, and each caller has its own connection. With `as_usual`, requests expire
+/// too, and the responder uses separate round trips for the request and the reply.
 async fn call(job: Job, as_usual: bool) -> Outcome<Figures> {
     for _ in 0..SERVERS.min(job.load) {
         tokio::spawn(answer(connect(&job).await?, as_usual));
@@ -249,7 +250,7 @@ async fn call(job: Job, as_usual: bool) -> Outcome<Figures> {
     Ok(Figures { latency: percentiles(times), ..watch.stop(each * job.load) })
 }
 
-/// Answers for ever. Unless that is done as usual, an answer and the wait for the next request go together.
+/// Answers requests forever. Unless `as_usual` is set, a reply and the wait for the next request share one pipeline.
 async fn answer(mut connection: MultiplexedConnection, as_usual: bool) -> Outcome<()> {
     let mut pipeline = Pipeline::with_capacity(3);
     loop {
@@ -259,7 +260,7 @@ async fn answer(mut connection: MultiplexedConnection, as_usual: bool) -> Outcom
         }
         pipeline.cmd("BLPOP").arg("ask").arg(0);
         let ((_, request),): ((String, String),) = pipeline.query_async(&mut connection).await?;
-        let (answers, payload) = request.split_once(' ').ok_or("a request without a place for its answer")?;
+        let (answers, payload) = request.split_once(' ').ok_or("the request names no reply list")?;
         pipeline.clear();
         pipeline.cmd("RPUSH").arg(answers).arg(payload).ignore().cmd("EXPIRE").arg(answers).arg(EXPIRY).ignore();
     }

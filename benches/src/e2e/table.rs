@@ -1,25 +1,23 @@
-//! What is printed: a block of lines for each row, or JSON.
+//! Prints the results of `e2e`, as one table per workload or as JSON.
 
 use super::Score;
 use super::contender::Contender;
 use super::job::Outcome;
 
-/// Who takes part.
+/// Prints the contenders and the meaning of the columns.
 pub(crate) fn legend(contenders: &[Contender]) {
     for who in contenders {
         println!("{:<9} {}; {}", who.name, who.setup, who.promise);
     }
-    println!("own: server and client have a core each; one: they share it");
-    println!(
-        "CPU: processor seconds per million messages; raw/its: what raw uses, client and server, by what this one does"
-    );
+    println!("own: the server and the client have a core each; one: they share a core");
+    println!("client, server: CPU µs per message; CPU eff: raw's total CPU time divided by the contender's");
 }
 
-/// One row, a line for each contender.
+/// Prints one workload, with one line per contender.
 ///
 /// # Errors
 ///
-/// When JSON cannot be made.
+/// A result cannot be serialised as JSON.
 pub(crate) fn print(scores: &[Score], json: bool) -> Outcome<()> {
     if json {
         for score in scores {
@@ -31,8 +29,8 @@ pub(crate) fn print(scores: &[Score], json: bool) -> Outcome<()> {
     let load = if load.is_empty() { String::new() } else { format!(", {load}") };
     let title = format!("{what} {size} B{load}, {cores}");
     let timed = scores.iter().any(|score| score.latency[0] > 0.0);
-    let latencies = if timed { "   p50 µs      p99    p99.9  p50 of raw" } else { "" };
-    println!("\n{title:<34}    per s of raw     CPU  server raw/its{latencies}");
+    let latencies = if timed { "   p50 µs      p99    p99.9  p50 vs raw" } else { "" };
+    println!("\n{title:<34}    msg/s vs raw  client  server CPU eff{latencies}");
     for score in scores {
         let Score { contender, per_second, ratio, client_cpu, server_cpu, cpu_ratio, .. } = score;
         print!("  {contender:<32}{per_second:>9.0}{ratio:>7.2}{client_cpu:>8.2}{server_cpu:>8.2}{cpu_ratio:>8.2}");
@@ -41,7 +39,7 @@ pub(crate) fn print(scores: &[Score], json: bool) -> Outcome<()> {
             print!("{p50:>9.0}{p99:>9.0}{p999:>9.0}{:>12.2}", score.latency_ratio);
         }
         if score.bytes > 0.0 {
-            print!("  {:.1} MB per 10,000 in hand", score.bytes / 1e6);
+            print!("  {:.1} MB per 10,000 in flight", score.bytes / 1e6);
         }
         println!();
     }

@@ -7,13 +7,13 @@ use super::job::Outcome;
 use super::{Score, medians, placements, rounds, warn_if_busy};
 use flota_benches::server::Server;
 
-/// How long to measure.
+/// The options of `tls`.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// Rounds that count
+    /// Number of measured rounds
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Messages per turn
+    /// Messages per transport and round
     #[arg(long, default_value_t = 200_000)]
     messages: u64,
 }
@@ -27,7 +27,10 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     warn_if_busy();
     let plain = Contender::own("flota", "flota", DEFAULT_RUNTIME, 256)?;
     let tls = Contender { tls: true, ..Contender::own("flota-tls", "flota", DEFAULT_RUNTIME, 256)? };
-    println!("| | cores | plaintext: thousand/s | TLS | TLS / plaintext | client CPU: plaintext, TLS | server CPU |");
+    println!(
+        "| Workload | Cores | Plaintext thousand/s | TLS thousand/s | TLS / plaintext \
+         | Client CPU µs: plaintext, TLS | Server CPU µs: plaintext, TLS |"
+    );
     println!("| --- | --- | --: | --: | --: | --: | --: |");
     for (cores, server_core, client_core) in placements()? {
         let mut servers = [Server::start_with_tls(server_core)?];

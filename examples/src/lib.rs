@@ -8,6 +8,27 @@ mod user_guide {
     #[doc = include_str!("../../README.md")]
     struct Readme;
 
+    #[doc = include_str!("../../docs/getting-started.md")]
+    struct GettingStarted;
+
+    #[doc = include_str!("../../docs/work-queues.md")]
+    struct WorkQueues;
+
+    #[doc = include_str!("../../docs/ordering.md")]
+    struct Ordering;
+
+    #[doc = include_str!("../../docs/broadcast.md")]
+    struct Broadcast;
+
+    #[doc = include_str!("../../docs/request-reply.md")]
+    struct RequestReply;
+
+    #[doc = include_str!("../../docs/list-queues.md")]
+    struct ListQueues;
+
+    #[doc = include_str!("../../docs/configuration.md")]
+    struct Configuration;
+
     #[doc = include_str!("../../docs/connecting.md")]
     struct Connecting;
 

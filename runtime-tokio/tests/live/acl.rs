@@ -1,4 +1,4 @@
-//! What `docs/operations.md` says an ACL user needs is enough: whoever may do that and nothing else is refused nothing.
+//! The ACL permissions that `docs/managed-servers.md` lists for each pattern are sufficient: no command is refused.
 
 mod namespace;
 
@@ -12,7 +12,7 @@ use flota_tokio::{Client, Config, Job, Letters, Message, Request};
 
 use crate::support::{Redis, client_with, eventually, redis_is_there, within};
 
-const DOCUMENT: &str = include_str!("../../../docs/operations.md");
+const DOCUMENT: &str = include_str!("../../../docs/managed-servers.md");
 
 /// The rules of the first so many rows of the table.
 fn rules(rows: usize) -> Vec<String> {
@@ -21,7 +21,7 @@ fn rules(rows: usize) -> Vec<String> {
     let mut rules =
         vec!["on".to_string(), ">secret".into(), "resetkeys".into(), "resetchannels".into(), "-@all".into()];
     // What has a bar in it cannot stand in a table.
-    let rest = DOCUMENT.split("List queues also want `").nth(1).and_then(|text| text.split('`').next()).unwrap();
+    let rest = DOCUMENT.split("List queues also need `").nth(1).and_then(|text| text.split('`').next()).unwrap();
     rules.extend((rows.len() > 1).then(|| rest.to_string()));
     for row in rows {
         let cells: Vec<&str> = row.split('|').collect();

@@ -1,10 +1,14 @@
-//! The command line, as it is declared: the commands here, and what each takes beside this file.
+//! The command-line declaration. Doc comments on commands and flags are the help text: `-h` shows their first paragraph, and
+//! `--help` shows all of them.
+
+#![allow(rustdoc::broken_intra_doc_links, reason = "help text marks defaults and optional parts with brackets")]
 
 mod broadcast;
 mod brokers;
 mod dlq;
 mod fleet;
 mod groups;
+mod help;
 mod lines;
 mod lists;
 mod messages;
@@ -22,6 +26,7 @@ pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, DevArgs, DrainArgs, Wat
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
 pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, with_discover_joined};
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
+pub(crate) use self::help::examples;
 pub(crate) use self::lines::LineArgs;
 pub(crate) use self::lists::{ClearArgs, ListArgs, PopArgs, PushArgs};
 pub(crate) use self::messages::{ConsumeArgs, From, OrderBy, SendArgs, TailArgs};
@@ -29,12 +34,23 @@ pub(crate) use self::services::{CallArgs, ServeArgs};
 pub(crate) use self::topics::{DeleteArgs, GrowArgs, RetainArgs, TopicArgs, TopicCommand, TopicsArgs};
 use crate::commands::demo;
 
-/// A fleet of plain Redis or Valkey servers as one message layer.
+/// Use a fleet of plain Redis or Valkey servers as one message layer
+///
+/// Commands find brokers by listening for their UDP announcements on port 63000. To use fixed addresses instead, pass
+/// --broker or set FLOTA_BROKERS.
+///
+/// A DURATION is a number with a unit, such as 500ms, 30s, 5m, 1h30m or 7d. A bare number is in seconds.
+///
+/// Exit status: 0 success, 1 failure, 2 usage error, 130 interrupted.
 #[derive(Debug, Parser)]
 #[command(name = "flota", version, propagate_version = true, max_term_width = 100)]
-#[command(after_help = "\
-A DURATION is a number with a unit, such as 500ms, 30s, 5m, 1h30m or 7d. A bare number is in seconds.
-Exit codes: 0 done, 1 failed, 2 wrong usage, 130 interrupted.")]
+#[command(after_help = examples(&[
+    ("Watch a fleet survive crashes without losing a message", "flota demo"),
+    ("Start three local brokers; Redis is not needed", "flota dev"),
+    ("Send a message", r#"flota send orders "4 apples""#),
+    ("Consume it", "flota consume orders --group billing"),
+    ("List the topics on your own server", "flota topics --broker redis://localhost:6379"),
+]))]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) logs: LogArgs,
@@ -42,76 +58,60 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// How much is said on standard error.
+/// The log level.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Logs")]
+#[command(next_help_heading = "Logging")]
 pub(crate) struct LogArgs {
-    /// Say more on standard error; twice for details. RUST_LOG says it in detail
+    /// Log more to standard error: -v for info, -vv for debug, -vvv for trace [default: warnings] [env: RUST_LOG]
     #[arg(short, long, global = true, action = clap::ArgAction::Count, conflicts_with = "quiet")]
     pub(crate) verbose: u8,
-    /// Say only errors on standard error
+    /// Log only errors
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
 }
 
-/// Every subcommand.
+/// The subcommands, in the order of the help. Each takes its help text from its argument struct.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Announce one broker, for as long as it answers
-    Announce(AnnounceArgs),
-    /// Show the fleet as it changes
-    Watch(WatchArgs),
-    /// Say what announcement datagrams mean
-    Decode(DecodeArgs),
-    /// Send messages to a topic
-    Send(SendArgs),
-    /// Take messages of a topic, print them or run a command for each
-    Consume(ConsumeArgs),
-    /// Push messages to a list queue, as services with @imqueue/core take them
-    Push(PushArgs),
-    /// Take messages out of a list queue and print them
-    Pop(PopArgs),
-    /// Delete the messages of a list queue that nobody has in hand
-    Clear(ClearArgs),
-    /// Call a service and print its answer
-    Call(CallArgs),
-    /// Serve a service with a command
-    Serve(ServeArgs),
-    /// Publish messages to everybody who listens to a channel
-    Publish(PublishArgs),
-    /// Listen to a channel and print what is published there
-    Subscribe(SubscribeArgs),
-    /// Show topics: length, groups, what is pending and what lags
-    Topics(TopicsArgs),
-    /// Show messages of a topic as they are stored, without consuming them
-    Tail(TailArgs),
-    /// Change or delete a topic
-    Topic(TopicArgs),
-    /// Show the groups of a topic; pause, resume, reset or delete one
-    Groups(Box<GroupsArgs>),
-    /// Look at dead letters, send them again or drop them
-    Dlq(DlqArgs),
-    /// Take a broker out for good: nothing new goes there, and what is there goes first
-    Drain(DrainArgs),
-    /// Show it: brokers, workers and faults as processes on this machine, and count what came of each message
     Demo(demo::DemoArgs),
-    /// Run brokers inside of this program, announced on this machine: for development without Redis
     Dev(DevArgs),
+    Send(SendArgs),
+    Consume(ConsumeArgs),
+    Tail(TailArgs),
+    Topics(TopicsArgs),
+    Topic(TopicArgs),
+    Groups(Box<GroupsArgs>),
+    Dlq(DlqArgs),
+    Publish(PublishArgs),
+    Subscribe(SubscribeArgs),
+    Call(CallArgs),
+    Serve(ServeArgs),
+    Push(PushArgs),
+    Pop(PopArgs),
+    Clear(ClearArgs),
+    Announce(AnnounceArgs),
+    Watch(WatchArgs),
+    Drain(DrainArgs),
+    Decode(DecodeArgs),
     #[command(hide = true)]
     DemoBroker(demo::BrokerArgs),
     #[command(hide = true)]
     DemoWorker(demo::WorkerArgs),
     #[command(hide = true)]
     DemoGuard(demo::GuardArgs),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
+    #[command(after_help = examples(&[
+        ("Enable completion in the current bash session", "source <(flota completion bash)"),
+        ("Install completion for fish", "flota completion fish > ~/.config/fish/completions/flota.fish"),
+    ]))]
     Completion {
-        /// Which shell
+        /// The shell to generate the script for
         shell: Shell,
     },
 }
 
 impl Command {
-    /// Whether errors are to be written as JSON.
+    /// Whether errors and logs are written as JSON.
     pub(crate) fn json(&self) -> bool {
         match self {
             Self::Announce(args) => args.json,

@@ -1,6 +1,4 @@
-//! What is about brokers: announcing, watching, emptying them.
-
-#![allow(rustdoc::broken_intra_doc_links, reason = "help text marks optional parts with brackets")]
+//! Flags of `announce`, `dev`, `watch`, `decode` and `drain`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,111 +8,149 @@ use clap::Args;
 use flota_core::config::{ConfigError, Endpoint};
 use flota_tokio::BrokerUrl;
 
+use super::examples;
 use super::fleet::{ConnectionArgs, FleetArgs, Urls};
 use super::values::seconds;
 
+/// Announce a Redis or Valkey server so that services discover it
+///
+/// Run one announcer next to each server. The server is announced only while it answers PING and has loaded its data.
+/// On SIGTERM or Ctrl-C the announcer sends `down` three times. The announced GUID is derived from the server's run id,
+/// so it changes exactly when the server restarts.
+///
+/// Unless --advertise has a port, the server's plaintext port is announced, or its TLS port if plaintext is off.
+/// REDIS_BROADCAST_TLS=1 announces only the TLS port, and =0 only the plaintext port. The --tls flags apply to the
+/// announcer's own connection. REDIS_BROADCAST_PORT sets the port of the default destination.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-The broker is announced only while it answers PING and has its data loaded. At SIGTERM `down` is said three times.
-The GUID is made from the server's run id, so it changes exactly when the server restarts.
-Unless --advertise has a port, the server's plaintext port is announced, or its TLS port if plaintext is off.
-REDIS_BROADCAST_TLS=1 announces only the TLS port, and =0 only the plaintext port. The --tls flags apply to the
-announcer's own connection. REDIS_BROADCAST_PORT sets the port of the default destination.")]
+#[command(after_help = examples(&[
+    ("Announce the local server to the local network", "flota announce --advertise 10.0.0.5"),
+    ("Announce to two hosts on a network without broadcast", "flota announce --advertise 10.0.0.5 --to 10.0.1.7:63000 --to 10.0.1.8:63000"),
+]))]
 pub(crate) struct AnnounceArgs {
     /// The server to announce: HOST[:PORT] or a redis:// or rediss:// URL
     #[arg(long, value_name = "URL", default_value = "127.0.0.1:6379")]
     pub(crate) redis: Urls,
-    /// The address that services dial; required unless SELECTED_INTERFACES selects exactly one
+    /// The address that services connect to; required unless the address prefixes in SELECTED_INTERFACES match exactly
+    /// one address of this host
     #[arg(long, value_name = "HOST[:PORT]", value_parser = advertised)]
     pub(crate) advertise: Option<Advertised>,
-    /// Time between two announcements; default 1s [env: REDIS_BROADCAST_INTERVAL]
+    /// The time between announcements [default: 1s] [env: REDIS_BROADCAST_INTERVAL, in seconds]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) interval: Option<Duration>,
-    /// Where to; may be repeated; default 255.255.255.255:63000
+    /// Send announcements to this UDP address; may be repeated [default: 255.255.255.255:63000]
     #[arg(long, value_name = "ADDR:PORT")]
     pub(crate) to: Vec<SocketAddr>,
-    /// The fleet's name; default imq-broker [env: REDIS_BROADCAST_NAME]
+    /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(long)]
     pub(crate) name: Option<String>,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
-    /// Write errors as JSON
+    /// Write errors and logs as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Run local brokers for development, without installing Redis
+///
+/// The brokers listen on 127.0.0.1 and are announced on this machine only, so services and flota commands find them
+/// with the default settings. Any Redis client can also connect to them. They emulate the commands that Flota needs and
+/// are not for production.
+///
+/// Without --dir, all data is lost on exit. With --dir, the brokers keep their addresses and every confirmed write
+/// across restarts, even if the process is killed. If the machine crashes, the last seconds of writes may be lost.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Whoever listens for announcements on this machine finds the brokers, as services do by default; any Redis client can
-talk to them by their address. They are models of a Redis server, not servers for production. Without --dir their data
-ends with them; with it, what was answered is there again after a restart, at the same addresses, also when this
-program was killed. When the machine dies, the last seconds may be lost.")]
+#[command(after_help = examples(&[
+    ("Start three brokers", "flota dev"),
+    ("Start one broker and keep its data between runs", "flota dev --brokers 1 --dir ./fleet"),
+]))]
 pub(crate) struct DevArgs {
-    /// How many; default 3, or as many as --dir has
+    /// The number of brokers, 1 to 50 [default: 3, or the number stored in --dir]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=50))]
     pub(crate) brokers: Option<u16>,
-    /// Where they are announced; the default is heard on this machine only
+    /// Send announcements to this UDP address; the default reaches only this machine
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.255.255.255:63000")]
     pub(crate) to: SocketAddr,
-    /// A folder that keeps their data and addresses
+    /// Store the brokers' data and addresses in DIR [default: memory only]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// The fleet's name; default imq-broker [env: REDIS_BROADCAST_NAME]
+    /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Write JSON
+    /// Print one JSON object per event
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Show brokers as they join, fail and leave
+///
+/// On a terminal, the output is a live table. Otherwise it is one line per change.
+///
+/// Broadcast announcements reach every listener on a host, but unicast announcements reach only one. On a unicast
+/// network this command takes datagrams away from a service that listens on the same port, and that service may drop
+/// its brokers. Run it on a host without services there.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Broadcast reaches every listener on this host. Announcements sent to this host alone (unicast) reach only one of
-them: there, this command takes datagrams away from a service that listens on the same port, and the service may
-drop brokers for it. Watch such a network from a host without services.")]
+#[command(after_help = examples(&[
+    ("Watch the fleet", "flota watch"),
+    ("Watch all fleets, whatever their name", "flota watch --name '*'"),
+    ("Record changes as JSON", "flota watch --json > fleet.jsonl"),
+]))]
 pub(crate) struct WatchArgs {
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write one JSON object per change
+    /// Print one JSON object per change
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Decode announcement datagrams into JSON
+///
+/// Reads one datagram per line from standard input and prints one JSON object for each: the announcement, or the reason
+/// why it is rejected. An empty line is an empty datagram. The supported escapes are `\t`, `\n`, `\r`, `\0`, `\\` and
+/// `\xNN`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Datagrams are read from standard input, one a line; an empty line is an empty datagram. Escapes: \\t \\n \\r \\0 \\\\ and
-\\xNN. One JSON object a line comes out.")]
+#[command(after_help = examples(&[
+    ("Decode datagrams written as text with escapes", "flota decode < datagrams.txt"),
+    ("Decode the datagrams in a packet capture", "tshark -r fleet.pcap -T fields -e udp.payload | flota decode --hex"),
+]))]
 pub(crate) struct DecodeArgs {
-    /// The lines are hexadecimal
+    /// Read each line as hexadecimal bytes; by default it is text with escapes
     #[arg(long)]
     pub(crate) hex: bool,
-    /// Keep a leading byte order mark and the CR of each CRLF; by default they are dropped
+    /// Keep a leading byte order mark and the CR of each CRLF; by default they are removed
     #[arg(long)]
     pub(crate) raw: bool,
-    /// Write errors as JSON; what is decoded always is
+    /// Write errors as JSON too; decoded datagrams are always JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Retire a broker: stop sending to it and wait until it is empty
+///
+/// Producers stop sending to the broker within 12 seconds, while consumers keep reading from it. The command exits 0
+/// when the broker is empty and no more messages can arrive; you can then stop its announcer and the server. It exits
+/// 1, and lists the remaining messages, if no consumer is taking them.
+///
+/// It is safe to interrupt the command and run it again. The broker receives no new messages until you run it with
+/// --cancel.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Within twelve seconds nobody sends there any more; its messages are consumed as before. The command ends with 0 when the
-broker is empty and nothing can come any more: then stop its announcer and the server. It ends with 1 when what is left
-will not go by itself, and says what that is. It can be interrupted and run again; the broker stays out of use until
---cancel.")]
+#[command(after_help = examples(&[
+    ("List the messages on a broker", "flota drain 10.0.0.5:6379 --dry-run"),
+    ("Drain it, moving messages without a consumer to other brokers", "flota drain 10.0.0.5:6379 --move"),
+    ("Return it to service", "flota drain 10.0.0.5:6379 --cancel"),
+]))]
 pub(crate) struct DrainArgs {
-    /// Which broker, by the address at which services know it
+    /// The broker to drain: HOST[:PORT] or a URL, with the address that services use
     #[arg(value_name = "BROKER", value_parser = broker)]
     pub(crate) address: Endpoint,
-    /// Move to other brokers what nobody consumes: backlog of groups without consumers, retries and scheduled messages
-    /// that are not due yet, dead letters
+    /// Move messages that will not be consumed soon to other brokers: backlogs without consumers, retries and scheduled
+    /// messages that are not yet due, and dead letters
     #[arg(long = "move")]
     pub(crate) moves: bool,
     /// Treat every list under PREFIX as a list queue; may be repeated. Queues that hold the usual message envelopes are
     /// found under any prefix without this flag
     #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "cancel")]
     pub(crate) prefixes: Vec<String>,
-    /// Put it back into use
+    /// Cancel the drain, so that the broker receives messages again
     #[arg(long, conflicts_with = "moves")]
     pub(crate) cancel: bool,
     /// List the messages on the broker, without draining it or moving them
@@ -122,7 +158,7 @@ pub(crate) struct DrainArgs {
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write JSON: a line for each look, the last one with how it ended
+    /// Print one JSON object per progress check; the last one has the result
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -131,7 +167,7 @@ pub(crate) struct DrainArgs {
 #[derive(Clone, Debug)]
 pub(crate) struct Advertised {
     pub(crate) address: Endpoint,
-    /// If not, the port of `address` has no meaning.
+    /// Whether a port was given. If not, the port of `address` is a placeholder.
     pub(crate) has_port: bool,
 }
 

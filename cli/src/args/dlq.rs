@@ -1,69 +1,94 @@
-//! Dead letters.
+//! Flags of `dlq`.
 
 use clap::{Args, Subcommand};
 use flota_core::driver::Moment;
 use flota_core::parse::moment;
 
+use super::examples;
 use super::fleet::FleetArgs;
 use super::values::name;
 
+/// List, show, replay or delete dead letters
+///
+/// A message becomes a dead letter when a handler rejects it or when it reaches its group's delivery limit. Dead
+/// letters are kept until you replay or drop them.
 #[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("List the dead letters of a topic", "flota dlq list orders"),
+    ("Show the recent ones in full", "flota dlq show orders --since 1h"),
+    ("Deliver all of them again", "flota dlq replay orders --all"),
+]))]
 pub(crate) struct DlqArgs {
     #[command(subcommand)]
     pub(crate) command: DlqCommand,
 }
 
-/// What to do with dead letters.
+/// The operations on dead letters.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DlqCommand {
-    /// List them, a line each
+    /// List dead letters, one per line
+    #[command(after_help = examples(&[
+        ("List all dead letters of a topic", "flota dlq list orders"),
+        ("List one group's dead letters of the last hour", "flota dlq list orders --group billing --since 1h"),
+    ]))]
     List(DlqListArgs),
-    /// Show some of them whole
+    /// Show dead letters in full, with their headers and body
+    #[command(after_help = examples(&[
+        ("Show one dead letter, by an id from `flota dlq list`", r#"flota dlq show orders "$id""#),
+        ("Show those that failed with a timeout", "flota dlq show orders --reason timeout"),
+    ]))]
     Show(DlqIdArgs),
-    /// Send them back to the groups that gave them up, into their partitions
-    #[command(after_help = REPLAY_HELP)]
+    /// Deliver dead letters again to the groups that failed to process them
+    ///
+    /// Each message returns to its original partition, and its delivery count restarts. Other groups do not receive it
+    /// again. Each message is requeued and removed from the dead letters atomically, so an interrupted replay loses and
+    /// duplicates nothing and can be repeated.
+    #[command(after_help = examples(&[
+        ("Replay one dead letter, by an id from `flota dlq list`", r#"flota dlq replay orders "$id""#),
+        ("Replay all of them, 100 per second", "flota dlq replay orders --all --rate 100"),
+    ]))]
     Replay(DlqReplayArgs),
-    /// Delete them for good
+    /// Delete dead letters permanently
+    #[command(after_help = examples(&[
+        ("Count the dead letters that are older than 30 days", "flota dlq drop orders --before 30d --dry-run"),
+        ("Delete all dead letters of a topic", "flota dlq drop orders --all"),
+    ]))]
     Drop(DlqDropArgs),
 }
 
-const REPLAY_HELP: &str = "\
-Each is sent back and taken from the dead letters in one step: when this is interrupted nothing is lost or doubled, and
-it can be run again. The count of deliveries starts anew.";
-
 #[derive(Debug, Args)]
 pub(crate) struct DlqTopicArgs {
-    /// Which topic
+    /// The topic name
     #[arg(value_parser = name)]
     pub(crate) topic: String,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write JSON
+    /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// Where `--help` lists them, beside a command's own options.
-const WHICH: &str = "Which of them; what is given must all apply";
+/// The help heading of the filter flags.
+const FILTERS: &str = "Filters (all must match)";
 
-/// Which dead letters: what is given must all apply.
+/// Selects dead letters.
 #[derive(Debug, Args)]
 #[group(id = "filter", multiple = true)]
 pub(crate) struct DlqFilterArgs {
-    /// Given up by this group
-    #[arg(help_heading = WHICH, short, long, value_parser = name)]
+    /// Select dead letters of this consumer group
+    #[arg(help_heading = FILTERS, short, long, value_parser = name)]
     pub(crate) group: Option<String>,
-    /// With this text in the reason
-    #[arg(help_heading = WHICH, long, value_name = "TEXT")]
+    /// Select dead letters whose failure reason contains TEXT
+    #[arg(help_heading = FILTERS, long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
-    /// Of this partition
-    #[arg(help_heading = WHICH, long, value_name = "N")]
+    /// Select dead letters of partition N, counted from 0
+    #[arg(help_heading = FILTERS, long, value_name = "N")]
     pub(crate) partition: Option<u32>,
-    /// Given up since then: an age (15m, 2h, 3d) or a time (2026-01-31T18:30:00Z)
-    #[arg(help_heading = WHICH, long, value_name = "WHEN", value_parser = moment)]
+    /// Select messages dead-lettered since WHEN: an age (15m, 2h, 3d) or a time (2026-01-31T18:30:00Z)
+    #[arg(help_heading = FILTERS, long, value_name = "WHEN", value_parser = moment)]
     pub(crate) since: Option<Moment>,
-    /// Given up before that
-    #[arg(help_heading = WHICH, long, value_name = "WHEN", value_parser = moment)]
+    /// Select messages dead-lettered before WHEN: an age or a time, as for --since
+    #[arg(help_heading = FILTERS, long, value_name = "WHEN", value_parser = moment)]
     pub(crate) before: Option<Moment>,
 }
 
@@ -79,10 +104,10 @@ pub(crate) struct DlqListArgs {
 pub(crate) struct DlqIdArgs {
     #[command(flatten)]
     pub(crate) of: DlqTopicArgs,
-    /// Message ids; needed unless something else says which
+    /// Message ids, as shown by `flota dlq list`; required unless --all or a filter is given
     #[arg(value_name = "ID")]
     pub(crate) ids: Vec<String>,
-    /// All of them
+    /// Select all dead letters of the topic
     #[arg(long, conflicts_with_all = ["ids", "filter"])]
     pub(crate) all: bool,
     #[command(flatten)]
@@ -93,7 +118,7 @@ pub(crate) struct DlqIdArgs {
 pub(crate) struct DlqReplayArgs {
     #[command(flatten)]
     pub(crate) which: DlqIdArgs,
-    /// At most so many a second; without it as fast as the brokers answer
+    /// Replay at most N messages per second [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rate: Option<u32>,
     /// Count the selected dead letters, without replaying them

@@ -1,6 +1,4 @@
-//! How the fleet is found, and who one is to its brokers.
-
-#![allow(rustdoc::broken_intra_doc_links, reason = "help text marks optional parts with brackets")]
+//! Flags for finding brokers and connecting to them.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -15,34 +13,38 @@ use flota_core::config::{Network, redact};
 
 use super::values::seconds;
 
-/// Where announcements are listened for when nothing else is said.
+/// The default address to listen on for announcements.
 pub(super) const DISCOVER: &str = "0.0.0.0:63000";
 
-/// Where `--help` lists them, beside a command's own options.
-const FINDING: &str = "Finding the fleet";
+/// The help headings of these flags.
+const FINDING: &str = "Finding brokers";
 const CONNECTING: &str = "Connecting to brokers";
 
-/// How the fleet is found.
+/// How to find the brokers.
 #[derive(Debug, Default, Args)]
 pub(crate) struct FleetArgs {
-    /// A broker of a fixed fleet: HOST[:PORT] or a URL; repeat the flag or use commas for several [env: FLOTA_BROKERS]
+    /// Use this broker instead of discovery: HOST[:PORT] or a URL; repeat the flag or use commas for several [env:
+    /// FLOTA_BROKERS]
     ///
-    /// A URL is redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS; valkey:// and valkeys:// work too.
-    /// Other users of this machine can see a password on the command line, so prefer the variable.
+    /// A URL is redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS; valkey:// and valkeys:// work
+    /// too. The default port is 6379. Other users of this machine can see a password on the command line, so prefer the
+    /// variable.
     #[arg(help_heading = FINDING, long = "broker", value_name = "URL")]
     pub(crate) brokers: Vec<Urls>,
-    /// Listen for announcements: the default when no broker is given [env: FLOTA_DISCOVER]
+    /// Discover brokers by listening for UDP announcements on this address; on unless a broker is given [default:
+    /// 0.0.0.0:63000] [env: FLOTA_DISCOVER]
     ///
-    /// The next argument is taken as the address only if it looks like ADDR:PORT; without one it is 0.0.0.0:63000.
+    /// The next argument is taken as the address only if it looks like ADDR:PORT.
     #[arg(help_heading = FINDING, long, value_name = "ADDR:PORT", num_args = 0..=1, require_equals = true, default_missing_value = DISCOVER)]
     pub(crate) discover: Option<SocketAddr>,
-    /// The announced name to accept, `*` for any; default imq-broker [env: REDIS_BROADCAST_NAME]
+    /// Accept announcements with this fleet name, or `*` for any [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(help_heading = FINDING, long)]
     pub(crate) name: Option<String>,
-    /// A network that announced addresses may lie in; may be repeated [env: FLOTA_ALLOW]
+    /// Accept only announced addresses in this network, such as 10.0.0.0/8; may be repeated [default: any network]
+    /// [env: FLOTA_ALLOW]
     #[arg(help_heading = FINDING, long, value_name = "CIDR")]
     pub(crate) allow: Vec<Network>,
-    /// How long to wait for a broker, such as 500ms or 2m; default 30s [env: IMQ_SEND_INIT_TIMEOUT, in ms]
+    /// How long to wait for the first broker [default: 30s] [env: IMQ_SEND_INIT_TIMEOUT, in ms]
     #[arg(help_heading = FINDING, long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) wait: Option<Duration>,
     #[command(flatten)]
@@ -78,13 +80,16 @@ impl fmt::Debug for Urls {
 /// Credentials, TLS and the namespace.
 #[derive(Debug, Default, Args)]
 pub(crate) struct ConnectionArgs {
-    /// The ACL user for brokers whose URL has no credentials [env: FLOTA_USER]
+    /// Authenticate as this ACL user to brokers whose URL has no credentials [default: the server's default user] [env:
+    /// FLOTA_USER]
     #[arg(help_heading = CONNECTING, long)]
     pub(crate) user: Option<String>,
-    /// Read the password from FILE, and again if a broker rejects it [env: FLOTA_PASSWORD_FILE, or FLOTA_PASSWORD]
+    /// Read the password from FILE, and reread it if a broker rejects it [env: FLOTA_PASSWORD_FILE, or the password
+    /// itself in FLOTA_PASSWORD]
     #[arg(help_heading = CONNECTING, long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
-    /// Start every key with "NAME:", to share a server with other applications [env: FLOTA_NAMESPACE]
+    /// Prefix every Redis key with "NAME:", to share a server with other applications [default: no prefix] [env:
+    /// FLOTA_NAMESPACE]
     #[arg(help_heading = CONNECTING, long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) namespace: Option<String>,
     /// Use TLS for every broker; each --tls-* flag implies this [env: FLOTA_TLS]
@@ -96,15 +101,17 @@ pub(crate) struct ConnectionArgs {
     /// Present the client certificate in this PEM file (mutual TLS) [env: FLOTA_TLS_CERT]
     #[arg(help_heading = CONNECTING, long, value_name = "FILE", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) tls_cert: Option<String>,
-    /// The private key of --tls-cert, if it is in a separate file [env: FLOTA_TLS_KEY, FLOTA_TLS_KEY_PASSPHRASE]
+    /// Read the private key of --tls-cert from this PEM file [default: the --tls-cert file] [env: FLOTA_TLS_KEY,
+    /// FLOTA_TLS_KEY_PASSPHRASE]
     #[arg(help_heading = CONNECTING, long, value_name = "FILE", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) tls_key: Option<String>,
-    /// Expect NAME in every broker's certificate instead of its address; never resolved [env: FLOTA_TLS_SERVER_NAME]
+    /// Verify every broker's certificate against NAME, which is never resolved [default: the broker's host] [env:
+    /// FLOTA_TLS_SERVER_NAME]
     #[arg(help_heading = CONNECTING, long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) tls_server_name: Option<String>,
 }
 
-/// Ties an address to a `--discover` before it, so that an argument that is none stays the argument it is.
+/// Joins `--discover ADDR:PORT` into one argument. Any other argument after `--discover` stays positional.
 pub(crate) fn with_discover_joined(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut joined = Vec::new();
     let mut args = args.into_iter().peekable();

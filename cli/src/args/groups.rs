@@ -1,58 +1,93 @@
-//! Consumer groups, seen and changed by an operator.
+//! Flags of `groups`.
 
 use clap::{Args, Subcommand};
 use flota_core::driver::Position;
 
+use super::examples;
 use super::fleet::FleetArgs;
 use super::values::{name, position};
 
+/// List the consumer groups of a topic, or pause, resume, reset or delete one
+///
+/// FROM is the position at which the group was created or last reset. PENDING counts messages that are delivered but
+/// not yet acknowledged, and LAG those not yet delivered; a `+` marks a lower bound. OLDEST is the age of the oldest
+/// such message. RETRYING counts messages waiting for a retry.
+///
+/// For each consumer, BROKERS is the number of brokers that it is connected to, and IDLE is the time since it last
+/// fetched or renewed a message.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(after_help = examples(&[
+    ("List the groups and their consumers", "flota groups orders"),
+    ("Stop deliveries to one group", "flota groups pause orders billing"),
+    ("Replay the last two hours", "flota groups reset orders billing --to 2h"),
+]))]
 pub(crate) struct GroupsArgs {
     #[command(subcommand)]
     pub(crate) command: Option<GroupsCommand>,
-    /// Which topic
+    /// The topic whose groups to list
     #[arg(value_parser = name, required = true)]
     pub(crate) topic: Option<String>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write one JSON object per group
+    /// Print one JSON object per group
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// What to do with a group.
+/// The changes to a group.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupsCommand {
-    /// Let its consumers read nothing new until it is resumed; they hear of it within some six seconds
+    /// Stop delivering messages to a group
     ///
-    /// What they have in hand they finish.
+    /// Consumers stop fetching within about 6 seconds and finish the messages that are in flight. New messages are
+    /// stored until the group is resumed.
+    #[command(after_help = examples(&[
+        ("Pause the group billing of the topic orders", "flota groups pause orders billing"),
+    ]))]
     Pause(GroupArgs),
-    /// Let a paused group go on
+    /// Resume deliveries to a paused group
+    ///
+    /// Consumers start fetching again within about 6 seconds.
+    #[command(after_help = examples(&[
+        ("Resume the group billing of the topic orders", "flota groups resume orders billing"),
+    ]))]
     Resume(GroupArgs),
-    /// Let it begin anew at another place
-    #[command(after_help = RESET_HELP)]
+    /// Move a group's read position, to replay or skip messages
+    ///
+    /// The group receives every stored message from the new position on, and none before it. Its pending entries are
+    /// cleared, and retries of earlier messages are dropped. Retries of later messages are kept, so those messages may
+    /// be delivered twice.
+    ///
+    /// Only stored messages can be replayed. By default a topic deletes a message once every group has processed it;
+    /// see `flota topic retain`.
+    #[command(after_help = examples(&[
+        ("Replay all stored messages", "flota groups reset orders billing --to start"),
+        ("Replay the last two hours", "flota groups reset orders billing --to 2h"),
+        ("Preview skipping the backlog", "flota groups reset orders billing --to now --dry-run"),
+    ]))]
     Reset(ResetArgs),
-    /// Delete it, with its place, its retries and what it has in hand; its dead letters stay
+    /// Delete a group with its read position, pending entries and retries
+    ///
+    /// The group's dead letters are kept.
+    #[command(after_help = examples(&[
+        ("Count the messages that the group has not processed", "flota groups delete orders billing --dry-run"),
+        ("Delete the group", "flota groups delete orders billing"),
+    ]))]
     Delete(GroupDeleteArgs),
 }
 
-const RESET_HELP: &str = "\
-The group is given every message stored at that place or later that is still there, and nothing earlier: what it had in
-hand is forgotten, and retries of earlier messages are dropped. Retries of later ones are kept, so those messages may
-come twice.";
-
 #[derive(Debug, Args)]
 pub(crate) struct GroupArgs {
-    /// Which topic
+    /// The topic name
     #[arg(value_parser = name)]
     pub(crate) topic: String,
-    /// Which group
+    /// The consumer group
     #[arg(value_parser = name)]
     pub(crate) group: String,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write JSON
+    /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -61,10 +96,11 @@ pub(crate) struct GroupArgs {
 pub(crate) struct ResetArgs {
     #[command(flatten)]
     pub(crate) of: GroupArgs,
-    /// `start`, `now`, an age (15m, 2h), a time (2026-01-31T18:30:00Z), or the id of an entry, for its time
-    #[arg(long, value_name = "PLACE", value_parser = position)]
+    /// The new position: `start` (the oldest stored message), `now`, an age (15m, 2h), a time (2026-01-31T18:30:00Z),
+    /// or a stream entry id, which stands for its timestamp
+    #[arg(long, value_name = "POSITION", value_parser = position)]
     pub(crate) to: Position,
-    /// Also while it has consumers
+    /// Reset even if consumers are connected
     #[arg(long)]
     pub(crate) force: bool,
     /// Count the unprocessed messages that the group would lose, without changing it
@@ -76,7 +112,7 @@ pub(crate) struct ResetArgs {
 pub(crate) struct GroupDeleteArgs {
     #[command(flatten)]
     pub(crate) of: GroupArgs,
-    /// Also while it has consumers: they make it anew
+    /// Delete even if consumers are connected; they will recreate the group
     #[arg(long)]
     pub(crate) force: bool,
     /// Count the unprocessed messages that the group would lose, without changing it
@@ -85,7 +121,7 @@ pub(crate) struct GroupDeleteArgs {
 }
 
 impl GroupsCommand {
-    /// Which group it is about, and how the fleet is found.
+    /// The flags that all changes share.
     pub(crate) fn group(&self) -> &GroupArgs {
         match self {
             Self::Pause(args) | Self::Resume(args) => args,

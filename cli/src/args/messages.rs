@@ -1,121 +1,148 @@
-//! Sending messages and taking them.
+//! Flags of `send`, `consume` and `tail`.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
 use super::values::{header, name, positive_seconds, seconds};
 
+/// Send messages to a topic
+///
+/// The topic is created on first use. Messages without a key are spread over all brokers. The command waits until a
+/// broker has stored each message, then prints a summary. The exit status is 1 if any message was not sent.
 #[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("Send one message", r#"flota send orders "4 apples""#),
+    ("Send each line of a file as a message", "flota send orders < orders.jsonl"),
+    ("Send a whole file as one message", "flota send invoices - < invoice.pdf"),
+    ("Keep one customer's messages in order", r#"flota send orders "4 apples" --key customer-42 --partitions 8"#),
+    ("Deliver a message in 10 minutes", r#"flota send reminders "call back" --delay 10m"#),
+]))]
 pub(crate) struct SendArgs {
-    /// Where to
+    /// The topic to send to
     #[arg(value_parser = name)]
     pub(crate) topic: String,
-    /// The message; without it each line of standard input is one, `-` is all of standard input as one
+    /// The message body, or `-` to read all of standard input as one message [default: one message per line of standard
+    /// input]
     pub(crate) body: Option<OsString>,
     #[command(flatten)]
     pub(crate) lines: LineArgs,
-    /// Messages of one key go to one partition of one broker
+    /// The message key; messages with the same key go to the same partition of the same broker [default: no key]
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// How many partitions the topic has on every broker; without it, as many as others have given it
+    /// The number of partitions per broker, 1 to 1000; the send fails if the topic already has a different number
+    /// [default: the topic's current number, or 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) partitions: Option<u32>,
-    /// Delay delivery by DURATION, such as 30s or 2h; the message waits on its broker
+    /// Delay delivery by DURATION, such as 30s or 2h; the broker stores the message until then [default: no delay]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) delay: Option<Duration>,
-    /// Expire the message DURATION after it is stored, such as 10m; consumers skip expired messages
+    /// Expire the message DURATION after it is stored, such as 10m; consumers skip expired messages [default: never]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) expires: Option<Duration>,
-    /// Sent again with the same NAME it is the same message: groups that look out for copies handle it once
+    /// An idempotency key: messages with the same NAME get the same id. Only consumers that use --dedupe skip
+    /// duplicates [default: a new id for each message]
     #[arg(long, value_name = "NAME", requires = "body")]
     pub(crate) unique: Option<String>,
-    /// Messages of a key never go to another broker than their own; needs --broker
+    /// Never move a key to another broker, even while its own is unavailable; requires a fixed fleet (--broker)
     #[arg(long)]
     pub(crate) strict: bool,
-    /// A header; may be repeated
+    /// Add a header to each message; may be repeated
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     pub(crate) headers: Vec<(String, String)>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write a summary as JSON
+    /// Print the summary as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-/// What is handled one after the other.
+/// The unit of ordering.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum OrderBy {
-    /// Messages of one key
+    /// Handle messages with the same key one at a time
     Key,
-    /// All messages of a partition
+    /// Handle all messages of a partition one at a time
     Partition,
 }
 
-/// Where a new group starts.
+/// The position at which reading starts.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum From {
-    /// With the oldest message still there
+    /// Start at the oldest stored message
     Start,
-    /// With messages sent from now on
+    /// Read only new messages
     Now,
 }
 
+/// Consume a topic: print each message, or run a command for it
+///
+/// Without --exec, a message is acknowledged once it is written to standard output. To take only some messages, use
+/// --max instead of `| head`.
+///
+/// With --exec, CMD runs in `sh -c` with the message body on standard input. Exit status 0 acknowledges the message;
+/// any other status schedules a retry with exponential backoff. The output of CMD is forwarded (to standard error with
+/// --json), and the consumer stops if its standard output is closed. Processes that CMD starts are killed when CMD or
+/// the consumer ends.
+///
+/// CMD gets these environment variables: FLOTA_ID, FLOTA_ENTRY, FLOTA_TOPIC, FLOTA_GROUP, FLOTA_BROKER,
+/// FLOTA_PARTITION, FLOTA_ATTEMPT, FLOTA_DELIVERIES, FLOTA_KEY (if the message has a key), FLOTA_FENCE (with
+/// --partitioned) and one FLOTA_HEADER_NAME for each header. Broker credentials are removed from its environment.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Without --exec, a message is acknowledged once it is written to standard output. To take only some
-messages, use --max instead of `| head`.
-
---exec runs CMD by `sh -c` with the body on standard input and these in its environment: FLOTA_ID,
-FLOTA_ENTRY, FLOTA_TOPIC, FLOTA_GROUP, FLOTA_BROKER, FLOTA_PARTITION, FLOTA_ATTEMPT,
-FLOTA_DELIVERIES, FLOTA_KEY, FLOTA_FENCE (with --partitioned) and FLOTA_HEADER_<NAME>. Exit status 0
-acknowledges the message; any other schedules a retry. The output of CMD is forwarded, and the
-worker stops if its standard output is closed. Processes that CMD starts are killed when CMD or the
-worker ends.")]
+#[command(after_help = examples(&[
+    ("Print messages until you press Ctrl-C", "flota consume orders --group billing"),
+    ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
+    ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
+    ("Handle the messages of each key in order", "flota consume orders -g billing --order key --exec ./bill.sh"),
+]))]
 pub(crate) struct ConsumeArgs {
-    /// Which topic
+    /// The topic to consume
     #[arg(value_parser = name)]
     pub(crate) topic: String,
-    /// The group: its consumers share the messages
+    /// The consumer group; each group gets every message, and its consumers share the work
     #[arg(short, long, value_parser = name)]
     pub(crate) group: String,
-    /// Each partition belongs to one consumer of the group at a time; all of them must say so
+    /// Assign each partition to one consumer at a time; all consumers of the group must use this mode
     #[arg(long)]
     pub(crate) partitioned: bool,
-    /// Handle messages of one key, or of one partition, in order; implies --partitioned
+    /// Handle messages in order, per key or per partition; implies --partitioned [default: unordered]
     #[arg(long, value_name = "BY", value_enum)]
     pub(crate) order: Option<OrderBy>,
-    /// A message that is tried again holds up its key or partition instead of letting others pass
+    /// While a message waits for a retry, hold back the later messages of its key or partition; by default they
+    /// overtake it
     #[arg(long, requires = "order")]
     pub(crate) block_retries: bool,
-    /// The most messages fetched and not yet settled [default: --concurrency plus 10 ms of work]
+    /// The maximum number of messages fetched but not yet acknowledged [default: --concurrency plus 10 ms of work]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) in_flight: Option<u32>,
-    /// Where a new group starts; an existing one goes on where it is
+    /// Where a new group starts; an existing group keeps its position
     #[arg(long, value_enum, default_value_t = From::Start)]
     pub(crate) from: From,
-    /// Claim a silent consumer's messages after DURATION [default: 30s; 15s with --partitioned, at least 3s]
+    /// Take over the messages of a consumer that has been unresponsive for DURATION [default: 30s; with --partitioned
+    /// 15s, minimum 3s]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) claim_after: Option<Duration>,
-    /// Deliveries of one message before it becomes a dead letter
+    /// Dead-letter a message after N failed deliveries
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max_deliveries: u32,
-    /// Skip messages whose id this group has handled in the last DURATION, such as 10m
+    /// Skip messages whose id this group has handled in the last DURATION, such as 10m [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) dedupe: Option<Duration>,
-    /// End after this many messages
+    /// Exit after N messages [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// Exit after DURATION without a message, such as 500ms or 30s; the status is 1 if a broker cannot be read
+    /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
+    /// [default: keep waiting]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
-    /// Run this command for each message
+    /// Run this shell command for each message, with the body on standard input [default: print the body]
     #[arg(long, value_name = "CMD")]
     pub(crate) exec: Option<OsString>,
-    /// The most commands at once
+    /// The maximum number of --exec commands that run at once
     #[arg(long, value_name = "N", default_value_t = 1, requires = "exec", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) concurrency: u32,
     /// Kill a command and its descendants after DURATION, and retry the message
@@ -123,28 +150,37 @@ pub(crate) struct ConsumeArgs {
     pub(crate) handler_timeout: Duration,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write one JSON object per message
+    /// Print one JSON object per message
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Print the messages of a topic without consuming them
+///
+/// No group is created and nothing is acknowledged. By default a topic deletes a message once every group has processed
+/// it, so tail can miss messages that are consumed quickly. Use `flota topic retain` to keep them longer.
 #[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("Follow new messages", "flota tail orders"),
+    ("Print ten stored messages as JSON", "flota tail orders --from start --max 10 --json"),
+]))]
 pub(crate) struct TailArgs {
-    /// Which topic
+    /// The topic to read
     #[arg(value_parser = name)]
     pub(crate) topic: String,
-    /// With which message to begin
+    /// Where to start reading
     #[arg(long, value_enum, default_value_t = From::Now)]
     pub(crate) from: From,
-    /// End after this many messages
+    /// Exit after N messages [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
-    /// Exit after DURATION without a message, such as 500ms or 30s; the status is 1 if a broker cannot be read
+    /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
+    /// [default: keep waiting]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) idle: Option<Duration>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write one JSON object per message
+    /// Print one JSON object per message
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -1,43 +1,59 @@
-//! Services: calling them, and serving them.
+//! Flags of `call` and `serve`.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
 
+use super::examples;
 use super::fleet::FleetArgs;
 use super::values::positive_seconds;
 
+/// Send a request to a service and print the reply
+///
+/// Requests and replies are UTF-8 text. The exit status is 1 if the service returns an error or does not reply in time.
 #[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("Call a service", "flota call upper hello"),
+    ("Send a JSON file and wait up to a minute", "flota call quote --content-type application/json --timeout 1m < cart.json"),
+]))]
 pub(crate) struct CallArgs {
-    /// Which service
+    /// The service to call
     pub(crate) service: String,
-    /// The request, as text; without it, or as `-`, it is all of standard input
+    /// The request body, or `-` to read standard input [default: all of standard input]
     pub(crate) body: Option<OsString>,
-    /// How long to wait for the answer, and for a broker before that
+    /// How long to wait for the reply, including the time to find a broker
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = positive_seconds)]
     pub(crate) timeout: Duration,
-    /// What sort of text the request is, as `application/json`
+    /// The media type of the request, such as application/json [default: none]
     #[arg(long, value_name = "TYPE")]
     pub(crate) content_type: Option<String>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write the answer as one JSON object
+    /// Print the reply as a JSON object
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Serve requests by running a command for each one
+///
+/// CMD runs in `sh -c` with the request on standard input, and FLOTA_SERVICE and FLOTA_CONTENT_TYPE in its environment.
+/// Its standard output, without the final newline, is the reply. On a non-zero exit status, the caller gets an error
+/// that contains the last line of standard error.
+///
+/// Several processes can serve the same service; they share the requests.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-CMD is run by `sh -c` with the request on standard input, and FLOTA_SERVICE and FLOTA_CONTENT_TYPE in its environment. What it prints is the answer, without the newline at its end. Any exit status but 0 is the answer that it
-failed, with the last line of its standard error.")]
+#[command(after_help = examples(&[
+    ("Reply with the request in upper case", "flota serve upper --exec 'tr a-z A-Z'"),
+    ("Run up to four slow commands at once", "flota serve quote --exec ./quote.sh --concurrency 4 --handler-timeout 1m"),
+]))]
 pub(crate) struct ServeArgs {
-    /// Which service
+    /// The service name that callers use
     pub(crate) service: String,
-    /// Run this command for each request
+    /// Run this shell command for each request, with the body on standard input
     #[arg(long, value_name = "CMD")]
     pub(crate) exec: OsString,
-    /// The most commands at once
+    /// The maximum number of commands that run at once
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) concurrency: u32,
     /// Kill a command and its descendants after DURATION, and return an error to the caller
@@ -45,7 +61,7 @@ pub(crate) struct ServeArgs {
     pub(crate) handler_timeout: Duration,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write errors as JSON
+    /// Write errors and logs as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -1,4 +1,4 @@
-//! What the command line takes and refuses.
+//! Tests of argument parsing.
 
 use std::time::Duration;
 
@@ -120,6 +120,6 @@ fn every_duration_flag_takes_units_and_shows_an_example() {
 
 #[test]
 fn a_group_cannot_be_reset_to_the_future() {
-    assert!(values::position("2999-01-01").unwrap_err().contains("ahead"));
+    assert!(values::position("2999-01-01").unwrap_err().contains("future"));
     assert!(values::position("1900-01-01").is_ok());
 }

@@ -1,4 +1,4 @@
-//! Topics: what is in them, and what is changed about them.
+//! Flags of `topics` and `topic`.
 
 use std::time::Duration;
 
@@ -6,25 +6,43 @@ use clap::{Args, Subcommand};
 use flota_core::list::PREFIX;
 use flota_core::op::Retention;
 
+use super::examples;
 use super::fleet::FleetArgs;
 use super::values::{name, positive_seconds, topic_or_queue};
 
+/// List topics, channels and list queues with their length and lag
+///
+/// LENGTH counts stored messages. PENDING counts messages that are delivered but not yet acknowledged, and LAG those
+/// not yet delivered; both are summed over the groups, and a `+` marks a lower bound. OLDEST is the age of the oldest
+/// such message. SCHEDULED counts delayed messages, RETRYING those waiting for a retry, and DEAD dead letters. OWNER is
+/// the consumer that holds the partition in a partitioned group.
 #[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("List everything", "flota topics"),
+    ("Show one topic by broker, partition and group", "flota topics orders"),
+    ("Print a topic's lag", "flota topics orders --json | jq .lag"),
+]))]
 pub(crate) struct TopicsArgs {
-    /// Only this topic; if there is none, the channel or the list queue of this name
+    /// Show this topic in detail; if no topic has this name, show the channel or list queue [default: list all]
     #[arg(value_parser = topic_or_queue)]
     pub(crate) topic: Option<String>,
-    /// What the keys of list queues begin with
+    /// The prefix of the Redis keys of list queues
     #[arg(long, value_name = "NAME", default_value = PREFIX)]
     pub(crate) prefix: String,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write one JSON object per topic, channel and list queue
+    /// Print one JSON object per topic, channel and list queue
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Add partitions to a topic, set its retention, or delete it
 #[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("Increase the number of partitions to 16", "flota topic grow orders 16"),
+    ("Keep messages for a week", "flota topic retain orders --max-age 7d"),
+    ("Preview a deletion", "flota topic delete orders --dry-run"),
+]))]
 pub(crate) struct TopicArgs {
     #[command(subcommand)]
     pub(crate) command: TopicCommand,
@@ -32,83 +50,98 @@ pub(crate) struct TopicArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// Give it more partitions; it never has fewer again
-    ///
-    /// Services notice within some ten seconds. Most keys have another partition from then on.
     Grow(GrowArgs),
-    /// Say what is kept of its messages, or show it
-    ///
-    /// It counts for everybody, whatever services state. What is beyond it goes at once.
     Retain(RetainArgs),
-    /// Delete it on every broker: messages, groups, dead letters, everything
     Delete(DeleteArgs),
 }
 
+/// Delete a topic with its messages, groups and dead letters
+///
+/// Deleted messages cannot be recovered. Unavailable brokers keep their data, so run the command again when they are
+/// back. It is also safe to run it again after an interruption.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Interrupted in the middle, run it again. Brokers that are away keep what they have: run it again when they are back.")]
+#[command(after_help = examples(&[
+    ("Count the messages that would be deleted", "flota topic delete orders --dry-run"),
+    ("Delete the topic", "flota topic delete orders --yes"),
+]))]
 pub(crate) struct DeleteArgs {
-    /// Which topic
+    /// The topic to delete
     #[arg(value_parser = name)]
     pub(crate) topic: String,
-    /// Do it; without this it only says what it would delete
+    /// Confirm the deletion; without this flag, the command only reports what it would delete and exits 2
     #[arg(long)]
     pub(crate) yes: bool,
     /// Count the messages that would be deleted and exit 0 without deleting them, even with --yes
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Also while it is being consumed: whoever uses it makes it anew
+    /// Delete even if consumers are connected; they will recreate the topic
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write JSON
+    /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Increase the number of partitions of a topic
+///
+/// The number can never be reduced. Running services pick up the change within about 15 seconds. Most keys move to a
+/// different partition, so messages sent before and after the change are not ordered relative to each other.
 #[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("Use 16 partitions on every broker", "flota topic grow orders 16"),
+]))]
 pub(crate) struct GrowArgs {
-    /// Which topic
+    /// The topic to change
     #[arg(value_parser = name)]
     pub(crate) topic: String,
-    /// How many partitions it shall have on every broker
+    /// The new number of partitions per broker, 1 to 1000
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) partitions: u32,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write JSON
+    /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
+/// Show or set how long a topic keeps its messages
+///
+/// Without --acked, --max-len, --max-age or --forever, the command shows each broker's current policy. A new policy
+/// replaces the old one and overrides the retention set by services. Messages over a limit are deleted immediately,
+/// even if they are unprocessed; services log a warning and count them.
+///
+/// With --acked, processed messages are deleted and the limits cap the backlog. Without it, all messages are kept up to
+/// the limits, so new groups can read them.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Without a word on it: what each broker goes by. --acked is the default of every topic. With --acked a cap is for what
-lags behind; without it the newest messages are kept up to the caps, handled or not, for groups to come. A cap also
-removes what somebody has not handled: services warn of it, and count it.")]
+#[command(after_help = examples(&[
+    ("Show the current policy", "flota topic retain orders"),
+    ("Keep all messages for a week", "flota topic retain orders --max-age 7d"),
+    ("Preview the effect of capping the backlog", "flota topic retain orders --acked --max-len 100000 --dry-run"),
+]))]
 pub(crate) struct RetainArgs {
-    /// Which topic
+    /// The topic name
     #[arg(value_parser = name)]
     pub(crate) topic: String,
-    /// Messages go once every group has handled them
+    /// Delete a message once every group has acknowledged it; this is the policy of a new topic
     #[arg(long, conflicts_with = "forever")]
     pub(crate) acked: bool,
-    /// At most so many messages are kept on each partition of each broker
+    /// Keep at most N messages per partition on each broker [default: no limit]
     #[arg(long, value_name = "N", conflicts_with = "forever")]
     pub(crate) max_len: Option<u64>,
-    /// Delete messages older than DURATION, such as 12h or 7d
+    /// Delete messages older than DURATION, such as 12h or 7d [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds, conflicts_with = "forever")]
     pub(crate) max_age: Option<Duration>,
-    /// Nothing is removed
+    /// Never delete messages
     #[arg(long)]
     pub(crate) forever: bool,
-    /// Count the messages that this retention would delete, without setting it
+    /// Count the messages that this policy would delete, without setting it
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Write JSON
+    /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -1,4 +1,4 @@
-//! What a value on the command line must look like.
+//! Parsers for flag values.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub(super) fn seconds(text: &str) -> Result<Duration, String> {
 
 pub(super) fn positive_seconds(text: &str) -> Result<Duration, String> {
     match seconds(text)? {
-        Duration::ZERO => Err("must be more than 0".to_string()),
+        Duration::ZERO => Err("must be greater than 0".to_string()),
         seconds => Ok(seconds),
     }
 }
@@ -25,17 +25,21 @@ pub(super) fn positive_seconds(text: &str) -> Result<Duration, String> {
 pub(super) fn position(text: &str) -> Result<Position, String> {
     match parse::position(text).map_err(|error| error.to_string())? {
         Position::At(Moment::At(Wall(ms))) if u64::try_from(ms).is_ok_and(|ms| ms > wall_ms()) => {
-            Err("that time lies ahead; use `now` to skip all stored messages".to_string())
+            Err("the time is in the future; use `now` to skip all stored messages".to_string())
         }
         position => Ok(position),
     }
 }
 
 pub(super) fn name(text: &str) -> Result<String, String> {
-    if is_name(text) { Ok(text.to_string()) } else { Err("not a name: 1 to 100 of A-Z a-z 0-9 . _ -".to_string()) }
+    if is_name(text) {
+        Ok(text.to_string())
+    } else {
+        Err("a name must be 1 to 100 ASCII letters, digits, '.', '_' or '-'".to_string())
+    }
 }
 
-/// The name of a list queue may have several parts.
+/// A topic name, or a list queue name, which may have several parts separated by colons.
 pub(super) fn topic_or_queue(text: &str) -> Result<String, String> {
     text.split(':').try_for_each(|part| name(part).map(drop)).map(|()| text.to_string())
 }
@@ -43,6 +47,6 @@ pub(super) fn topic_or_queue(text: &str) -> Result<String, String> {
 pub(super) fn header(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_string(), value.to_string())),
-        _ => Err("not NAME=VALUE".to_string()),
+        _ => Err("expected NAME=VALUE".to_string()),
     }
 }

@@ -29,6 +29,7 @@ use self::sender::Pace;
 pub(crate) use self::servers::Ports;
 use self::servers::{Segment, Server};
 use self::table::Screen;
+use crate::args::examples;
 use crate::error::{End, Failure, Outcome};
 use crate::output;
 use crate::signal::Signals;
@@ -49,35 +50,45 @@ const DRAIN: Duration = Duration::from_secs(20);
 /// For the processes to end by themselves.
 const STOP: Duration = Duration::from_secs(3);
 
+/// Run a local fleet, crash parts of it, and check that no message is lost
+///
+/// The demo starts brokers, announcers and workers as processes on 127.0.0.1, on free ports and in a temporary
+/// directory, and stops them when it ends. With the defaults it takes about 20 seconds.
+///
+/// While messages flow, it kills a worker that has messages in flight (SIGKILL) and adds a broker. It then kills a
+/// broker together with its announcer, waits for the broker to expire, and restarts it with its data. Exit status 0
+/// means that every message was handled and that each of these faults happened.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Everything runs on 127.0.0.1, on free ports, in a temporary folder, and ends with the demo. While messages flow, a
-worker is killed -9 with messages in hand, a broker is killed as a machine dies, server and announcer together, and
-restarted with its data after its expiry was seen, and a broker is added. Exit status 0 means that every message was
-handled and that each of these faults did happen.")]
+#[command(after_help = examples(&[
+    ("Run the demo", "flota demo"),
+    ("Run a short demo without faults", "flota demo --calm --messages 500"),
+    ("Keep the logs and print the report as JSON", "flota demo --keep ./demo-run --json"),
+]))]
 pub(crate) struct DemoArgs {
-    /// How many brokers to start with
+    /// The initial number of brokers, 1 to 50
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
     brokers: u16,
-    /// How many workers to start with
+    /// The initial number of workers, 1 to 50
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
     workers: u16,
-    /// How many messages to send
+    /// The number of messages to send; at least 1000 unless --calm is given
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     messages: u32,
-    /// The most messages a second; fewer when the faults would not fall into the flow
+    /// The maximum number of messages per second; without --calm, the rate is lowered so that sending takes at least 18
+    /// seconds
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
-    /// Model brokers of this program's own instead of servers; also when no server is in PATH
+    /// Use built-in brokers; by default the demo uses redis-server or valkey-server if one is in PATH
     #[arg(long)]
     embedded: bool,
-    /// Without faults
+    /// Inject no faults
     #[arg(long)]
     calm: bool,
-    /// Leave broker data, the ids sent and each worker's log in this folder, so that somebody else can count
+    /// Keep the broker data, the sent ids and each worker's log in DIR, which must be new or empty, so that you can
+    /// verify the counts [default: delete them]
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Write the account as JSON; progress goes to standard error
+    /// Print the final report as JSON; progress goes to standard error
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -115,6 +115,6 @@ fn log_lines_keep_their_colour_and_escape_server_replies() {
 
 #[test]
 fn a_rejected_argument_is_not_echoed_as_a_terminal_command() {
-    let text = shown(&["send", HOSTILE, "x"], &[], &["not a name"]);
+    let text = shown(&["send", HOSTILE, "x"], &[], &["a name must be"]);
     assert!(!text.contains(['\u{7}', '\u{9b}']) && !text.contains("\u{1b}]"), "{text:?}");
 }

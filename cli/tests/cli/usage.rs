@@ -8,7 +8,7 @@ use crate::support::{flota, run};
 fn wrong_usage_is_2_and_says_what_is_wrong() {
     for (args, what) in [
         (&["send"][..], "<TOPIC>"),
-        (&["send", "a:b", "x"], "not a name"),
+        (&["send", "a:b", "x"], "a name must be"),
         (&["send", "t", "x", "--broker", "127.0.0.1:99999"], "HOST:PORT"),
         (&["send", "t", "x", "--allow", "ten"], "10.0.0.0/8"),
         (&["send", "t", "x", "--wait", "soon"], "number of seconds"),

@@ -71,7 +71,7 @@ impl Failure {
     /// Something with standard input, output or a file.
     pub(crate) fn io(what: impl fmt::Display, error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
-            return Self::new(BROKEN_PIPE, "nobody reads the output any more");
+            return Self::new(BROKEN_PIPE, "standard output was closed by its reader");
         }
         Self::new("io", format!("{what}: {error}"))
     }
@@ -116,7 +116,7 @@ impl Failure {
             text.push_str(&format!("  {}\n", shown(detail, terminal)));
         }
         if let Some(hint) = &self.hint {
-            text.push_str(&format!("{} {}\n", style.good("next:"), shown(hint, terminal)));
+            text.push_str(&format!("{} {}\n", style.good("hint:"), shown(hint, terminal)));
         }
         text
     }
@@ -158,8 +158,8 @@ impl From<ConnectError> for Failure {
 
 impl From<Stopped> for Failure {
     fn from(_: Stopped) -> Self {
-        Self::new("internal", "the part that talks to brokers stopped unexpectedly")
-            .hint("this is a fault of this program: please report it with what is printed above")
+        Self::new("internal", "the client's I/O task stopped unexpectedly")
+            .hint("this is a bug in Flota; please report it with the output above")
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn people_get_lines_and_programs_get_one_object() {
         let failure = Failure::new("no_broker", "nobody").detail("a").detail("b \"c\"").hint("look");
-        assert_eq!(failure.human(false), "error: nobody\n  a\n  b \"c\"\nnext: look\n");
+        assert_eq!(failure.human(false), "error: nobody\n  a\n  b \"c\"\nhint: look\n");
         let json = r#"{"error":{"code":"no_broker","message":"nobody; a; b \"c\"","hint":"look"}}"#;
         assert_eq!(failure.json(), format!("{json}\n"));
         assert_eq!(Failure::usage("x").json(), "{\"error\":{\"code\":\"usage\",\"message\":\"x\"}}\n");

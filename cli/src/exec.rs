@@ -123,10 +123,10 @@ impl Exec {
         }
         let mut printed = Vec::new();
         match self.supervise(command, request.body().as_bytes(), &mut printed).await {
-            _ if printed.len() > answer_limit() => Err(format!("the answer is larger than {} bytes", body_limit())),
+            _ if printed.len() > answer_limit() => Err(format!("the reply is larger than {} bytes", body_limit())),
             Ok(Exit::Done) => {
                 printed.truncate(printed.strip_suffix(b"\n").map_or(printed.len(), <[u8]>::len));
-                String::from_utf8(printed).map_err(|_| "the command's answer is not UTF-8".to_string())
+                String::from_utf8(printed).map_err(|_| "the command's output is not UTF-8".to_string())
             }
             Ok(Exit::Failed { reason, .. }) => Err(reason),
             Err(failure) => Err(failure.in_one_line()),
@@ -247,7 +247,7 @@ impl Exec {
 /// The error that stops a worker whose standard output is closed or cannot be written.
 pub(crate) fn output_failure(error: &io::Error) -> Failure {
     Failure::new("output", format!("cannot write to standard output: {error}")).hint(
-        "check the program or file that takes the output, then restart the worker; unfinished messages stay queued",
+        "check the program or file that receives the output, then restart the worker; unfinished messages stay queued",
     )
 }
 

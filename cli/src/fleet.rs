@@ -57,7 +57,7 @@ impl Fleet {
         }
         self.complete(deadline).await?;
         for broker in self.client.fleet().iter().filter(|broker| !broker.ready) {
-            tracing::warn!("{} is not counted: {}", broker.address, why_unready(broker));
+            tracing::warn!("skipping unavailable broker {}: {}", broker.address, why_unready(broker));
         }
         Ok(())
     }
@@ -187,17 +187,18 @@ impl Addresses {
             self.seen = fleet;
         }
         // It can only be gone if it was forgotten within the moment.
-        self.known.get(&broker).cloned().unwrap_or_else(|| "a broker that is gone".to_string())
+        self.known.get(&broker).cloned().unwrap_or_else(|| "unknown broker".to_string())
     }
 }
 
 fn explain(mut failure: Failure, config: &Config, inspection: &Inspection) -> Failure {
     if let Some(discovery) = &config.discovery {
         let name = discovery.name.as_ref().map_or("any name".to_string(), |name| format!("the name {name:?}"));
-        failure = failure.detail(format!("listened on udp {} for announcements with {name}", discovery.listen));
+        failure = failure.detail(format!("listened on UDP {} for announcements with {name}", discovery.listen));
         failure = failure.detail(heard(&inspection.stats));
         if let Some(dropped) = inspection.socket.and_then(|socket| socket.dropped).filter(|dropped| *dropped > 0) {
-            failure = failure.detail(format!("the system dropped {dropped} more: the receive buffer was full"));
+            failure = failure
+                .detail(format!("the operating system dropped {dropped} more because the receive buffer was full"));
         }
     }
     for broker in inspection.fleet.iter().filter(|broker| !broker.ready) {
@@ -226,10 +227,10 @@ fn heard(stats: &Stats) -> String {
         parts.push(format!("{malformed} malformed ({})", reasons.join(", ")));
     }
     for (count, what) in [
-        (stats.other_name, "of another name"),
-        (stats.not_allowed, "of an address that is not allowed"),
-        (stats.fleet_full, "beyond the size of the fleet"),
-        (stats.too_fast, "of newcomers too fast"),
+        (stats.other_name, "with another fleet name"),
+        (stats.not_allowed, "with an address that is not allowed"),
+        (stats.fleet_full, "over the fleet size limit"),
+        (stats.too_fast, "over the rate limit for new brokers"),
     ] {
         if count > 0 {
             parts.push(format!("{count} {what}"));
@@ -237,7 +238,7 @@ fn heard(stats: &Stats) -> String {
     }
     let plural = if stats.datagrams == 1 { "" } else { "s" };
     let colon = if parts.is_empty() { "" } else { ": " };
-    format!("heard {} datagram{plural}{colon}{}", stats.datagrams, parts.join(", "))
+    format!("received {} datagram{plural}{colon}{}", stats.datagrams, parts.join(", "))
 }
 
 pub(crate) fn why_unready(broker: &BrokerInfo) -> String {
@@ -258,26 +259,26 @@ fn next_step(config: &Config, inspection: &Inspection) -> String {
             "check the credentials: in the URL, in --user and --password-file, or in FLOTA_USER and FLOTA_PASSWORD"
                 .to_string()
         } else if inspection.fleet.iter().any(had_no_time) {
-            "allow more time with --wait, and with --timeout, --idle or --expires where they end it before".to_string()
+            "increase --wait (and --timeout, --idle or --expires if they are shorter)".to_string()
         } else {
-            "fix the causes above, or name other brokers with --broker".to_string()
+            "fix the causes above, or choose other brokers with --broker".to_string()
         };
     };
     if stats.datagrams == 0 {
         return format!(
-            "announce a broker (`flota announce --redis HOST:PORT --advertise HOST:PORT`), let udp port {} through the \
-             firewall, listen where the announcers send (--discover ADDR:PORT), or name a broker: --broker HOST:PORT",
+            "pass --broker HOST:PORT, start local brokers with `flota dev`, or run `flota announce` next to your \
+             server. If announcers are running, open UDP port {} in the firewall and check --discover",
             discovery.listen.port()
         );
     }
     if stats.other_name > 0 {
-        return "accept another fleet's name with --name NAME; `flota watch --name '*'` shows which there are"
+        return "pass the fleet's name with --name; `flota watch --name '*'` shows the brokers of all fleets"
             .to_string();
     }
     if stats.not_allowed > 0 {
-        return "widen --allow (FLOTA_ALLOW), or leave it out; host names are never accepted".to_string();
+        return "widen or remove --allow (FLOTA_ALLOW); announced host names are never accepted".to_string();
     }
-    "find out who sends to this port: `flota watch` shows an example of what was refused".to_string()
+    "check which program sends to this port; `flota watch --json` shows examples of the rejected datagrams".to_string()
 }
 
 #[cfg(test)]
@@ -298,7 +299,10 @@ mod tests {
         let mut stats = Stats { datagrams: 5, other_name: 2, ..Stats::default() };
         stats.malformed[Reject::TooLong.index()] = 1;
         stats.malformed[Reject::BadGuid.index()] = 2;
-        assert_eq!(heard(&stats), "heard 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 of another name");
-        assert_eq!(heard(&Stats::default()), "heard 0 datagrams");
+        assert_eq!(
+            heard(&stats),
+            "received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet name"
+        );
+        assert_eq!(heard(&Stats::default()), "received 0 datagrams");
     }
 }

@@ -33,7 +33,8 @@ pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
         (Some(level), _) => Targets::new().with_default(level),
         (None, None) => Targets::new().with_default(LevelFilter::WARN),
         (None, Some(text)) => text.parse().map_err(|error| {
-            Failure::usage(format!("RUST_LOG={text:?}: {error}")).hint("write it like `info` or `flota=debug`")
+            Failure::usage(format!("RUST_LOG={text:?} is invalid: {error}"))
+                .hint("use a filter such as `info` or `flota=debug`")
         })?,
     };
     // `follow` logs these after a delay.

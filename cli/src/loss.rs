@@ -60,7 +60,7 @@ pub(crate) async fn check_groups(
     group: Option<&str>,
     force: bool,
 ) -> Result<(), Failure> {
-    let failed = |why| refused(&format!("read the groups of {topic}"), &why);
+    let failed = |why| refused(&format!("list the groups of topic {topic}"), &why);
     let mut groups = marked.admin.groups(topic).await.map_err(failed)?;
     if let Some(group) = group {
         groups.retain(|status| status.group == group);

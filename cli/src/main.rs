@@ -77,7 +77,7 @@ fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
     // What follows the first paragraph is how to call it.
     let message: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
     Failure::usage(message.join(" ").trim_start_matches("error: "))
-        .hint("`flota help` and `flota help COMMAND` say what there is")
+        .hint("run `flota help` or `flota help COMMAND` for usage")
         .report(true)
 }
 

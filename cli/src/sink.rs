@@ -155,7 +155,8 @@ impl Sink {
             if queue.dropped_lines > 0 && queue.bytes < LOG_BYTES / 2 {
                 let dropped = std::mem::take(&mut queue.dropped_lines);
                 drop(queue);
-                tracing::warn!("dropped {dropped} log lines because standard error was not being read");
+                let dropped = crate::output::count(dropped as u64, "log line");
+                tracing::warn!("dropped {dropped} because standard error was not being read");
             }
         }
     }

@@ -25,7 +25,7 @@ pub(crate) const CLOSE: Duration = Duration::from_secs(2);
 pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
     let options = args.connection.options_for_server(args.redis.as_str())?;
     let [server] = &options.config().brokers[..] else {
-        return Err(Failure::usage("--redis names several servers").hint("run one announcer for each server"));
+        return Err(Failure::usage("--redis lists more than one server").hint("run one announcer for each server"));
     };
     let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref());
     let what = what(args, server, preference.unwrap_or_else(|| options.uses_tls(server)))?;
@@ -89,8 +89,8 @@ fn what(args: &AnnounceArgs, server: &Endpoint, is_tls: bool) -> Result<Announce
     };
     if let Endpoint::Name(..) = advertise {
         tracing::warn!(
-            "{advertise} is a host name, and services ignore announcements of those unless they set \
-             `discovery.host_names`: advertise the IP address"
+            "{advertise} is a host name, and services ignore announced host names unless they set \
+             `discovery.host_names`; advertise an IP address instead"
         );
     }
     let interval = args.interval.unwrap_or_else(|| interval(variable("REDIS_BROADCAST_INTERVAL").as_deref()));
@@ -114,17 +114,18 @@ pub(crate) fn fleet_name(given: Option<&str>) -> String {
 
 /// The server's port on the one address of this host that was selected.
 fn advertise(redis: &Endpoint, selected: Option<&str>) -> Result<Endpoint, Failure> {
-    let missing = |what: &str| Failure::usage(format!("which address shall services dial? {what}"));
-    let hint = "say it with --advertise HOST:PORT, or let SELECTED_INTERFACES pick one address by its beginning";
+    let missing = |what: &str| Failure::usage(format!("cannot choose an address to advertise: {what}"));
+    let hint =
+        "pass --advertise HOST:PORT, or set SELECTED_INTERFACES to a prefix of exactly one address, such as `10.0.`";
     let Some(selected) = selected else {
-        return Err(missing("neither --advertise nor SELECTED_INTERFACES is given").hint(hint));
+        return Err(missing("neither --advertise nor SELECTED_INTERFACES is set").hint(hint));
     };
     let local = interfaces::local_v4()?;
     let picked = interfaces::selected(&local, selected);
     match picked[..] {
         [one] => Ok(SocketAddr::from((one, redis.port())).into()),
         [] => Err(missing(&format!("SELECTED_INTERFACES={selected:?} matches none of {}", listed(&local))).hint(hint)),
-        _ => Err(missing(&format!("SELECTED_INTERFACES={selected:?} matches {}", listed(&picked))).hint(hint)),
+        _ => Err(missing(&format!("SELECTED_INTERFACES={selected:?} matches several: {}", listed(&picked))).hint(hint)),
     }
 }
 

@@ -72,8 +72,9 @@ fn failure(error: &Error, args: &CallArgs) -> Failure {
     let service = &args.service;
     let said = format!("cannot call {service}: {error}");
     match error {
-        Error::Call(CallError::Timeout(_)) => Failure::new("no_answer", said)
-            .hint(format!("`flota serve {service} --exec CMD` serves it; --timeout waits for longer")),
+        Error::Call(CallError::Timeout(_)) => Failure::new("no_answer", said).hint(format!(
+            "check that a server is running (`flota serve {service} --exec CMD`), or increase --timeout"
+        )),
         Error::Call(CallError::Failed(_)) => Failure::new("failed", said),
         Error::ServiceName(_) => Failure::usage(said),
         _ => Failure::new("call", said),

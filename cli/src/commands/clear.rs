@@ -32,24 +32,24 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
         loss: Loss,
     }
     let name = &args.of.list;
-    let failed = |why| Failure::new("clear", format!("cannot clear {name}: {why}"));
+    let failed = |why| Failure::new("clear", format!("cannot clear queue {name}: {why}"));
     let mut marked = Marked::new(fleet);
     let queues = marked.admin.queues(&args.of.prefix, Some(name)).await.map_err(failed)?;
     // What somebody has in hand stays there.
     let (length, scheduled) = queues.first().map_or((0, 0), |queue| (queue.lag, queue.scheduled));
-    let what = format!("{} and {} put aside for later", count(length, "message"), count(scheduled, "message"));
+    let what = format!("{} and {}", count(length, "waiting message"), count(scheduled, "delayed message"));
     let loss = Loss::exactly(total([length, scheduled]), args.dry_run);
     let summary = Cleared { list: name, length, scheduled, loss };
     if args.dry_run {
         if args.json {
             marked.json(&summary)?;
         } else {
-            output::line(&format!("dry run: {what} would be deleted from {name} ({})", loss.text()))?;
+            output::line(&format!("dry run: {what} would be deleted from queue {name} ({})", loss.text()))?;
         }
         return marked.end_read(args.json);
     }
     if !args.yes {
-        return Err(Failure::usage(format!("this would delete {what} from {name}")).hint("add --yes to do it"));
+        return Err(Failure::usage(format!("this would delete {what} from queue {name}")).hint("add --yes to confirm"));
     }
     let cleared = match list(fleet, &args.of).clear().await {
         // The available brokers were cleared.
@@ -59,7 +59,7 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
     if args.json {
         marked.json(&summary)?;
     } else {
-        output::line(&format!("{what} deleted from {name} ({})", loss.text()))?;
+        output::line(&format!("{what} deleted from queue {name} ({})", loss.text()))?;
     }
     marked.require_all()?;
     cleared.map_err(failed)

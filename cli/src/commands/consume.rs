@@ -68,8 +68,9 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
     };
     let group = args.dedupe.map_or(group.clone(), |window| group.dedupe(window));
     let subscribed = group.subscribe().await;
-    subscribed
-        .map_err(|why| Failure::new("subscribe", format!("cannot consume {} as {}: {why}", args.topic, args.group)))
+    subscribed.map_err(|why| {
+        Failure::new("subscribe", format!("cannot consume topic {} as group {}: {why}", args.topic, args.group))
+    })
 }
 
 /// The fixed limit on messages in flight. Without one, prefetch adapts to the concurrency and speed of the consumer.

@@ -21,8 +21,8 @@ pub(crate) fn run(args: &DecodeArgs) -> Outcome {
 }
 
 fn bad_line(number: u64, why: &str) -> Failure {
-    Failure::new("bad_input", format!("line {number} of standard input is no datagram: {why}"))
-        .hint("escapes are \\t \\n \\r \\0 \\\\ and \\xNN; with --hex a line is an even number of hexadecimal digits")
+    Failure::new("bad_input", format!("line {number} of standard input is invalid: {why}"))
+        .hint("the valid escapes are \\t \\n \\r \\0 \\\\ and \\xNN; with --hex, a line must be an even number of hexadecimal digits")
 }
 
 fn meaning(datagram: &[u8]) -> String {
@@ -54,7 +54,7 @@ fn unescaped(line: &[u8]) -> Result<Vec<u8>, String> {
                 _ => return Err("\\x needs two hexadecimal digits".to_string()),
             },
             Some(other) => return Err(format!("unknown escape \\{}", char::from(other).escape_default())),
-            None => return Err("a backslash at its end".to_string()),
+            None => return Err("it ends with a backslash".to_string()),
         });
     }
     Ok(out)
@@ -63,13 +63,13 @@ fn unescaped(line: &[u8]) -> Result<Vec<u8>, String> {
 fn from_hex(line: &[u8]) -> Result<Vec<u8>, String> {
     let digits = line.trim_ascii();
     if !digits.len().is_multiple_of(2) {
-        return Err(format!("{} hexadecimal digits", digits.len()));
+        return Err(format!("it has an odd number of hexadecimal digits ({})", digits.len()));
     }
     let pair = |pair: &[u8]| match pair {
         [high, low] => Some(digit(*high)? << 4 | digit(*low)?),
         _ => None,
     };
-    digits.chunks(2).map(pair).collect::<Option<_>>().ok_or_else(|| "not hexadecimal".to_string())
+    digits.chunks(2).map(pair).collect::<Option<_>>().ok_or_else(|| "it is not hexadecimal".to_string())
 }
 
 fn digit(byte: u8) -> Option<u8> {

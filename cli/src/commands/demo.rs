@@ -171,7 +171,8 @@ struct WorkerCounts {
 pub(crate) async fn run(args: &DemoArgs) -> Outcome {
     let mut signals = Signals::new()?;
     if !args.calm && (args.messages as usize) < FEWEST_WITH_FAULTS {
-        let few = format!("--messages {}: at least {FEWEST_WITH_FAULTS}, or the faults miss the flow", args.messages);
+        let few =
+            format!("--messages {} is too few: injecting faults needs at least {FEWEST_WITH_FAULTS}", args.messages);
         return Err(Failure::usage(few).hint("add --calm for a small demo without faults"));
     }
     // Dropped last, when every child is gone.
@@ -215,7 +216,7 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let ledger = Ledger::new(&sent_log).map_err(|why| fail(format!("cannot write {}: {why}", sent_log.display())))?;
     let board = Board::new(ledger, messages);
     if matches!(server, Server::Embedded) && !args.embedded {
-        board.say("neither redis-server nor valkey-server is in PATH: the brokers are embedded ones");
+        board.say("neither redis-server nor valkey-server is in PATH; using embedded brokers");
     }
     let mut ports = Ports::new();
     let segment = Segment::pick(&mut ports)?;
@@ -267,8 +268,8 @@ async fn sent(sending: &mut Task, length: Duration) -> Result<(), Failure> {
     const PATIENCE: Duration = Duration::from_secs(35);
     match tokio::time::timeout(length + PATIENCE, &mut sending.0).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(why)) => Err(fail(format!("the sender has failed: {why}"))),
-        Err(_) => Err(fail("the sender has not finished in time")),
+        Ok(Err(why)) => Err(fail(format!("the producer failed: {why}"))),
+        Err(_) => Err(fail("the producer did not finish in time")),
     }
 }
 
@@ -306,14 +307,14 @@ fn tell(args: &DemoArgs, report: &Report, facts: &Facts) -> Result<(), Failure> 
     }
     let Report { sent, handled, lost, redelivered, seconds, messages_per_second, .. } = report;
     output::line("")?;
-    output::line(&format!("{sent} sent, {handled} handled, {lost} lost; {redelivered} were handled more than once"))?;
-    output::line(&format!("{seconds} s, {messages_per_second} messages a second"))?;
+    output::line(&format!("{sent} sent, {handled} handled, {lost} lost, {redelivered} handled more than once"))?;
+    output::line(&format!("{seconds} s, {messages_per_second} messages per second"))?;
     for line in facts.story() {
         output::line(&line)?;
     }
     if let Some(folder) = &args.keep {
         output::line(&format!(
-            "kept in {}: sent.log, worker-N.log, brokers.tsv and the brokers' data",
+            "saved sent.log, worker-N.log, brokers.tsv and the broker data in {}",
             folder.display()
         ))?;
     }
@@ -326,21 +327,24 @@ fn complaints(board: &Board, messages: usize, drained: bool, dead: Result<usize,
     let account = state.ledger.account();
     let mut wrong = Vec::new();
     if account.lost > 0 {
-        wrong.push(format!("{} messages were not handled", account.lost));
+        wrong.push(format!("{} not handled", output::count(account.lost as u64, "message")));
     }
     if account.sent < messages {
-        wrong.push(format!("{} of {messages} messages were not sent", messages - account.sent));
+        wrong.push(format!("{} of {} not sent", messages - account.sent, output::count(messages as u64, "message")));
     }
     match dead {
         Ok(0) => {}
-        Ok(count) => wrong.push(format!("{count} messages became dead letters")),
+        Ok(count) => wrong.push(format!("{} dead-lettered", output::count(count as u64, "message"))),
         Err(why) => wrong.push(why),
     }
     if !drained && account.lost == 0 {
-        wrong.push(format!("after {DRAIN:?} messages are still pending, or a broker is not back"));
+        wrong.push(format!("{DRAIN:?} after the last send, messages are still pending or a broker is unavailable"));
     }
     if state.ledger.strangers() > 0 {
-        wrong.push(format!("workers handled {} messages that were not sent", state.ledger.strangers()));
+        wrong.push(format!(
+            "workers handled {} that the demo did not send",
+            output::count(state.ledger.strangers() as u64, "message")
+        ));
     }
     wrong.extend(state.trouble.clone());
     wrong
@@ -350,10 +354,10 @@ fn judge(wrong: Vec<String>, kept: Option<&Path>) -> Result<(), Failure> {
     if wrong.is_empty() {
         return Ok(());
     }
-    let failure = wrong.into_iter().fold(fail("the demo did not go as it should"), Failure::detail);
+    let failure = wrong.into_iter().fold(fail("the demo failed"), Failure::detail);
     Err(match kept {
-        Some(folder) => failure.hint(format!("the logs in {} say more", folder.display())),
-        None => failure.hint("run it again with --keep DIR: the logs there say more"),
+        Some(folder) => failure.hint(format!("see the logs in {}", folder.display())),
+        None => failure.hint("run it again with --keep DIR to keep the logs"),
     })
 }
 
@@ -386,11 +390,12 @@ impl Folder {
             Some(path) => path.to_path_buf(),
             None => std::env::temp_dir().join(format!("flota-demo-{}", std::process::id())),
         };
-        let failed = |why| Failure::io(format!("cannot make the folder {}", path.display()), &why);
+        let failed = |why| Failure::io(format!("cannot create the directory {}", path.display()), &why);
         fs::create_dir_all(&path).map_err(failed)?;
         let path = path.canonicalize().map_err(failed)?;
         if fs::read_dir(&path).map_err(failed)?.next().is_some() {
-            return Err(Failure::usage(format!("{} is not empty", path.display())).hint("name a new folder"));
+            return Err(Failure::usage(format!("{} is not empty", path.display()))
+                .hint("pass a new or empty directory to --keep"));
         }
         Ok(Self { path, keep: keep.is_some() })
     }

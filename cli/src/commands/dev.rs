@@ -102,7 +102,7 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
     if args.json {
         output::json(&Event::Announced { to: args.to, name: &name })?;
     } else {
-        output::line(&format!("announced to {} as {name:?}; `flota watch` shows them, Ctrl-C ends them", args.to))?;
+        output::line(&format!("announced to {} as {name:?}; press Ctrl-C to stop", args.to))?;
     }
     loop {
         if let Some(index) = members.iter().position(|member| !member.broker.is_running()) {
@@ -111,8 +111,9 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
             let _ = member.announcer.close(announce::CLOSE).await;
             let address = member.broker.address();
             let why = member.broker.stop().err();
-            let why = why.map_or_else(|| failed(&io::Error::other("it has ended")), |why| failed(&why));
-            return Err(why.detail(format!("the broker at {address}")));
+            let why =
+                why.map_or_else(|| failed(&io::Error::other("a broker stopped unexpectedly")), |why| failed(&why));
+            return Err(why.detail(format!("broker address: {address}")));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -127,8 +128,8 @@ fn count(args: &DevArgs) -> Result<u16, Failure> {
     match (args.brokers, there) {
         (Some(wanted), Some(there)) if wanted < there => {
             let dir = args.dir.as_deref().unwrap_or(Path::new("")).display();
-            Err(Failure::usage(format!("{dir} has {there} brokers with data, and --brokers {wanted} would hide some"))
-                .hint("leave --brokers out, or name another folder"))
+            Err(Failure::usage(format!("--brokers {wanted} is too few: {dir} holds the data of {there} brokers"))
+                .hint("omit --brokers, or use another directory"))
         }
         (wanted, there) => Ok(wanted.or(there).unwrap_or(BROKERS)),
     }
@@ -140,11 +141,11 @@ async fn kept(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
     match fs::read_to_string(&file) {
         Ok(text) => {
             let address = text.trim().parse().map_err(|_| {
-                Failure::new("dev", format!("{} does not hold an address: {text:?}", file.display()))
-                    .hint("write ADDR:PORT there, or remove the file for a new address")
+                Failure::new("dev", format!("{} does not contain a valid address: {text:?}", file.display()))
+                    .hint("write ADDR:PORT to the file, or delete it to get a new address")
             })?;
             let hint = format!(
-                "is `flota dev` running on this folder already? To let the broker have another address, remove {}",
+                "check whether `flota dev` is already running on this directory; to give the broker a new address, delete {}",
                 file.display()
             );
             let options = Options { address, dir: Some(folder.to_path_buf()), ..Options::default() };
@@ -185,15 +186,15 @@ fn tell(args: &DevArgs, broker: &Embedded, dir: Option<&Path>) -> Result<(), Fai
     let (address, replayed) = (broker.address(), broker.replayed());
     if broker.torn() > 0 {
         tracing::warn!(
-            "{address}: an unfinished change at the end of its log was cut off ({} bytes); it was never answered",
-            broker.torn()
+            "{address}: discarded an incomplete write at the end of its log ({}); the write was never confirmed",
+            output::count(broker.torn(), "byte")
         );
     }
     if args.json {
         return output::json(&Event::Listening { address, dir, replayed: dir.map(|_| replayed) });
     }
     let data = match dir {
-        Some(dir) => format!(", data in {} ({replayed} changes read)", dir.display()),
+        Some(dir) => format!(", data in {} ({} restored)", dir.display(), output::count(replayed, "write")),
         None => String::new(),
     };
     output::line(&format!("listening on {address}{data}"))
@@ -208,7 +209,10 @@ pub(crate) async fn one(options: Options) -> Outcome {
     let mut signals = Signals::new()?;
     let broker = start(options).await.map_err(|why| failed(&why))?;
     if broker.torn() > 0 {
-        tracing::warn!("an unfinished change at the end of the log was cut off ({} bytes)", broker.torn());
+        tracing::warn!(
+            "discarded an incomplete write at the end of the log ({})",
+            output::count(broker.torn(), "byte")
+        );
     }
     let ended = async {
         while broker.is_running() {

@@ -67,8 +67,8 @@ impl DlqIdArgs {
         if self.all || self.letters() != Letters::all() {
             return Ok(());
         }
-        Err(Failure::usage(format!("it is not said which dead letters of {} are meant", self.of.topic)).hint(
-            "name their ids, take all of them with --all, or some with --group, --reason, --partition, --since or --before",
+        Err(Failure::usage(format!("no dead letters selected in topic {}", self.of.topic)).hint(
+            "pass message ids, select all with --all, or filter with --group, --reason, --partition, --since or --before",
         ))
     }
 
@@ -78,8 +78,8 @@ impl DlqIdArgs {
 }
 
 fn failed(what: &str, topic: &str, why: &Error) -> Failure {
-    Failure::new("dead_letters", format!("cannot {what} the dead letters of {topic}: {why}"))
-        .hint("what was done before that stays done; it is safe to run this again")
+    Failure::new("dead_letters", format!("cannot {what} the dead letters of topic {topic}: {why}"))
+        .hint("any changes made before the error remain; it is safe to run the command again")
 }
 
 /// Gives each that is meant to `say`, and answers with the ids that nothing has.
@@ -103,7 +103,7 @@ async fn list(marked: &mut Marked, args: &DlqListArgs) -> Result<(), Failure> {
         return look(marked, topic, letters, |marked, letter| marked.json(&Letter::of(letter))).await.map(drop);
     }
     let everything = letters == Letters::all();
-    let mut table = Table::new(&["ID", "GROUP", "BROKER", "PARTITION", "ATTEMPTS", "DEAD FOR", "REASON"]);
+    let mut table = Table::new(&["ID", "GROUP", "BROKER", "PARTITION", "ATTEMPTS", "FAILED", "REASON"]);
     let mut count = 0u64;
     let row = |_: &mut Marked, letter: &DeadLetter| {
         count += 1;
@@ -113,15 +113,15 @@ async fn list(marked: &mut Marked, args: &DlqListArgs) -> Result<(), Failure> {
             Cell::text(&letter.broker),
             Cell::number(letter.partition),
             Cell::number(letter.attempts),
-            Cell::number(age(letter.dead_ms)),
+            Cell::number(format!("{} ago", age(letter.dead_ms))),
             Cell::text(&letter.reason),
         ]);
         Ok(())
     };
     look(marked, topic, letters, row).await?;
     match count {
-        0 if everything => output::line(&format!("{topic} has no dead letters")),
-        0 => output::line(&format!("{topic} has no such dead letters")),
+        0 if everything => output::line(&format!("topic {topic} has no dead letters")),
+        0 => output::line(&format!("no dead letters in topic {topic} match the filters")),
         _ => output::styled(&table.render(Style::for_stream(io::stdout().is_terminal()))),
     }
 }
@@ -149,11 +149,11 @@ fn print_whole(letter: &DeadLetter) -> Result<(), Failure> {
         ("deliveries", letter.deliveries.to_string()),
         ("attempts", letter.attempts.to_string()),
         ("sent", format!("{} ago", age(letter.first_ms))),
-        ("dead for", age(letter.dead_ms)),
+        ("failed", format!("{} ago", age(letter.dead_ms))),
     ];
     facts.extend(letter.key.iter().map(|key| ("key", words(key))));
     facts.extend(letter.headers.iter().map(|(name, value)| ("header", format!("{name}={}", words(value)))));
-    facts.push(("body", format!("{} bytes", letter.body.len())));
+    facts.push(("body", output::count(letter.body.len() as u64, "byte")));
     let facts =
         facts.iter().map(|(name, value)| format!("{} {}\n", style.dim(&format!("{name:<10}")), one_line(value)));
     output::styled(&facts.collect::<String>())?;
@@ -172,7 +172,7 @@ async fn dry_run(marked: &mut Marked, args: &DlqIdArgs, result: &str) -> Result<
         marked.json(&serde_json::json!({ result: selected, "gone": 0, "unknown": unknown, "dry_run": true }))?;
     } else {
         output::line(&format!(
-            "dry run: {} of {} would be {result}",
+            "dry run: {} of topic {} would be {result}",
             output::count(selected, "dead letter"),
             args.of.topic
         ))?;
@@ -192,11 +192,11 @@ async fn replay(marked: &mut Marked, args: &DlqReplayArgs) -> Result<(), Failure
     let topic = &args.of.topic;
     let why = |why: Error| failed("replay", topic, &why);
     let sweep = marked.admin.replaying(topic, args.letters()).await.map_err(why)?;
-    let done = sweep_all(sweep, rate, "sent back").await.map_err(why)?;
+    let done = sweep_all(sweep, rate, "replayed").await.map_err(why)?;
     if args.of.json {
         marked.json(&Summary { replayed: done.done, gone: done.gone, unknown: &done.unknown })?;
     } else {
-        output::line(&format!("{} sent back{}", done.done, taken(done.gone)))?;
+        output::line(&format!("replayed {}{}", output::count(done.done, "dead letter"), taken(done.gone)))?;
     }
     all_swept(marked, args, &done)
 }
@@ -228,7 +228,7 @@ async fn sweep_all(mut sweep: Sweep, rate: Option<u32>, what: &str) -> Result<Sw
     let most = rate.map_or(usize::MAX, |rate| usize::try_from(rate / 10).unwrap_or(usize::MAX).max(1));
     while sweep.step(most).await? {
         let Swept { done, gone, seen, of, .. } = sweep.so_far();
-        progress.say(format_args!("{done} {what}, {seen} of {of} looked at"));
+        progress.say(format_args!("{done} {what}, {seen} of {of} scanned"));
         if let Some(rate) = rate {
             sleep_until(begun + Duration::from_secs(1).mul_f64((done + gone) as f64 / f64::from(rate))).await;
         }
@@ -237,7 +237,7 @@ async fn sweep_all(mut sweep: Sweep, rate: Option<u32>, what: &str) -> Result<Sw
 }
 
 fn taken(gone: u64) -> String {
-    if gone == 0 { String::new() } else { format!(", {gone} taken by somebody else meanwhile") }
+    if gone == 0 { String::new() } else { format!("; another client had already removed {gone}") }
 }
 
 /// Fails if selected dead letters may remain on an unavailable broker, or an id does not exist.
@@ -254,8 +254,8 @@ fn all_known(args: &DlqIdArgs, unknown: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     let topic = &args.of.topic;
-    let failure = Failure::new("not_found", format!("no dead letter of {topic} has the id {}", unknown.join(", ")));
-    Err(failure.hint(format!("`flota dlq list {topic}` shows which there are on the brokers that are ready")))
+    let failure = Failure::new("not_found", format!("dead letter not found in topic {topic}: {}", unknown.join(", ")));
+    Err(failure.hint(format!("`flota dlq list {topic}` lists the dead letters on the available brokers")))
 }
 
 fn age(ms: u64) -> String {

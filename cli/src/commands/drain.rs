@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
         if args.cancel {
             let was = admin.cancel_drain(address).await.map_err(fail)?;
             fleet.client.close(CLOSE).await?;
-            let text = if was { "is in use again" } else { "was in use all the time" };
+            let text = if was { "is no longer draining" } else { "was not draining" };
             if args.json {
                 output::json(&Cancelled { address: address.to_string(), was_draining: was })?;
             } else {
@@ -91,7 +91,7 @@ struct Row<'a> {
 }
 
 async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<&str>) -> Outcome {
-    let fail = |why| Failure::new("drain", format!("cannot go on draining {}: {why}", args.address));
+    let fail = |why| Failure::new("drain", format!("cannot continue draining {}: {why}", args.address));
     let (mut moved, mut idle, mut before, mut said) = (0, 0, 0, String::new());
     loop {
         let begun = Instant::now();
@@ -197,23 +197,33 @@ fn messages(now: &Drained) -> u64 {
     total(now.left.iter().map(|left| left.messages))
 }
 
+/// `1 message`, `2 messages`, or `2000+ messages` for a lower bound.
+fn message_count(number: u64, is_capped: bool) -> String {
+    if is_capped { format!("{} messages", at_least(number, true)) } else { output::count(number, "message") }
+}
+
 fn progress(now: &Drained, moved: u64, is_capped: bool) -> String {
     let moved = if moved > 0 { format!(", {moved} moved") } else { String::new() };
     match (messages(now), now.unheard.as_secs()) {
-        (0, 1..) => format!("nothing is left{moved}; services may not have heard of it yet"),
-        (left, _) => format!("{} messages are left{moved}", at_least(left, is_capped)),
+        (0, 1..) => format!("no messages left{moved}; waiting for all producers to notice the drain"),
+        (left, _) => format!("{} left{moved}", message_count(left, is_capped)),
     }
 }
 
 fn finished(args: &DrainArgs, now: &Drained, moved: u64, namespace: Option<&str>, others: &[String]) -> Outcome {
     if !args.json {
         if now.kept > 0 {
-            output::line(&format!("{} handled messages that their topics keep go with the server", now.kept))?;
+            output::line(&format!(
+                "{} kept by retention will be lost with the server",
+                output::count(now.kept, "processed message")
+            ))?;
         }
-        let moved = if moved > 0 { format!(" ({moved} messages were moved)") } else { String::new() };
+        let moved = if moved > 0 { format!(" ({} moved)", output::count(moved, "message")) } else { String::new() };
         let (scope, next) = match namespace {
-            Some(name) => (format!(" in the namespace {name}"), "drain its other users before you stop the server"),
-            None if others.is_empty() => (String::new(), "stop its announcer and the server"),
+            Some(name) => {
+                (format!(" in the namespace {name}"), "drain its other namespaces before you stop the server")
+            }
+            None if others.is_empty() => (String::new(), "you can now stop its announcer and the server"),
             None => (" outside its namespaces".into(), "drain each with --namespace before you stop the server"),
         };
         output::line(&format!("{} is empty{scope}{moved}: {next}", args.address))?;
@@ -228,14 +238,14 @@ fn stuck(args: &DrainArgs, now: &Drained, is_capped: bool) -> Failure {
     }
     let failure = Failure::new(
         "not_empty",
-        format!("{} messages are left on {}", at_least(messages(now), is_capped), args.address),
+        format!("the drain is stuck: {} left on {}", message_count(messages(now), is_capped), args.address),
     );
-    failure.hint("start consumers of these groups, or run it again with --move; --cancel puts the broker back into use")
+    failure.hint("start consumers for these messages, or run the command again with --move; --cancel returns the broker to service")
 }
 
 fn print_left(now: &Drained) -> Result<(), Failure> {
     let style = Style::for_stream(io::stdout().is_terminal());
-    let mut table = Table::new(&["TOPIC", "GROUP", "WHAT", "MESSAGES", "WHY"]);
+    let mut table = Table::new(&["TOPIC", "GROUP", "KIND", "MESSAGES", "STATUS"]);
     for left in &now.left {
         table.row(vec![
             Cell::text(&left.topic),
@@ -252,10 +262,10 @@ fn why(left: &Left) -> &'static str {
     use flota_core::driver::LeftKind;
     match left.kind {
         _ if left.consumed => "being consumed",
-        LeftKind::Backlog => "the group has no living consumer",
+        LeftKind::Backlog => "the group has no active consumer",
         LeftKind::Unclaimed => "the topic has no group",
-        LeftKind::Retries | LeftKind::Scheduled => "not due soon, or nobody consumes it",
-        LeftKind::Queue => "nobody takes from the queue",
+        LeftKind::Retries | LeftKind::Scheduled => "not due soon, or no active consumer",
+        LeftKind::Queue => "the queue has no active consumer",
         LeftKind::Dead => "dead letters stay until they are replayed, dropped or moved",
     }
 }

@@ -46,10 +46,11 @@ pub(crate) fn refused(what: &str, why: &Error) -> Failure {
     let message = format!("cannot {what}: {why}");
     match why {
         Error::InUse(_) => Failure::new("in_use", message)
-            .hint("stop its consumers first, or say --force if you know what they will make of it"),
+            .hint("stop the consumers first, or add --force to proceed while they are connected"),
         Error::NoGroup { topic, .. } => Failure::new("not_found", message)
-            .hint(format!("`flota groups {topic}` shows which there are on the brokers that are ready")),
-        _ => Failure::new("admin", message).hint("what was done before that stays done; it is safe to run this again"),
+            .hint(format!("`flota groups {topic}` lists the groups on the available brokers")),
+        _ => Failure::new("admin", message)
+            .hint("any changes made before the error remain; it is safe to run the command again"),
     }
 }
 
@@ -58,12 +59,12 @@ pub(crate) fn refused(what: &str, why: &Error) -> Failure {
 async fn show(marked: &mut Marked, topic: &str, json: bool) -> Result<(), Failure> {
     let groups = marked.admin.groups(topic).await;
     let coverage = marked.update();
-    let groups = groups.map_err(|why| refused(&format!("look at the groups of {topic}"), &why))?;
+    let groups = groups.map_err(|why| refused(&format!("list the groups of topic {topic}"), &why))?;
     if json {
         return groups.iter().try_for_each(|group| marked.json(&Group::of(topic, group, &coverage)));
     }
     if groups.is_empty() {
-        return output::line(&format!("{topic} has no groups"));
+        return output::line(&format!("topic {topic} has no groups"));
     }
     let style = Style::for_stream(io::stdout().is_terminal());
     let mut text = table_of(topic, &groups, &coverage).render(style);
@@ -71,13 +72,13 @@ async fn show(marked: &mut Marked, topic: &str, json: bool) -> Result<(), Failur
         text = format!("{text}\n{}", consumers_of(&groups).render(style));
     }
     if groups.iter().any(|group| group.state == GroupState::Paused) {
-        text.push_str(&format!("\na paused group goes on with `flota groups resume {topic} GROUP`\n"));
+        text.push_str(&format!("\nto resume a paused group, run `flota groups resume {topic} GROUP`\n"));
     }
     output::styled(&text)
 }
 
 fn table_of(topic: &str, groups: &[GroupStatus], coverage: &Coverage) -> Table {
-    let mut table = Table::new(&["GROUP", "STATE", "START", "PENDING", "LAG", "RETRYING", "OLDEST", "CONSUMERS"]);
+    let mut table = Table::new(&["GROUP", "STATE", "FROM", "PENDING", "LAG", "RETRYING", "OLDEST", "CONSUMERS"]);
     for group in groups {
         let there = group.consumers.iter().filter(|consumer| consumer.connected > 0).count();
         let state = Cell::text(state(group.state));
@@ -102,7 +103,7 @@ fn consumers_of(groups: &[GroupStatus]) -> Table {
             let brokers = match (consumer.connected, consumer.name.as_str()) {
                 // Nobody: what was given back lies under this name.
                 (_, flota_core::script::FREE) => Cell::number("-"),
-                (0, _) => Cell::number("gone").painted(AnsiColor::Yellow),
+                (0, _) => Cell::number("disconnected").painted(AnsiColor::Yellow),
                 (brokers, _) => Cell::number(brokers),
             };
             table.row(vec![
@@ -127,7 +128,7 @@ fn state(state: GroupState) -> &'static str {
 
 fn start(entry: &str) -> String {
     match StreamId::parse(entry.as_bytes()) {
-        _ if entry == "0" => "oldest".to_string(),
+        _ if entry == "0" => "start".to_string(),
         None => "-".to_string(),
         Some(id) => utc(id.ms),
     }
@@ -182,34 +183,37 @@ async fn change(marked: &mut Marked, command: &GroupsCommand) -> Result<(), Fail
     match command {
         GroupsCommand::Pause(_) => {
             let news = admin.pause_group(topic, group).await;
-            let news = news.map_err(|why| refused(&format!("pause {group}"), &why))?;
-            let said =
-                if news { "is paused: its consumers stop within some six seconds" } else { "was paused already" };
+            let news = news.map_err(|why| refused(&format!("pause group {group}"), &why))?;
+            let said = if news {
+                "is paused; its consumers stop fetching within about 6 seconds"
+            } else {
+                "was already paused"
+            };
             turned(marked, topic, group, "paused", said, *json)
         }
         GroupsCommand::Resume(_) => {
             let news = admin.resume_group(topic, group).await;
-            let news = news.map_err(|why| refused(&format!("resume {group}"), &why))?;
+            let news = news.map_err(|why| refused(&format!("resume group {group}"), &why))?;
             let said =
-                if news { "goes on: its consumers hear of it within some six seconds" } else { "was not paused" };
+                if news { "is resumed; its consumers start fetching within about 6 seconds" } else { "was not paused" };
             turned(marked, topic, group, "live", said, *json)
         }
         GroupsCommand::Reset(args) => {
             let loss = Loss::of(counted(admin.preview_reset(topic, group, args.to).await), false);
             let changes = admin.reset_group(topic, group, args.to, args.force).await;
-            let changes = changes.map_err(|why| refused(&format!("reset {group}"), &why))?;
+            let changes = changes.map_err(|why| refused(&format!("reset group {group}"), &why))?;
             let to = match args.to {
-                Position::Start => "begins anew with the oldest message still there",
-                Position::Now => "begins anew with what is sent from now on",
-                Position::At(_) => "begins anew at that time",
+                Position::Start => "was reset to the oldest stored message",
+                Position::Now => "was reset to receive only new messages",
+                Position::At(_) => "was reset to the given time",
             };
             changed(marked, &args.of, &format!("{to}, skipping {}", loss.text()), &changes, loss)
         }
         GroupsCommand::Delete(args) => {
             let loss = Loss::of(counted(admin.preview_reset(topic, group, Position::Now).await), false);
             let changes = admin.delete_group(topic, group, args.force).await;
-            let changes = changes.map_err(|why| refused(&format!("delete {group}"), &why))?;
-            changed(marked, &args.of, &format!("is deleted, leaving {}", loss.text()), &changes, loss)
+            let changes = changes.map_err(|why| refused(&format!("delete group {group}"), &why))?;
+            changed(marked, &args.of, &format!("was deleted, leaving {}", loss.text()), &changes, loss)
         }
     }
 }
@@ -226,12 +230,13 @@ async fn dry_run(marked: &mut Marked, args: &GroupArgs, to: Option<Position>, fo
     let GroupArgs { topic, group, json, .. } = args;
     check_groups(marked, topic, Some(group), force).await?;
     let discarded = marked.admin.preview_reset(topic, group, to.unwrap_or(Position::Now)).await;
-    let loss = Loss::of(Some(discarded.map_err(|why| refused(&format!("count the backlog of {group}"), &why))?), true);
+    let loss =
+        Loss::of(Some(discarded.map_err(|why| refused(&format!("count the backlog of group {group}"), &why))?), true);
     if *json {
         return marked.json(&Preview { topic, group, loss });
     }
     let effect = if to.is_some() { "reset, skipping" } else { "deleted, leaving" };
-    output::line(&format!("dry run: {group} of {topic} would be {effect} {}", loss.text()))?;
+    output::line(&format!("dry run: group {group} of topic {topic} would be {effect} {}", loss.text()))?;
     marked.end_read(false)
 }
 
@@ -245,7 +250,7 @@ fn turned(marked: &mut Marked, topic: &str, group: &str, state: &str, said: &str
     if json {
         marked.json(&Turned { topic, group, state })
     } else {
-        output::line(&format!("{group} of {topic} {said}"))
+        output::line(&format!("group {group} of topic {topic} {said}"))
     }
 }
 
@@ -279,7 +284,7 @@ fn changed(
         };
         return marked.json(&Changed { topic, group, brokers: changes.iter().map(broker).collect(), loss });
     }
-    let mut table = Table::new(&["BROKER", "PARTITIONS", "PENDING FORGOTTEN", "RETRIES DROPPED"]);
+    let mut table = Table::new(&["BROKER", "PARTITIONS", "PENDING CLEARED", "RETRIES DROPPED"]);
     for change in changes {
         table.row(vec![
             Cell::text(&change.address),
@@ -289,5 +294,5 @@ fn changed(
         ]);
     }
     let table = table.render(Style::for_stream(io::stdout().is_terminal()));
-    output::styled(&format!("{group} of {topic} {said}\n\n{table}"))
+    output::styled(&format!("group {group} of topic {topic} {said}\n\n{table}"))
 }

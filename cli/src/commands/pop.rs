@@ -20,7 +20,7 @@ pub(crate) async fn run(args: &PopArgs) -> Outcome {
     let list = list(&fleet, &args.of);
     let subscribed = max_within(args.max, PREFETCH).map_or(list.clone(), |max| list.in_flight(max)).subscribe().await;
     let mails =
-        subscribed.map_err(|why| Failure::new("subscribe", format!("cannot take from {}: {why}", args.of.list)))?;
+        subscribed.map_err(|why| Failure::new("subscribe", format!("cannot read queue {}: {why}", args.of.list)))?;
     let mut queue =
         Queue { mails, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
     let mut printer = Printer::default();
@@ -48,7 +48,9 @@ impl Source for Queue {
     fn line(&mut self, mail: &Mail) -> Option<Vec<u8>> {
         let broker = self.addresses.of_broker(mail.broker());
         let line = render(mail, &broker, self.json);
-        line.inspect_err(|why| tracing::warn!("a message on {broker} is put aside: {why}")).ok().map(String::into_bytes)
+        line.inspect_err(|why| tracing::warn!("rejected an undecodable message on {broker}: {why}"))
+            .ok()
+            .map(String::into_bytes)
     }
 
     fn settle(&mut self, mail: Mail, printed: Printed) {

@@ -29,7 +29,7 @@ async fn subscribe(fleet: &Fleet, args: &SubscribeArgs) -> Result<Listener, Fail
     fleet.gathered().await?;
     let overflow = if args.drop_oldest { Overflow::DropOldest } else { Overflow::Block };
     let subscribed = fleet.client.broadcast(&args.channel).overflow(overflow).subscribe().await;
-    subscribed.map_err(|why| Failure::new("subscribe", format!("cannot listen to {}: {why}", args.channel)))
+    subscribed.map_err(|why| Failure::new("subscribe", format!("cannot subscribe to channel {}: {why}", args.channel)))
 }
 
 async fn listen(fleet: &Fleet, args: &SubscribeArgs, listener: Listener, signals: &mut Signals) -> Outcome {
@@ -38,7 +38,7 @@ async fn listen(fleet: &Fleet, args: &SubscribeArgs, listener: Listener, signals
     let heard = print_messages(fleet, args.max, args.idle, signals, &mut Printer::default(), &mut channel).await;
     if channel.listener.dropped() > 0 {
         let count = output::count(channel.listener.dropped(), "message");
-        tracing::warn!("{count} of {} dropped: they came faster than they were printed", args.channel);
+        tracing::warn!("dropped {count} of channel {}: messages arrived faster than they were printed", args.channel);
     }
     heard
 }

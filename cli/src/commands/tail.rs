@@ -37,10 +37,10 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
         From::Start => Start::Oldest,
         From::Now => Start::Now,
     };
-    let why = |why| Failure::new("tail", format!("cannot look at {}: {why}", args.topic));
+    let why = |why| Failure::new("tail", format!("cannot read topic {}: {why}", args.topic));
     let admin = fleet.client.admin();
     let mut tail = admin.tail(&args.topic, start).await.map_err(why)?;
-    tracing::info!("looking at {}", args.topic);
+    tracing::info!("tailing topic {}", args.topic);
     let (mut shown, mut quiet_since) = (0, Instant::now());
     loop {
         // A tail outlasts an outage of the whole fleet, which the client reports.

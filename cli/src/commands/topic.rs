@@ -50,7 +50,7 @@ async fn grow(args: &GrowArgs) -> Outcome {
         };
         let grown = grown.await;
         fleet.client.close(CLOSE).await?;
-        let fail = |why: Error| Failure::new("topic_grow", format!("cannot let {topic} grow: {why}"));
+        let fail = |why: Error| Failure::new("topic_grow", format!("cannot grow topic {topic}: {why}"));
         let grown = grown.map_err(fail)?;
         let partitions = |number: u32| count(number.into(), "partition");
         if args.json {
@@ -58,14 +58,14 @@ async fn grow(args: &GrowArgs) -> Outcome {
             let brokers = brokers.map(|(at, partitions)| Broker { address: at.to_string(), partitions: *partitions });
             marked.json(&Grown { topic, from: grown.from, to: args.partitions, brokers: brokers.collect() })?;
         } else if grown.from == args.partitions {
-            output::line(&format!("{topic} has {} already", partitions(grown.from)))?;
+            output::line(&format!("topic {topic} already has {}", partitions(grown.from)))?;
         } else if grown.from == 0 {
             let has = partitions(args.partitions);
-            output::line(&format!("no broker that is ready knew {topic}: it is new, and has {has}"))?;
+            output::line(&format!("created topic {topic} with {has}; it did not exist on any available broker"))?;
         } else {
             let (from, to) = (grown.from, args.partitions);
             let brokers = count(grown.brokers.len().try_into().unwrap_or(u64::MAX), "broker");
-            output::line(&format!("{topic} has grown from {from} to {to} partitions on {brokers}"))?;
+            output::line(&format!("topic {topic} grew from {from} to {to} partitions on {brokers}"))?;
         }
         marked.end_propagated(args.json)?;
         Ok(End::Done)
@@ -98,7 +98,8 @@ async fn retain(args: &RetainArgs) -> Outcome {
         fleet.settled().await?;
         let mut marked = Marked::new(&fleet);
         let (admin, topic) = (&marked.admin, &args.topic);
-        let fail = |why| Failure::new("topic_retain", format!("cannot see to the retention of {topic}: {why}"));
+        let verb = if args.retention().is_some() { "set" } else { "read" };
+        let fail = |why| Failure::new("topic_retain", format!("cannot {verb} the retention of topic {topic}: {why}"));
         let Some(retention) = args.retention() else {
             let rules = admin.retention(topic).await;
             fleet.client.close(CLOSE).await?;
@@ -108,8 +109,8 @@ async fn retain(args: &RetainArgs) -> Outcome {
                 if args.json {
                     marked.json(&Rule { topic, address, retention, stated })?;
                 } else {
-                    let whose = if stated { "" } else { " (nobody has said anything)" };
-                    output::line(&format!("{address}: {retention}{whose}"))?;
+                    let whose = if stated { "" } else { " (default)" };
+                    output::line(&format!("{address} keeps messages {retention}{whose}"))?;
                 }
             }
             marked.end_read(args.json)?;
@@ -129,8 +130,8 @@ async fn retain(args: &RetainArgs) -> Outcome {
             let brokers = retained.brokers.iter().map(ToString::to_string).collect();
             marked.json(&Retained { topic, retention: retention.to_string(), brokers, removed, dropped, loss })?;
         } else {
-            let brokers = retained.brokers.len();
-            output::line(&format!("{topic} keeps its messages {retention}; {brokers} brokers were told"))?;
+            let brokers = count(retained.brokers.len() as u64, "broker");
+            output::line(&format!("topic {topic} now keeps messages {retention}; updated {brokers}"))?;
             output::line(&format!("removed {}, including {}", count(removed, "message"), loss.text()))?;
         }
         marked.end_propagated(args.json)?;
@@ -180,7 +181,7 @@ fn print_preview(
         return marked.json(&Preview { topic, retention: retention.to_string(), removed, loss });
     }
     let at_least = if discarded.is_lower_bound { "at least " } else { "" };
-    output::line(&format!("dry run: {topic} would keep its messages {retention}"))?;
+    output::line(&format!("dry run: topic {topic} would keep messages {retention}"))?;
     output::line(&format!("this would remove {at_least}{}, including {}", count(removed, "message"), loss.text()))?;
     marked.end_read(false)
 }

@@ -21,7 +21,7 @@ pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
         let mut marked = Marked::new(&fleet);
         let found = look(&marked.admin, args).await;
         let coverage = marked.update();
-        let found = found.map_err(|why| Failure::new("topics", format!("cannot look at the topics: {why}")))?;
+        let found = found.map_err(|why| Failure::new("topics", format!("cannot list topics: {why}")))?;
         fleet.client.close(CLOSE).await?;
         if args.json {
             found.iter().try_for_each(|found| marked.json(&Topic::of(found, &coverage)))?;
@@ -73,7 +73,7 @@ async fn look(admin: &Admin, args: &TopicsArgs) -> Result<Vec<Found>, Error> {
             Ok(others) => found.extend(tagged(kind, others)),
             Err(Error::Name(_) | Error::ListName(_)) if name.is_some() => {}
             // Who may see topics alone sees them.
-            Err(why @ Error::Op(OpError::Refused(_))) => tracing::warn!("channels or list queues are left out: {why}"),
+            Err(why @ Error::Op(OpError::Refused(_))) => tracing::warn!("omitting channels or list queues: {why}"),
             Err(why) => return Err(why),
         }
     }
@@ -184,8 +184,8 @@ impl<'a> Group<'a> {
 fn human(args: &TopicsArgs, found: &[Found], coverage: &Coverage) -> String {
     let style = Style::for_stream(io::stdout().is_terminal());
     match (&args.topic, found) {
-        (Some(topic), []) => format!("no broker knows a topic, a channel or a list queue {topic}\n"),
-        (None, []) => "no broker knows a topic\n".to_string(),
+        (Some(topic), []) => format!("no topic, channel or list queue is named {topic}\n"),
+        (None, []) => "no topics, channels or list queues found\n".to_string(),
         (Some(_), _) => {
             let tables = [totals(found, coverage), by_broker(found, coverage), parts(found, coverage)];
             tables.map(|table| table.render(style)).join("\n")

@@ -195,7 +195,7 @@ impl View {
             // A watcher consumes nothing.
             FleetEvent::Partition(_) | FleetEvent::Gap(_) => Ok(()),
             FleetEvent::Skipped(count) => {
-                tracing::warn!("{count} changes were skipped: the output is read too slowly");
+                tracing::warn!("skipped {}: the output is read too slowly", output::count(*count, "event"));
                 Ok(())
             }
         }
@@ -208,7 +208,7 @@ impl View {
             let change = |event| Change::new(event, broker.guid, &broker.address);
             match (before.contains(&broker.address), draining.contains(&broker.address)) {
                 (false, true) => {
-                    let detail = "no sends there, reads go on".to_string();
+                    let detail = "receives no new messages; consumers still read from it".to_string();
                     let why = Unready { reason: UnreadyReason::Draining, detail };
                     self.say(&change("unready").because(&why))?;
                 }
@@ -238,9 +238,11 @@ impl View {
             Shape::Json => {
                 output::json(&RefusedDatagrams { at_ms: wall_ms(), event: "refused", reason, count: *count, example })
             }
-            Shape::Lines => {
-                output::line(&format!("refused {count} datagrams: {reason}, such as {}", one_line(example)))
-            }
+            Shape::Lines => output::line(&format!(
+                "refused {}: {reason}, for example {}",
+                output::count(*count, "datagram"),
+                one_line(example)
+            )),
             Shape::Table => Ok(()),
         }
     }
@@ -255,7 +257,7 @@ impl View {
 }
 
 fn table(inspection: &Inspection, draining: &[Endpoint], style: Style) -> String {
-    let mut table = Table::new(&["ADDRESS", "STATE", "SINCE", "ANNOUNCED", "GUID", "WHY"]);
+    let mut table = Table::new(&["ADDRESS", "STATE", "AGE", "ANNOUNCEMENTS", "GUID", "REASON"]);
     for broker in &inspection.fleet {
         let (state, colour) = match (broker.ready, broker.leaving) {
             (_, true) => ("leaving", AnsiColor::Yellow),
@@ -276,10 +278,10 @@ fn table(inspection: &Inspection, draining: &[Endpoint], style: Style) -> String
     let refused =
         stats.malformed.iter().sum::<u64>() + stats.other_name + stats.not_allowed + stats.fleet_full + stats.too_fast;
     let summary = format!(
-        "{} of {} ready; {} datagrams heard, {refused} not admitted; Ctrl-C ends",
+        "{} of {} ready; {} received, {refused} refused; press Ctrl-C to stop",
         inspection.fleet.iter().filter(|broker| broker.ready).count(),
-        inspection.fleet.len(),
-        stats.datagrams
+        output::count(inspection.fleet.len() as u64, "broker"),
+        output::count(stats.datagrams, "datagram")
     );
     format!("{}{}\n", table.render(style), style.dim(&summary))
 }

@@ -10,7 +10,7 @@ fn without_a_broker_it_says_what_it_listened_to_and_heard() {
     let listen = format!("0.0.0.0:{port}");
     let said = run(&["send", "t", "x", "--discover", &listen, "--wait", "1"], b"");
     assert_eq!(said.code(), 1, "{said:?}");
-    for what in ["no broker was ready after 1", &listen, "imq-broker", "heard 0 datagrams", "flota announce"] {
+    for what in ["no broker was ready after 1", &listen, "imq-broker", "received 0 datagrams", "flota announce"] {
         assert!(said.err.contains(what), "{what}: {said:?}");
     }
     let said = run(&["send", "t", "x", "--discover", &listen, "--wait", "1", "--json"], b"");
@@ -60,7 +60,7 @@ fn what_was_heard_and_not_believed_is_counted() {
     watch.until(|line| line["event"] == "refused" && line["reason"] == "MissingField");
     let said = send.ended();
     assert_eq!(said.code(), 1, "{said:?}");
-    for what in ["MissingField", "of another name", "of an address that is not allowed", "--name"] {
+    for what in ["MissingField", "with another fleet name", "with an address that is not allowed", "--name"] {
         assert!(said.err.contains(what), "{what}: {said:?}");
     }
 }

@@ -47,7 +47,7 @@ fn the_same_in_hexadecimal() {
 fn what_cannot_be_read_is_named_by_its_line() {
     let said = run(&["decode"], b"hello\n\\q\nhello\n");
     assert_eq!((said.code(), said.text().lines().count()), (1, 1), "{said:?}");
-    assert!(said.err.contains("line 2 of standard input") && said.err.contains("next:"), "{said:?}");
+    assert!(said.err.contains("line 2 of standard input") && said.err.contains("hint:"), "{said:?}");
     let said = run(&["decode", "--hex", "--json"], b"0g");
     assert!(said.err.starts_with(r#"{"error":{"code":"bad_input","message":"line 1"#), "{said:?}");
 }

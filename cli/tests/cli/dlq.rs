@@ -170,11 +170,14 @@ fn a_broker_that_cannot_be_asked_is_named() {
     let redis = Redis::start();
     let closed = format!("127.0.0.1:{}", crate::support::free_tcp_port());
     let said = run(&at(&redis.address(), &["topics", "--broker", &closed]), b"").succeeded();
-    assert!(said.err.contains(&format!("{closed} is not counted: refused")), "{said:?}");
+    assert!(said.err.contains(&format!("skipping unavailable broker {closed}: refused")), "{said:?}");
     let said = run(&at(&redis.address(), &["topics", "--json", "--broker", &closed]), b"").succeeded();
     let line: Value = serde_json::from_str(&said.err).expect("one object");
     assert_eq!(line["log"]["level"], "warn");
-    assert!(line["log"]["message"].as_str().unwrap().starts_with(&format!("{closed} is not counted: ")), "{line}");
+    assert!(
+        line["log"]["message"].as_str().unwrap().starts_with(&format!("skipping unavailable broker {closed}: ")),
+        "{line}"
+    );
     let said = run(&["topics", "--broker", &closed, "--wait", "0.5", "--json"], b"");
     assert!(said.code() == 1 && said.err.contains("no_broker"), "{said:?}");
 }

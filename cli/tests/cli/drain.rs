@@ -39,7 +39,7 @@ fn a_drain_says_what_does_not_go_by_itself_moves_it_if_asked_and_ends_when_the_b
     assert!(run(&at(&only, &["topics", "t", "--json"]), b"").succeeded().json()[0]["scheduled"] == 1);
 
     let back = run(&at(&addresses, &["drain", &leaves, "--cancel"]), b"").succeeded().text();
-    assert!(back.contains("in use again"), "{back}");
+    assert!(back.contains("no longer draining"), "{back}");
     watcher.until(|change| change["event"] == "ready" && change["address"] == leaves.as_str());
 }
 
@@ -52,7 +52,7 @@ fn what_is_kept_of_a_topic_is_said_once_for_everybody() {
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     run(&at(&addresses, &["send", "t"]), "x\n".repeat(40).as_bytes()).succeeded();
     let nothing = run(&at(&addresses, &["topic", "retain", "t"]), b"").succeeded().text();
-    assert!(nothing.contains("nobody has said anything"), "{nothing}");
+    assert!(nothing.contains("(default)"), "{nothing}");
     let said = run(&at(&addresses, &["topic", "retain", "t", "--max-len", "5", "--json"]), b"").succeeded().json();
     assert_eq!((&said[0]["removed"], &said[0]["dropped"]), (&30.into(), &0.into()), "{said:?}");
     for server in &servers {

@@ -55,7 +55,7 @@ fn a_paused_group_reads_nothing_until_it_is_resumed() {
     assert_eq!(run(&at(&other.address(), &both), b"").succeeded().text(), "");
     assert_eq!(other.ask(&["HGET", "streaming:mq:topic:t:groups", "g"]), "1 live 0 1");
 
-    assert!(groups(&redis, &["pause", "t", "g"]).succeeded().text().contains("paused already"));
+    assert!(groups(&redis, &["pause", "t", "g"]).succeeded().text().contains("already paused"));
     groups(&redis, &["resume", "t", "g"]).succeeded();
     consumer.until(|message| message["body"] == "two");
     let said = groups(&redis, &["pause", "t", "nobody"]);

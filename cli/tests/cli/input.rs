@@ -179,5 +179,5 @@ fn an_endless_answer_fails_without_waiting_for_the_handler_timeout() {
     let _server =
         Running::start(&["serve", "s", "--exec", exec, "--handler-timeout", "1h", "--broker", &redis.address()]);
     let said = at(&redis, &["call", "s", "x", "--timeout", "1m"], b"");
-    assert!(said.code() == 1 && said.err.contains(&format!("answer is larger than {LIMIT} bytes")), "{said:?}");
+    assert!(said.code() == 1 && said.err.contains(&format!("reply is larger than {LIMIT} bytes")), "{said:?}");
 }

@@ -59,7 +59,7 @@ fn what_is_no_text_is_refused_and_not_changed() {
     assert!(one.err.contains("not UTF-8") && one.err.contains("base64"), "{one:?}");
     assert_eq!(server.ask(&["EXISTS", "imq:mail"]), "0");
     let lines = push(&[], b"1\n2\na\xff\n4\n");
-    assert!(lines.code() == 2 && lines.err.contains("sent before it: 2 of 2"), "{lines:?}");
+    assert!(lines.code() == 2 && lines.err.contains("sent before this error: 2 of 2"), "{lines:?}");
     assert_eq!(server.ask(&["LLEN", "imq:mail"]), "2");
 }
 
@@ -75,7 +75,7 @@ fn what_is_cleared_is_said_first() {
     at(&["push", "mail", "later", "--delay", "60"], b"").succeeded();
     let would = at(&["clear", "mail"], b"");
     assert_eq!(would.code(), 2);
-    assert!(would.err.contains("3 messages and 1 message put aside for later"), "{}", would.err);
+    assert!(would.err.contains("3 waiting messages and 1 delayed message"), "{}", would.err);
     assert_eq!(server.ask(&["LLEN", "imq:mail"]), "3");
     let cleared = at(&["clear", "mail", "--yes", "--json"], b"").succeeded().json().remove(0);
     assert_eq!((&cleared["length"], &cleared["scheduled"]), (&3.into(), &1.into()));

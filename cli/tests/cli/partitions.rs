@@ -47,9 +47,9 @@ fn growth_begins_with_the_partitions_that_are_there() {
     let servers = [redis.address()];
     let grow = |topic, to| run(&at(&servers, &["topic", "grow", topic, to]), b"").succeeded().text();
     run(&at(&servers, &["send", "t", "x"]), b"").succeeded();
-    assert_eq!(grow("t", "1"), "t has 1 partition already\n");
+    assert_eq!(grow("t", "1"), "topic t already has 1 partition\n");
     assert!(grow("t", "2").contains("from 1 to 2"));
-    assert!(grow("unknown", "4").contains("no broker that is ready knew unknown"));
+    assert!(grow("unknown", "4").contains("created topic unknown with 4 partitions"));
 }
 
 #[test]

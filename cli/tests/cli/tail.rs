@@ -16,7 +16,7 @@ fn messages_of_all_brokers_are_shown_and_not_consumed() {
     let send = ["send", "t", "--partitions", "2", "--key", "k", "--header", "a=b"];
     run(&at(&addresses, &send), b"old\nolder\n").succeeded();
     let tail = Running::start(&at(&addresses, &["tail", "t", "--json", "-v"]));
-    tail.until_said("looking at t");
+    tail.until_said("tailing topic t");
     run(&at(&addresses, &["send", "t"]), b"1\n2\n3\n4\n").succeeded();
     for body in ["1", "2", "3", "4"] {
         tail.until(|message| message["body"] == body);
@@ -46,7 +46,7 @@ fn a_topic_is_deleted_with_everything_and_nothing_else_is() {
     }
     let fail = ["consume", "t", "-g", "g", "--exec", "exit 1"];
     let consumer = Running::start(&at(&addresses, &fail));
-    consumer.until_said("will be tried again");
+    consumer.until_said("will be retried");
     let said = run(&at(&addresses, &["topic", "delete", "t", "--yes"]), b"");
     assert!(said.code() == 1 && said.err.contains("is being consumed by") && said.err.contains("--force"), "{said:?}");
     consumer.signal("TERM");
@@ -65,7 +65,7 @@ fn a_topic_is_deleted_with_everything_and_nothing_else_is() {
         assert!(left.contains("stream:topic:tt:p:") && left.contains("stream:topic:t.b:p:"), "{left}");
     }
     let said = run(&at(&addresses, &["topic", "delete", "t", "--yes"]), b"").succeeded();
-    assert!(said.text().contains("no broker had anything"), "{said:?}");
+    assert!(said.text().contains("did not exist"), "{said:?}");
 }
 
 #[test]

@@ -44,10 +44,11 @@ fn watch_is_a_table_that_is_drawn_again() {
     let redis = Redis::start();
     let (ready, closed) = (redis.address(), format!("127.0.0.1:{}", free_tcp_port()));
     let args = ["watch", "--broker", &ready, "--broker", &closed];
-    let wanted = ["\u{1b}[32mready\u{1b}[0m", "\u{1b}[31munready\u{1b}[0m", "refused: ", "1 of 2 ready", "\u{1b}[4A"];
+    let wanted =
+        ["\u{1b}[32mready\u{1b}[0m", "\u{1b}[31munready\u{1b}[0m", "refused: ", "1 of 2 brokers ready", "\u{1b}[4A"];
     let text = shown(&args, &[], &wanted);
     assert!(text.contains(&ready) && text.contains(&closed), "{text}");
-    let plain = shown(&args, &[("NO_COLOR", "1")], &["1 of 2 ready", "unready"]);
+    let plain = shown(&args, &[("NO_COLOR", "1")], &["1 of 2 brokers ready", "unready"]);
     assert!(!plain.contains("\u{1b}[3"), "{plain}");
 }
 
@@ -55,7 +56,7 @@ fn watch_is_a_table_that_is_drawn_again() {
 fn errors_are_in_colour_and_in_lines() {
     let closed = format!("127.0.0.1:{}", free_tcp_port());
     let args = ["send", "t", "x", "--wait", "0.2", "--broker", &closed];
-    shown(&args, &[], &["\u{1b}[31merror:\u{1b}[0m no broker", "\r\n  ", "\u{1b}[32mnext:\u{1b}[0m"]);
+    shown(&args, &[], &["\u{1b}[31merror:\u{1b}[0m no broker", "\r\n  ", "\u{1b}[32mhint:\u{1b}[0m"]);
 }
 
 const HOSTILE: &str = "<\u{1b}]0;title\u{7}\r\u{9b}2J>";

@@ -142,12 +142,13 @@ impl Handler {
             Some(Exit::Failed { reason, .. }) => {
                 let (topic, limit) = (job.topic(), self.max_deliveries);
                 if job.attempt() < limit {
-                    tracing::warn!(code = "handler_failed", "{id} will be tried again: {reason}");
+                    tracing::warn!(code = "handler_failed", "{id} will be retried: {reason}");
                 } else {
+                    let deliveries = if limit == 1 { "delivery" } else { "deliveries" };
                     let see = if job.id().is_empty() { format!("list {topic}") } else { format!("show {topic} {id}") };
                     tracing::warn!(
                         code = "dead_lettered",
-                        "{id} is a dead letter after {limit} deliveries: {reason}; see flota dlq {see}"
+                        "{id} is a dead letter after {limit} {deliveries}: {reason}; see `flota dlq {see}`"
                     );
                 }
                 job.retry(reason)

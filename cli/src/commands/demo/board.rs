@@ -175,7 +175,7 @@ impl State {
         placed.count += 1;
         placed.last = now;
         if let Err(why) = self.ledger.sent(stored.id) {
-            self.trouble(format!("cannot write the ids sent: {why}"));
+            self.trouble(format!("cannot write sent.log: {why}"));
         }
     }
 
@@ -250,14 +250,14 @@ impl State {
         let what = match &event.change {
             BrokerChange::Expired { silent_ms } => {
                 row.expired = Some((now, *silent_ms));
-                format!("expired: silent for {silent_ms} ms")
+                format!("expired: no announcement for {silent_ms} ms")
             }
             BrokerChange::Announced => "announced".into(),
             BrokerChange::Ready => "ready".into(),
-            BrokerChange::Unready(why) => format!("unready: {} ({})", why.reason, why.detail),
-            BrokerChange::Withdrawn => "said goodbye".into(),
+            BrokerChange::Unready(why) => format!("unavailable: {} ({})", why.reason, why.detail),
+            BrokerChange::Withdrawn => "withdrawn by its announcer".into(),
             BrokerChange::Restarted => "restarted".into(),
-            BrokerChange::Forgotten => "forgotten".into(),
+            BrokerChange::Forgotten => "removed from the fleet".into(),
         };
         self.news.push_back((now, format!("broker {number} {what}")));
     }

@@ -15,6 +15,7 @@ use super::processes::{Process, this_program};
 use super::sender::Workload;
 use super::servers::{Broker, Ports, Segment, Server, data_folder};
 use super::{Failure, fail, millis, queries};
+use crate::output::count;
 
 /// After the start of the flow: when a worker is killed, and when a broker is added.
 const KILL_WORKER: Duration = Duration::from_secs(2);
@@ -61,11 +62,11 @@ impl Facts {
     /// What was to happen and did not.
     pub(crate) fn missing(&self, calm: bool) -> Vec<String> {
         let faults = [
-            (self.workers_killed > 0, "no worker was killed with enough messages in hand"),
-            (self.recovered.is_some(), "other workers did not handle all that the killed one had in hand"),
-            (self.joined.is_some(), "no message was placed on the broker that was added"),
-            (self.evicted_ms.is_some(), "the expiry of the killed broker was not seen"),
-            (self.returned.is_some(), "no message was placed on the broker that was restarted"),
+            (self.workers_killed > 0, "no worker was killed with enough messages in flight"),
+            (self.recovered.is_some(), "the other workers did not take over all messages of the killed worker"),
+            (self.joined.is_some(), "the added broker received no message"),
+            (self.evicted_ms.is_some(), "the killed broker did not expire"),
+            (self.returned.is_some(), "the restarted broker received no message"),
         ];
         let missing = faults.iter().filter(|(happened, _)| !calm && !happened);
         missing.map(|(_, what)| (*what).to_string()).collect()
@@ -75,17 +76,17 @@ impl Facts {
     pub(crate) fn story(&self) -> Vec<String> {
         let mut story = Vec::new();
         if let Some(after) = self.recovered {
-            let (held, after) = (self.held, millis(after));
-            story.push(format!("a worker was killed with {held} messages in hand: others took {after} ms for all"));
+            let (held, after) = (count(self.held as u64, "message"), millis(after));
+            story.push(format!("worker killed: other workers handled its {held} within {after} ms"));
         }
         if let Some(silent) = self.evicted_ms {
-            story.push(format!("a broker died, server and announcer: evicted after {silent} ms of silence"));
+            story.push(format!("broker killed: evicted {silent} ms after its last announcement"));
         }
         if let Some(after) = self.returned {
-            story.push(format!("it came back with its data: the next message lay there after {} ms", millis(after)));
+            story.push(format!("broker restarted with its data: stored its next message after {} ms", millis(after)));
         }
         if let Some(after) = self.joined {
-            story.push(format!("a broker was added: the first message lay there after {} ms", millis(after)));
+            story.push(format!("broker added: stored its first message after {} ms", millis(after)));
         }
         story
     }
@@ -150,9 +151,9 @@ impl<'a> Stage<'a> {
         ready.ok_or_else(|| {
             let state = self.board.lock();
             let rows = state.brokers.iter().filter(|row| !row.ready);
-            let failure = fail("not every broker is ready in time");
+            let failure = fail("some brokers did not become ready in time");
             rows.fold(failure, |f, row| f.detail(format!("broker {} at {}: {}", row.number, row.address, row.state)))
-                .hint("was a packet filter told to drop UDP on loopback? The demo announces to 127.255.255.255")
+                .hint("the demo discovers brokers over UDP; check that no firewall drops UDP on the loopback interface")
         })
     }
 
@@ -190,7 +191,7 @@ impl<'a> Stage<'a> {
 
     /// Looks through all dead letters and enters them in the books. Answers how many there are.
     pub(crate) async fn count_dead(&self) -> Result<usize, String> {
-        let mut count = 0;
+        let mut total = 0;
         for broker in &self.brokers {
             let fleet = self.client.fleet();
             let info = fleet.iter().find(|info| info.ready && info.address == broker.address.into());
@@ -198,11 +199,11 @@ impl<'a> Stage<'a> {
                 Some(info) => queries::dead(&self.client, info.id).await,
                 None => None,
             };
-            let dead = dead.ok_or_else(|| format!("the dead letters of {broker} cannot be read"))?;
-            count += dead.len();
+            let dead = dead.ok_or_else(|| format!("cannot read the dead letters of {broker}"))?;
+            total += dead.len();
             self.board.update(|state| dead.into_iter().for_each(|id| state.ledger.dead(id)));
         }
-        Ok(count)
+        Ok(total)
     }
 
     async fn kill_worker(&mut self, facts: &mut Facts) -> Result<Option<Killed>, Failure> {
@@ -229,7 +230,8 @@ impl<'a> Stage<'a> {
                 row.state = "killed";
             }
         });
-        self.board.say(format!("worker {number} killed -9 with {} messages in hand", held.len()));
+        self.board
+            .say(format!("worker {number} killed (SIGKILL) with {} in flight", count(held.len() as u64, "message")));
         self.add_worker()?;
         Ok(Some(Killed { worker: number, at, held }))
     }
@@ -259,7 +261,7 @@ impl<'a> Stage<'a> {
             let after = last.saturating_duration_since(killed.at);
             facts.recovered = Some(after);
             self.board.say(format!(
-                "others have handled what worker {} had in hand: {} ms",
+                "other workers handled the messages of worker {} within {} ms",
                 killed.worker,
                 millis(after)
             ));
@@ -277,7 +279,7 @@ impl<'a> Stage<'a> {
         if let Some(placed) = first {
             let after = placed.first.saturating_duration_since(announced);
             facts.joined = Some(after);
-            self.board.say(format!("broker {number} has its first message after {} ms", millis(after)));
+            self.board.say(format!("broker {number} stored its first message after {} ms", millis(after)));
         }
         Ok(())
     }
@@ -287,7 +289,7 @@ impl<'a> Stage<'a> {
         let Some(broker) = self.brokers.first_mut() else { return Ok(()) };
         let (number, address) = (broker.number, broker.address);
         // Before it happens: connections notice within a millisecond, and the cause is to stand above the effect.
-        self.board.say(format!("broker {number} killed -9, server and announcer"));
+        self.board.say(format!("broker {number} and its announcer killed (SIGKILL)"));
         broker.die()?;
         let died = Instant::now();
         facts.brokers_killed += 1;

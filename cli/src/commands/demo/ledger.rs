@@ -146,9 +146,10 @@ impl Tail {
 }
 
 fn parse(line: &[u8]) -> io::Result<MessageId> {
-    std::str::from_utf8(line).ok().and_then(MessageId::parse).ok_or_else(|| {
-        io::Error::other(format!("a worker's log has the line \"{}\", which is no message id", line.escape_ascii()))
-    })
+    std::str::from_utf8(line)
+        .ok()
+        .and_then(MessageId::parse)
+        .ok_or_else(|| io::Error::other(format!("invalid message id in a worker's log: \"{}\"", line.escape_ascii())))
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ impl Process {
     fn signal(&mut self, signal: Signal) -> Result<(), Failure> {
         // A child that was waited for has no id any more: somebody else may have it.
         if self.ended().is_some() {
-            return Err(fail(format!("{} has ended by itself: its log says why", self.what)));
+            return Err(fail(format!("{} exited unexpectedly; see its log", self.what)));
         }
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         let id = id.ok_or_else(|| fail(format!("{} has no process id", self.what)))?;
@@ -137,23 +137,23 @@ impl Drop for Process {
 
 /// Where this program lies.
 pub(crate) fn this_program() -> Result<PathBuf, Failure> {
-    std::env::current_exe().map_err(|why| fail(format!("cannot find this program's own file to start it again: {why}")))
+    std::env::current_exe().map_err(|why| fail(format!("cannot find the path of the flota executable: {why}")))
 }
 
 /// The guard: from here on the system kills this process when `parent` dies. Then it becomes the program.
 ///
 /// Starting a child that way needs no code between fork and exec, and it works for programs that are not ours.
 pub(crate) fn guard(parent: u32, words: &[String]) -> Result<Infallible, Failure> {
-    let (program, args) = words.split_first().ok_or_else(|| fail("demo-guard: no program is named"))?;
+    let (program, args) = words.split_first().ok_or_else(|| fail("demo-guard: no program given"))?;
     #[cfg(target_os = "linux")]
     {
         use rustix::process::{getppid, set_parent_process_death_signal};
 
         set_parent_process_death_signal(Some(Signal::KILL))
-            .map_err(|why| fail(format!("cannot tie {program} to the demo that starts it: {why}")))?;
+            .map_err(|why| fail(format!("cannot set the parent-death signal for {program}: {why}")))?;
         let now = getppid().map_or(0, |pid| pid.as_raw_nonzero().get());
         if i32::try_from(parent) != Ok(now) {
-            return Err(fail(format!("the demo (process {parent}) ended before {program} was started")));
+            return Err(fail(format!("the demo (process {parent}) exited before {program} was started")));
         }
     }
     #[cfg(not(target_os = "linux"))]
@@ -217,7 +217,7 @@ pub(crate) async fn work(work: Work) -> Result<(), Failure> {
         while io::stdin().read(&mut end).is_ok_and(|n| n > 0) {}
         stopper.stop();
     });
-    run.await.map_err(|why| fail(format!("the worker has stopped: {why}")))?;
+    run.await.map_err(|why| fail(format!("the worker stopped: {why}")))?;
     // Nothing is in hand any more; what is left is to close connections.
     let _ = client.close(Duration::from_secs(1)).await;
     Ok(())

@@ -135,11 +135,7 @@ impl Ports {
                 return Ok(port);
             }
         }
-        Err(fail(format!(
-            "no free port from {} to {} on 127.0.0.1: is something else using them all?",
-            Self::FIRST,
-            Self::FIRST + Self::COUNT - 1
-        )))
+        Err(fail(format!("no free port from {} to {} on 127.0.0.1", Self::FIRST, Self::FIRST + Self::COUNT - 1)))
     }
 }
 
@@ -166,7 +162,7 @@ impl Broker {
         ports: &mut Ports,
     ) -> Result<Self, Failure> {
         let data = folder.join(data_folder(number));
-        fs::create_dir(&data).map_err(|why| fail(format!("cannot make {}: {why}", data.display())))?;
+        fs::create_dir(&data).map_err(|why| fail(format!("cannot create {}: {why}", data.display())))?;
         let mut tries = 0;
         loop {
             let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), ports.next()?);
@@ -198,7 +194,7 @@ impl Broker {
         loop {
             if let Some(status) = server.ended() {
                 return Err(fail(format!(
-                    "{self} ended at its start ({status}); {} says: {}",
+                    "{self} exited during startup ({status}); the last line of {} is: {}",
                     log.display(),
                     tail(&log)
                 )));
@@ -208,7 +204,7 @@ impl Broker {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(fail(format!("{self} has not answered within {START:?}; see {}", log.display())));
+                return Err(fail(format!("{self} did not reply within {START:?}; see {}", log.display())));
             }
             tokio::time::sleep(ASK_EVERY).await;
         }
@@ -272,5 +268,5 @@ async fn answers(address: SocketAddr) -> bool {
 /// The last line of a log.
 fn tail(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
-    text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("nothing").to_string()
+    text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("(empty)").to_string()
 }

@@ -107,7 +107,7 @@ impl Screen {
                 Cell::number(row.pending.filter(|_| row.ready).map_or("-".into(), |n| n.to_string())),
             ]);
         }
-        let mut workers = Table::new(&["WORKER", "PROCESS", "STATE", "HANDLED"]);
+        let mut workers = Table::new(&["WORKER", "PID", "STATE", "HANDLED"]);
         for row in &state.workers {
             let colour = if row.state == "running" { AnsiColor::Green } else { AnsiColor::Red };
             workers.row(vec![
@@ -126,7 +126,7 @@ fn totals(state: &State) -> String {
     // What a broker that is away holds cannot be asked.
     let pending = total(state.brokers.iter().filter(|row| row.ready).filter_map(|row| row.pending));
     format!(
-        "sent {} of {}, handled {}, pending {pending}, more than once {}",
+        "sent {} of {}, handled {}, pending {pending}, handled more than once {}",
         state.ledger.sent_count(),
         state.messages,
         state.ledger.handled_count(),

@@ -92,7 +92,7 @@ impl Tally {
     pub(super) fn before(&self, bad: Failure) -> Failure {
         match self.sent + self.failed {
             0 => bad,
-            all => bad.detail(format!("sent before it: {} of {all}", self.sent)),
+            all => bad.detail(format!("sent before this error: {} of {all}", self.sent)),
         }
     }
 
@@ -101,7 +101,8 @@ impl Tally {
         if self.failed == 0 {
             return Ok(None);
         }
-        let sum = format!("{} of {} messages to {to} were not sent", self.failed, self.failed + self.sent);
+        let sum =
+            format!("failed to send {} of {} to {to}", self.failed, output::count(self.failed + self.sent, "message"));
         let blocked = if self.no_broker || self.out_of_memory { blocked(fleet, "not_sent", &sum).await? } else { None };
         let mut failure = match blocked {
             Some(failure) => failure,

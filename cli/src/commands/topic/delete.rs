@@ -60,7 +60,7 @@ async fn remove(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {
     let contents = counted(Contents::read(marked, topic).await);
     let loss = contents.as_ref().map_or(Loss::unknown(), |contents| contents.loss(false));
     let deleted = marked.admin.delete_topic(topic, args.force).await;
-    let deleted = deleted.map_err(|why| refused(&format!("delete {topic}"), &why))?;
+    let deleted = deleted.map_err(|why| refused(&format!("delete topic {topic}"), &why))?;
     if args.json {
         let brokers = deleted.iter().map(|(address, keys)| Keys { address: address.to_string(), keys: *keys });
         let counts = contents.as_ref().map(Contents::counts);
@@ -71,9 +71,8 @@ async fn remove(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {
         contents.map_or(String::new(), |contents| format!(" and {}", count(contents.report.dead, "dead letter")));
     let lost = format!("with {}{dead}", loss.text());
     match had {
-        0 => output::line(&format!("no broker had anything of {topic}")),
-        1 => output::line(&format!("{topic} is deleted on the one broker that had it, {lost}")),
-        _ => output::line(&format!("{topic} is deleted on {had} brokers, {lost}")),
+        0 => output::line(&format!("topic {topic} did not exist on any available broker")),
+        _ => output::line(&format!("deleted topic {topic} on {}, {lost}", count(had as u64, "broker"))),
     }
 }
 
@@ -88,25 +87,29 @@ async fn dry_run(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> 
     }
     let topic = &args.topic;
     check_groups(marked, topic, None, args.force).await?;
-    let contents = Contents::read(marked, topic).await.map_err(|why| refused(&format!("look at {topic}"), &why))?;
+    let contents = Contents::read(marked, topic).await.map_err(|why| refused(&format!("read topic {topic}"), &why))?;
     let loss = contents.loss(true);
     if args.json {
         return marked.json(&Preview { topic, counts: contents.counts(), loss });
     }
-    output::line(&format!("dry run: {topic} would be deleted on {}, with {}", contents.brokers(), loss.text()))?;
+    output::line(&format!("dry run: topic {topic} would be deleted on {}, with {}", contents.brokers(), loss.text()))?;
     contents.details().iter().try_for_each(|detail| output::line(&format!("  {}", output::one_line(detail))))?;
     marked.end_read(false)
 }
 
 /// The usage error for a missing `--yes`, with the contents of the topic.
 async fn would_delete(marked: &mut Marked, topic: &str) -> Result<Failure, Failure> {
-    let contents = Contents::read(marked, topic).await.map_err(|why| refused(&format!("look at {topic}"), &why))?;
+    let contents = Contents::read(marked, topic).await.map_err(|why| refused(&format!("read topic {topic}"), &why))?;
     if contents.report.brokers.is_empty() {
-        return Ok(Failure::usage(format!("no broker that is ready has messages of {topic}"))
-            .hint("with --yes whatever else is left of it is deleted"));
+        return Ok(Failure::usage(format!("topic {topic} has no messages on any available broker"))
+            .hint("add --yes to delete any remaining keys of the topic"));
     }
-    let failure = Failure::usage(format!("this would delete {topic} on {}", contents.brokers()));
-    Ok(contents.details().into_iter().fold(failure, Failure::detail).hint("add --yes to delete all of it for good"))
+    let failure = Failure::usage(format!("this would delete topic {topic} on {}", contents.brokers()));
+    Ok(contents
+        .details()
+        .into_iter()
+        .fold(failure, Failure::detail)
+        .hint("add --yes to confirm; the deletion cannot be undone"))
 }
 
 /// The messages of a topic on the available brokers.
@@ -155,9 +158,9 @@ impl Contents {
         let Counts { length, scheduled, dead } = self.counts();
         let parts = [(length, "message"), (scheduled, "scheduled message"), (dead, "dead letter")];
         let groups = unfinished.iter().map(|(group, left)| match left {
-            0 => format!("group {group}, which has finished all of them"),
+            0 => format!("group {group}: no unprocessed messages"),
             left => format!(
-                "group {group}, which has {} yet to finish",
+                "group {group}: {} unprocessed",
                 at_least(*left, self.coverage.lag_is_lower_bound(&self.report.topic, Some(group)))
             ),
         });

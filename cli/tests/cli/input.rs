@@ -65,6 +65,7 @@ fn bom_crlf_and_blank_lines_are_handled_alike_by_every_command() {
 
         let utf16 = at(&redis, &[verb, &name("utf16")], b"\xff\xfea\0\r\0\n\0");
         assert!(utf16.code() == 2 && utf16.err.contains("iconv -f UTF-16"), "{utf16:?}");
+        assert!(!utf16.err.contains("tail -n"), "nothing was sent, so there is nothing to resume: {utf16:?}");
         assert!(stored(&redis, verb, &name("utf16")).is_empty());
     }
     at(&redis, &["send", "whole", "-"], input).succeeded();
@@ -81,7 +82,8 @@ fn skipped_lines_count_towards_line_numbers() {
     let redis = Redis::start();
     let said = at(&redis, &["push", "q", "--skip-blank", "--json"], b"\na\n\n\nb\n\xff\nc\n");
     assert_eq!((&said.json()[0]["sent"], &said.json()[0]["stopped_at_line"]), (&json!(2), &json!(6)), "{said:?}");
-    assert!(said.err.contains("line 6 is not UTF-8") && !said.err.contains("again"), "{said:?}");
+    assert!(said.err.contains("line 6 is not UTF-8") && !said.err.contains("duplicates"), "{said:?}");
+    assert!(said.err.contains("resume with `tail -n +6`"), "{said:?}");
 }
 
 #[test]

@@ -116,14 +116,15 @@ impl Tally {
         Ok(Some(failure))
     }
 
-    /// How to resume after an early stop.
+    /// How to resume after an early stop. `None` if no line was stored, because the same input can simply be sent again.
     pub(super) fn resume(&self) -> Option<String> {
-        let line = self.stopped_at_line()?;
+        let line = self.stopped_at_line().filter(|_| self.sent > 0)?;
+        let how = if line == 1 { "send the input again".to_string() } else { format!("resume with `tail -n +{line}`") };
         let repeats = match self.sent_after_failure {
             0 => String::new(),
-            later => format!(", which sends {} again", output::count(later, "stored line")),
+            later => format!(", which duplicates {}", output::count(later, "stored line")),
         };
-        Some(format!("stopped at line {line}: resume with `tail -n +{line}`{repeats}"))
+        Some(format!("stopped at line {line}: {how}{repeats}"))
     }
 
     pub(super) fn summary(&self, json: bool) -> Result<(), Failure> {

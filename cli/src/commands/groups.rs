@@ -6,6 +6,7 @@ use std::time::Duration;
 use anstyle::AnsiColor;
 use flota_core::driver::{ConsumerStatus, Coverage, Error, GroupChange, GroupState, GroupStatus, Position};
 use flota_core::reply::StreamId;
+use flota_core::script::FREE;
 use serde::Serialize;
 
 use crate::args::{GroupArgs, GroupsArgs, GroupsCommand};
@@ -15,6 +16,9 @@ use crate::loss::{Loss, check_groups, counted};
 use crate::output::{self, Cell, Style, Table, ago};
 use crate::partial::{Marked, lag_cell};
 use crate::timestamp::utc;
+
+/// The name that the table shows for [`FREE`]. JSON output keeps the stored name.
+const RELEASED: &str = "(released)";
 
 pub(crate) async fn run(args: &GroupsArgs) -> Outcome {
     interruptible(async {
@@ -68,8 +72,11 @@ async fn show(marked: &mut Marked, topic: &str, json: bool) -> Result<(), Failur
     }
     let style = Style::for_stream(io::stdout().is_terminal());
     let mut text = table_of(topic, &groups, &coverage).render(style);
-    if groups.iter().any(|group| !group.consumers.is_empty()) {
+    if groups.iter().flat_map(listed_consumers).next().is_some() {
         text = format!("{text}\n{}", consumers_of(&groups).render(style));
+    }
+    if groups.iter().flat_map(listed_consumers).any(|consumer| consumer.name == FREE) {
+        text.push_str(&format!("\n{RELEASED}: returned unprocessed by a consumer and waiting for redelivery\n"));
     }
     if groups.iter().any(|group| group.state == GroupState::Paused) {
         text.push_str(&format!("\nto resume a paused group, run `flota groups resume {topic} GROUP`\n"));
@@ -96,18 +103,22 @@ fn table_of(topic: &str, groups: &[GroupStatus], coverage: &Coverage) -> Table {
     table
 }
 
+/// The consumers of a group. The pseudo-consumer that holds released messages is listed only while it holds some.
+fn listed_consumers(group: &GroupStatus) -> impl Iterator<Item = &ConsumerStatus> {
+    group.consumers.iter().filter(|consumer| consumer.name != FREE || consumer.pending > 0)
+}
+
 fn consumers_of(groups: &[GroupStatus]) -> Table {
     let mut table = Table::new(&["CONSUMER", "GROUP", "BROKERS", "PENDING", "IDLE"]);
     for group in groups {
-        for consumer in &group.consumers {
-            let brokers = match (consumer.connected, consumer.name.as_str()) {
-                // Nobody: what was given back lies under this name.
-                (_, flota_core::script::FREE) => Cell::number("-"),
-                (0, _) => Cell::number("disconnected").painted(AnsiColor::Yellow),
-                (brokers, _) => Cell::number(brokers),
+        for consumer in listed_consumers(group) {
+            let (name, brokers) = match (consumer.name.as_str(), consumer.connected) {
+                (FREE, _) => (RELEASED, Cell::number("-")),
+                (name, 0) => (name, Cell::number("disconnected").painted(AnsiColor::Yellow)),
+                (name, brokers) => (name, Cell::number(brokers)),
             };
             table.row(vec![
-                Cell::text(&consumer.name),
+                Cell::text(name),
                 Cell::text(&group.group),
                 brokers,
                 Cell::number(consumer.pending),

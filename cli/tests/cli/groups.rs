@@ -169,3 +169,22 @@ fn a_deleted_group_leaves_nothing() {
     // One of the same name is a new one.
     assert_eq!(consumed(&redis), ["one"]);
 }
+
+#[test]
+fn the_table_explains_released_messages_and_names_the_position_as_reset_does() {
+    if !redis_is_there() {
+        return;
+    }
+    let redis = Redis::start();
+    assert_eq!(consumed(&redis), [Value::Null; 0]);
+    send(&redis, "one\n");
+    redis.ask(&["XREADGROUP", "GROUP", "g", "@free", "STREAMS", &stream_of("t"), ">"]);
+    let text = groups(&redis, &["t"]).succeeded().text();
+    assert!(text.contains("(released): returned unprocessed") && !text.contains("@free"), "{text}");
+    assert!(text.lines().nth(1).unwrap().contains(" start "), "{text}");
+    assert!(groups(&redis, &["t", "--json"]).succeeded().text().contains(r#""name":"@free""#));
+
+    assert_eq!(consumed(&redis).len(), 1);
+    let text = groups(&redis, &["t"]).succeeded().text();
+    assert!(!text.contains("released") && !text.contains("@free"), "{text}");
+}

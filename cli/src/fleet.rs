@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::args::FleetArgs;
 use crate::error::{End, Failure, Outcome};
+use crate::loopback;
 use crate::output::one_line;
 use crate::signal::Signals;
 
@@ -265,8 +266,9 @@ fn next_step(config: &Config, inspection: &Inspection) -> String {
         };
     };
     if stats.datagrams == 0 {
+        let dev = if loopback::has_broadcast() { "" } else { " and set the FLOTA_BROKERS that it prints" };
         return format!(
-            "pass --broker HOST:PORT, start local brokers with `flota dev`, or run `flota announce` next to your \
+            "pass --broker HOST:PORT, start local brokers with `flota dev`{dev}, or run `flota announce` next to your \
              server. If announcers are running, open UDP port {} in the firewall and check --discover",
             discovery.listen.port()
         );

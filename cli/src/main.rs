@@ -9,6 +9,7 @@ mod idle;
 mod input;
 mod interfaces;
 mod logs;
+mod loopback;
 mod loss;
 mod output;
 mod partial;

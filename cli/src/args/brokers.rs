@@ -56,6 +56,9 @@ pub(crate) struct AnnounceArgs {
 /// with the default settings. Any Redis client can also connect to them. They emulate the commands that Flota needs and
 /// are not for production.
 ///
+/// Without loopback broadcast, as on macOS, only one process at a time can discover the brokers. The command then
+/// prints an `export FLOTA_BROKERS=...` line; run it in each shell to use several processes at once.
+///
 /// Without --dir, all data is lost on exit. With --dir, the brokers keep their addresses and every confirmed write
 /// across restarts, even if the process is killed. If the machine crashes, the last seconds of writes may be lost.
 #[derive(Debug, Args)]
@@ -67,9 +70,10 @@ pub(crate) struct DevArgs {
     /// The number of brokers, 1 to 50 [default: 3, or the number stored in --dir]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=50))]
     pub(crate) brokers: Option<u16>,
-    /// Send announcements to this UDP address; the default reaches only this machine
-    #[arg(long, value_name = "ADDR:PORT", default_value = "127.255.255.255:63000")]
-    pub(crate) to: SocketAddr,
+    /// Send announcements to this UDP address [default: 127.255.255.255:63000, or 127.0.0.1:63000 without loopback
+    /// broadcast]
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub(crate) to: Option<SocketAddr>,
     /// Store the brokers' data and addresses in DIR [default: memory only]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,

@@ -18,7 +18,7 @@ use crate::signal::Signals;
 
 /// Where announcements go when nothing is said: everybody on the segment.
 const EVERYBODY: [u8; 4] = [255, 255, 255, 255];
-const PORT: u16 = 63000;
+pub(crate) const PORT: u16 = 63000;
 /// The last datagrams leave at once; more time is for a slow network stack.
 pub(crate) const CLOSE: Duration = Duration::from_secs(2);
 

@@ -31,6 +31,7 @@ use self::servers::{Segment, Server};
 use self::table::Screen;
 use crate::args::examples;
 use crate::error::{End, Failure, Outcome};
+use crate::loopback;
 use crate::output;
 use crate::signal::Signals;
 
@@ -219,10 +220,10 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
         board.say("neither redis-server nor valkey-server is in PATH; using embedded brokers");
     }
     let mut ports = Ports::new();
-    let segment = Segment::pick(&mut ports)?;
+    let segment = segment(args, &board, &mut ports)?;
     // The demo narrates its own faults; log lines would break its table.
     let options =
-        flota_tokio::Options::new(processes::config(segment.listen, &segment.name, "demo-sender")).tracing(false);
+        flota_tokio::Options::new(processes::config(segment.listen(0), segment.name(), "demo-sender")).tracing(false);
     let client = connect_with(options).await?;
     let pace = Pace::new(messages, args.rate, flow(args), args.workers);
     let mut stage = Stage::new(board.clone(), client.clone(), server.clone(), folder, segment, ports, pace.workload());
@@ -255,6 +256,16 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let mut wrong = facts.missing(args.calm);
     wrong.extend(complaints(&board, messages, drained.is_some(), dead));
     judge(wrong, args.keep.as_deref())
+}
+
+/// Picks the discovery addresses, and tells the user if it has to fall back to unicast.
+fn segment(args: &DemoArgs, board: &Board, ports: &mut Ports) -> Result<Segment, Failure> {
+    if loopback::has_broadcast() {
+        return Segment::broadcast(ports);
+    }
+    board.say("loopback broadcast is unavailable; announcing to each process on its own UDP port");
+    // The producer, the initial workers, and the worker that replaces the killed one.
+    Segment::unicast(ports, usize::from(args.workers) + 2)
 }
 
 /// How long to send.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use crate::args::DevArgs;
 use crate::commands::announce;
 use crate::commands::demo::Ports;
 use crate::error::{End, Failure, Outcome};
+use crate::loopback;
 use crate::output;
 use crate::signal::Signals;
 
@@ -79,7 +80,11 @@ pub(crate) async fn run(args: &DevArgs) -> Outcome {
 /// Starts the brokers; after that it only ends when one of them does.
 async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert::Infallible, Failure> {
     let name = announce::fleet_name(args.name.as_deref());
-    let mut ports = Ports::new();
+    let lacks_broadcast = args.to.is_none_or(|to| to.ip() == loopback::BROADCAST) && !loopback::has_broadcast();
+    let host = if lacks_broadcast { Ipv4Addr::LOCALHOST } else { loopback::BROADCAST };
+    let to = args.to.unwrap_or((host, announce::PORT).into());
+    // Users then copy the addresses into FLOTA_BROKERS, which should stay valid when this command is restarted.
+    let mut ports = if lacks_broadcast { Ports::repeatable() } else { Ports::new() };
     for number in 1..=count(args)? {
         let folder = args.dir.as_deref().map(|dir| dir.join(format!("broker-{number}")));
         let broker = match &folder {
@@ -91,7 +96,7 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
             name: name.clone(),
             advertise: broker.address().into(),
             interval: INTERVAL,
-            to: vec![args.to],
+            to: vec![to],
             transport: Transport::Plain,
         };
         let config = flota_tokio::Config { brokers: vec![broker.address().into()], ..Default::default() };
@@ -100,9 +105,12 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
         members.push(Member { broker, announcer });
     }
     if args.json {
-        output::json(&Event::Announced { to: args.to, name: &name })?;
+        output::json(&Event::Announced { to, name: &name })?;
     } else {
-        output::line(&format!("announced to {} as {name:?}; press Ctrl-C to stop", args.to))?;
+        output::line(&format!("announced to {to} as {name:?}; press Ctrl-C to stop"))?;
+    }
+    if lacks_broadcast {
+        warn_no_broadcast(to, members);
     }
     loop {
         if let Some(index) = members.iter().position(|member| !member.broker.is_running()) {
@@ -117,6 +125,20 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
+}
+
+/// Tells the user how to connect without loopback broadcast. A fixed broker list works for any number of processes.
+fn warn_no_broadcast(to: SocketAddr, members: &[Member]) {
+    let brokers: Vec<String> = members.iter().map(|member| member.broker.address().to_string()).collect();
+    let effect = if to.ip() == loopback::BROADCAST {
+        "discovery may not work. Instead"
+    } else {
+        "only one process at a time can discover the brokers. To use several"
+    };
+    tracing::warn!(
+        "loopback broadcast is unavailable, so {effect}, run this in each shell: export FLOTA_BROKERS={}",
+        brokers.join(",")
+    );
 }
 
 /// How many brokers to start.

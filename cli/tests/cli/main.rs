@@ -23,6 +23,7 @@ mod input;
 mod lists;
 mod messages;
 mod namespace;
+mod no_broadcast;
 mod outages;
 mod partitions;
 mod spread;

@@ -348,8 +348,8 @@ impl<'a> Stage<'a> {
         let Workload { work, concurrency, in_flight } = self.workload;
         let words = [
             ("--name", name(number)),
-            ("--listen", self.segment.listen.to_string()),
-            ("--fleet", self.segment.name.clone()),
+            ("--listen", self.segment.listen(number).to_string()),
+            ("--fleet", self.segment.name().to_string()),
             ("--log", log.display().to_string()),
             ("--in-flight", in_flight.to_string()),
             ("--concurrency", concurrency.to_string()),

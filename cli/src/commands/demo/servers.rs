@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 
 use super::processes::{Process, this_program};
 use super::{Failure, fail};
+use crate::loopback;
 
 /// How long a server may take to answer after its start; with data it reads its log first.
 const START: Duration = Duration::from_secs(10);
@@ -86,27 +87,42 @@ fn is_program(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
 }
 
-/// Where the fleet of this demo is announced: the loopback network's broadcast address, heard by every listener on this
-/// machine and by nobody else.
+/// The UDP addresses through which the demo's clients discover its brokers. All of them are on loopback.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
-    /// Where announcers send.
-    pub(crate) to: SocketAddr,
-    /// Where processes listen.
-    pub(crate) listen: SocketAddr,
-    /// The fleet's name: two demos that chose one port at the same moment do not hear each other.
-    pub(crate) name: String,
+    /// The addresses that clients listen on and announcers send to: one broadcast address, or one port for each client.
+    addresses: Vec<SocketAddr>,
+    /// The fleet name. It separates two demos that happen to pick the same port.
+    name: String,
 }
 
 impl Segment {
-    /// Picks a free port.
-    pub(crate) fn pick(ports: &mut Ports) -> Result<Self, Failure> {
-        let port = ports.next()?;
-        let to = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 255, 255, 255)), port);
-        // On Linux a socket bound to the broadcast address hears broadcasts only: nothing from other machines gets in.
-        let listen =
-            if cfg!(target_os = "linux") { to } else { SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port) };
-        Ok(Self { to, listen, name: format!("flota-demo-{}", std::process::id()) })
+    /// One free port on the loopback broadcast address, shared by all clients. A socket bound to that address receives
+    /// nothing from other machines.
+    pub(crate) fn broadcast(ports: &mut Ports) -> Result<Self, Failure> {
+        Ok(Self::new(vec![(loopback::BROADCAST, ports.next()?).into()]))
+    }
+
+    /// One free port for each client, because a unicast datagram reaches only one of the sockets that share a port.
+    pub(crate) fn unicast(ports: &mut Ports, clients: usize) -> Result<Self, Failure> {
+        let addresses = (0..clients).map(|_| Ok((Ipv4Addr::LOCALHOST, ports.next()?).into()));
+        addresses.collect::<Result<_, Failure>>().map(Self::new)
+    }
+
+    fn new(addresses: Vec<SocketAddr>) -> Self {
+        Self { addresses, name: format!("flota-demo-{}", std::process::id()) }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The address that a client listens on. Client 0 is the producer, and client N is worker N.
+    pub(crate) fn listen(&self, client: usize) -> SocketAddr {
+        match self.addresses[..] {
+            [shared] => shared,
+            _ => self.addresses[client],
+        }
     }
 }
 
@@ -124,6 +140,11 @@ impl Ports {
     pub(crate) fn new() -> Self {
         let offset = std::process::id().wrapping_mul(97) % u32::from(Self::COUNT);
         Self { next: Self::FIRST + u16::try_from(offset).unwrap_or(0) }
+    }
+
+    /// Starts at the lowest port, so that successive runs usually get the same ports.
+    pub(crate) fn repeatable() -> Self {
+        Self { next: Self::FIRST }
     }
 
     pub(crate) fn next(&mut self) -> Result<u16, Failure> {
@@ -213,8 +234,8 @@ impl Broker {
     /// Starts its announcer.
     pub(crate) fn announce(&mut self) -> Result<(), Failure> {
         let address = self.address.to_string();
-        let args = ["announce", "--redis", &address, "--advertise", &address, "--to", &self.segment.to.to_string()]
-            .map(String::from);
+        let mut args = ["announce", "--redis", &address, "--advertise", &address].map(String::from).to_vec();
+        args.extend(self.segment.addresses.iter().map(|to| format!("--to={to}")));
         let log = self.folder.join(format!("announcer-{}.log", self.number));
         let set = [("REDIS_BROADCAST_NAME", self.segment.name.as_str())];
         let what = format!("the announcer of {self}");

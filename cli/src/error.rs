@@ -1,4 +1,4 @@
-//! Why a command failed, said to people or to programs.
+//! Command results, and how failures are reported as text or JSON.
 
 use std::fmt;
 use std::io;
@@ -15,12 +15,12 @@ use crate::terminal::escape;
 /// The result of a command.
 pub(crate) type Outcome = Result<End, Failure>;
 
-/// How a command ended that did not fail.
+/// How a command ended if it did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// What was asked for is done, or a command that runs until it is stopped was asked to end.
+    /// The command finished, or a long-running command received SIGTERM. The exit status is 0.
     Done,
-    /// Interrupted before it was done, or from the keyboard.
+    /// The command received SIGINT, or any signal before it had finished. The exit status is 130.
     Interrupted,
 }
 
@@ -33,10 +33,10 @@ impl End {
     }
 }
 
-/// What was tried and what came of it, details, and what to do next.
+/// A command failure: a message, optional details and an optional remedy.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// For programs: it does not change with the wording.
+    /// A stable identifier for programs. It does not change when the message is reworded.
     code: &'static str,
     message: String,
     details: Vec<String>,
@@ -48,7 +48,7 @@ impl Failure {
         Self { code, message: message.into(), details: Vec::new(), hint: None }
     }
 
-    /// The command line or the environment says something that cannot work.
+    /// An invalid command line or environment. The exit status is 2.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new("usage", message)
     }
@@ -63,12 +63,12 @@ impl Failure {
         self
     }
 
-    /// What was tried and what came of it.
+    /// The message and its details, without the hint.
     pub(crate) fn in_one_line(&self) -> String {
         self.details.iter().fold(self.message.clone(), |line, detail| format!("{line}; {detail}"))
     }
 
-    /// Something with standard input, output or a file.
+    /// An I/O error on a standard stream or a file.
     pub(crate) fn io(what: impl fmt::Display, error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Self::new(BROKEN_PIPE, "standard output was closed by its reader");
@@ -76,12 +76,13 @@ impl Failure {
         Self::new("io", format!("{what}: {error}"))
     }
 
-    /// Whether the reader of standard output has left.
+    /// Whether the reader of standard output has closed it.
     pub(crate) fn is_broken_pipe(&self) -> bool {
         self.code == BROKEN_PIPE
     }
 
-    /// Says it on standard error, and the exit code with it. Whoever closed our output wants to hear no more.
+    /// Writes the failure to standard error and returns the exit code. A broken pipe is not reported and exits with 0,
+    /// because the reader asked for no more output.
     pub(crate) fn report(&self, json: bool) -> ExitCode {
         if self.is_broken_pipe() {
             return ExitCode::SUCCESS;

@@ -28,24 +28,24 @@ use crate::output::one_line;
 use crate::secrets;
 use crate::sink::STDOUT;
 
-/// Only set where a message has them: those of whoever started this process are not theirs.
+/// Variables that are set only if the message has a value for them. A command must not inherit them from this process.
 const OPTIONAL: [&str; 3] = ["FLOTA_KEY", "FLOTA_FENCE", "FLOTA_CONTENT_TYPE"];
 const HEADER: &str = "FLOTA_HEADER_";
 /// After a command exits, background processes that hold its output open, such as `tee`, have this long to finish.
 const LINGER: Duration = Duration::from_millis(500);
 /// Makes the shell wait for a first line of input, which is sent once the watchdog knows of the command.
 const GATE: &str = "read -r _ || exit; ";
-/// The last line becomes the reason of a retry, which is kept beside the message.
+/// The limit on the line of standard error that becomes the retry reason, which is stored with the message.
 const REASON_BYTES: usize = 500;
 
-/// What to run, and for how long at most.
+/// A shell command with its timeout and environment.
 #[derive(Debug)]
 pub(crate) struct Exec {
     command: OsString,
     timeout: Duration,
     output: Output,
     guard: Guard,
-    /// Variables of ours that no command may see.
+    /// Variables that are removed from each command's environment.
     unset: Vec<OsString>,
     set: Vec<(&'static str, String)>,
 }
@@ -55,20 +55,20 @@ pub(crate) struct Exec {
 pub(crate) enum Output {
     Stdout,
     Stderr,
-    /// Into the answer to a request.
+    /// Captured as the reply to a request.
     Answer,
 }
 
 /// How a command ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// With status 0.
+    /// The command exited with status 0.
     Done,
-    /// In any other way.
+    /// The command failed, timed out or could not be started.
     Failed {
-        /// Its status, if it had one.
+        /// The exit status, if the command exited by itself.
         code: Option<i32>,
-        /// For the retry.
+        /// The failure reason, which is stored with the retry.
         reason: String,
     },
 }
@@ -213,7 +213,7 @@ impl Exec {
         // Commands keep a terminal, since it decides their colours and buffering.
         let inherit = self.output == Output::Stdout && io::stdout().is_terminal();
         command.stdout(if inherit { Stdio::inherit() } else { Stdio::piped() });
-        // A group of its own: it does not end with Ctrl-C, and it can be killed whole.
+        // In its own process group, the command does not receive Ctrl-C and can be killed with its children.
         command.process_group(0);
         command
     }
@@ -251,7 +251,7 @@ pub(crate) fn output_failure(error: &io::Error) -> Failure {
     )
 }
 
-/// The most bytes that a command may print as its answer: a body and a final newline.
+/// The most bytes that a command may print as its reply: a body and a final newline.
 fn answer_limit() -> usize {
     body_limit() as usize + 1
 }
@@ -271,14 +271,14 @@ fn raise_file_limit(concurrency: u32) {
     }
 }
 
-/// No variable can hold a zero byte: what cannot be said is not said.
+/// Sets a variable, unless the value contains a zero byte, which an environment cannot hold.
 fn set(command: &mut Command, name: &str, value: &[u8]) {
     if !value.contains(&0) {
         command.env(name, OsStr::from_bytes(value));
     }
 }
 
-/// `content-type` is told as `FLOTA_HEADER_CONTENT_TYPE`.
+/// Converts a header name to a variable name: `content-type` becomes `FLOTA_HEADER_CONTENT_TYPE`.
 fn variable_of(header: &str) -> String {
     let upper = header.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' });
     HEADER.chars().chain(upper).collect()

@@ -1,4 +1,4 @@
-//! Finding the fleet: the configuration, the connection, and what to say when nobody is there.
+//! Connects to the fleet, waits for its brokers, and explains why none is available.
 
 mod options;
 
@@ -21,14 +21,14 @@ use crate::loopback;
 use crate::output::one_line;
 use crate::signal::Signals;
 
-/// How long a command that asks every broker listens for more of them after the last one: announcers speak once a
-/// second unless told otherwise.
+/// Discovery counts as complete when no new broker has appeared for this long. The default announcement interval is 1
+/// s.
 const SETTLED_AFTER: Duration = Duration::from_millis(1_200);
 
-/// How long `close` may take where nothing is under way.
+/// The timeout for closing a client that has no work in flight.
 pub(crate) const CLOSE: Duration = Duration::from_secs(1);
 
-/// A client of the fleet, and how to find out why it is not there.
+/// A client, with the configuration needed to explain connection failures.
 #[derive(Debug)]
 pub(crate) struct Fleet {
     pub(crate) client: Client,
@@ -47,9 +47,9 @@ impl Fleet {
         Ok(Self { client, config })
     }
 
-    /// Waits until the fleet is as complete as it gets: every member known, and ready or known not to be.
+    /// Waits until discovery is complete and each broker is either ready or has failed to connect.
     ///
-    /// Members that cannot be used are named on standard error; it fails when none can be.
+    /// Logs a warning for each unavailable broker, and fails if no broker is available.
     pub(crate) async fn settled(&self) -> Result<(), Failure> {
         let begun = Instant::now();
         let deadline = begun + self.wait();
@@ -63,8 +63,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits a moment for the whole fleet, so that what follows is spread over all of it. Not for the first broker: who
-    /// sends waits for that anyway.
+    /// Waits briefly for discovery to complete, so that the following work is spread over all brokers. It does not fail
+    /// if no broker appears, because a send waits for the first broker itself.
     pub(crate) async fn gathered(&self) -> Result<(), Failure> {
         let deadline = Instant::now() + 2 * SETTLED_AFTER;
         if self.until(deadline, any_ready).await? {
@@ -99,12 +99,12 @@ impl Fleet {
         Ok(is_ready)
     }
 
-    /// Ends only when no broker was ready for as long as one is waited for.
+    /// Resolves only if no broker becomes ready within `--wait`.
     pub(crate) async fn missed(&self) -> Result<(), Failure> {
         if self.first_ready(Instant::now() + self.wait()).await? { pending().await } else { Ok(()) }
     }
 
-    /// Until no new member has been heard of for a while, and each is ready or known not to be.
+    /// Waits until no new broker has appeared for [`SETTLED_AFTER`] and each broker is ready or has failed to connect.
     async fn complete(&self, deadline: Instant) -> Result<(), Failure> {
         let judged = |fleet: &[BrokerInfo]| fleet.iter().all(|broker| broker.ready || broker.unready.is_some());
         if self.config.discovery.is_some() {
@@ -118,7 +118,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// False when the deadline came first.
+    /// Waits until the fleet satisfies `wanted`. Returns false if the deadline passes first.
     async fn until(&self, deadline: Instant, wanted: impl Fn(&[BrokerInfo]) -> bool) -> Result<bool, Failure> {
         match timeout_at(deadline, self.client.until(wanted)).await {
             Ok(result) => Ok(result.map(|()| true)?),
@@ -126,7 +126,8 @@ impl Fleet {
         }
     }
 
-    /// Why no broker was ready after this time: what was listened to, what was heard, who is there and why not.
+    /// Builds the error for finding no ready broker within `waited`: the discovery address, the datagrams received, and
+    /// each broker's connection error.
     pub(crate) async fn nobody(&self, waited: Duration) -> Result<Failure, Failure> {
         let inspection = self.client.inspect().await?;
         let failure = Failure::new("no_broker", format!("no broker was ready after {}", rounded(waited)));
@@ -158,7 +159,7 @@ fn is_rejected(broker: &BrokerInfo) -> bool {
     })
 }
 
-/// Runs what has an end of its own, unless a signal comes first.
+/// Runs `work` to completion, or until SIGINT or SIGTERM.
 pub(crate) async fn interruptible(work: impl Future<Output = Outcome>) -> Outcome {
     let mut signals = Signals::new()?;
     tokio::select! {
@@ -167,7 +168,7 @@ pub(crate) async fn interruptible(work: impl Future<Output = Outcome>) -> Outcom
     }
 }
 
-/// Addresses by broker, also of those that have left.
+/// Caches the address of each broker, including brokers that have left the fleet.
 #[derive(Debug)]
 pub(crate) struct Addresses {
     client: Client,
@@ -187,7 +188,7 @@ impl Addresses {
             self.known.extend(fleet.iter().map(|broker| (broker.id, broker.address.to_string())));
             self.seen = fleet;
         }
-        // It can only be gone if it was forgotten within the moment.
+        // The address is missing only if the broker joined and left between two calls.
         self.known.get(&broker).cloned().unwrap_or_else(|| "unknown broker".to_string())
     }
 }
@@ -209,7 +210,7 @@ fn explain(mut failure: Failure, config: &Config, inspection: &Inspection) -> Fa
     failure.hint(hint)
 }
 
-/// `12 ms`, `1.5 s`, `30 s`.
+/// Formats a duration as `12 ms`, `1.5 s` or `30 s`.
 fn rounded(time: Duration) -> String {
     match (time.as_millis() + 50) / 100 {
         0 => format!("{} ms", time.as_millis()),
@@ -218,7 +219,8 @@ fn rounded(time: Duration) -> String {
     }
 }
 
-/// `heard 12 datagrams: 3 not announcements (2 BadGuid, 1 TooLong), 4 of another name`.
+/// Summarizes the datagrams, such as `received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet
+/// name`.
 fn heard(stats: &Stats) -> String {
     let mut parts = Vec::new();
     let malformed: u64 = stats.malformed.iter().sum();

@@ -1,13 +1,13 @@
-//! The addresses of this host, and which of them somebody selected.
+//! Lists this host's addresses and applies `SELECTED_INTERFACES`.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::error::Failure;
 
-/// More prefixes than this are ignored, as announcers in the field do.
+/// Further prefixes are ignored, for compatibility with existing announcers.
 const PREFIXES_MAX: usize = 16;
 
-/// Every IPv4 address of this host, in order, each once.
+/// Returns this host's IPv4 addresses, sorted and without duplicates.
 pub(crate) fn local_v4() -> Result<Vec<Ipv4Addr>, Failure> {
     let interfaces =
         if_addrs::get_if_addrs().map_err(|error| Failure::io("cannot list this host's addresses", &error))?;
@@ -23,13 +23,13 @@ pub(crate) fn local_v4() -> Result<Vec<Ipv4Addr>, Failure> {
     Ok(addresses)
 }
 
-/// Those that begin, as dotted text, with one of the comma-separated prefixes: `10.` selects 10.0.0.0/8, and `10`
-/// 100.64.0.1 as well.
+/// Returns the addresses whose dotted form starts with one of the comma-separated prefixes. The match is textual: `10.`
+/// selects 10.0.0.0/8, and `10` also selects 100.64.0.1.
 pub(crate) fn selected(addresses: &[Ipv4Addr], prefixes: &str) -> Vec<Ipv4Addr> {
     let prefixes: Vec<&str> = prefixes.split(',').map(str::trim).filter(|p| !p.is_empty()).take(PREFIXES_MAX).collect();
     let begins = |address: &Ipv4Addr| {
         let text = address.to_string();
-        // Nothing but commas is as good as nothing: it selects everything.
+        // An empty list of prefixes selects every address.
         prefixes.is_empty() || prefixes.iter().any(|prefix| text.starts_with(prefix))
     };
     addresses.iter().copied().filter(begins).collect()

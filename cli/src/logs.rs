@@ -1,4 +1,4 @@
-//! What goes to standard error besides errors.
+//! Logging to standard error, as text or JSON.
 
 use std::fmt;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::output::{self, Style};
 use crate::sink::STDERR;
 use crate::terminal;
 
-/// Warnings unless the flags or `RUST_LOG` say otherwise; flags come first.
+/// Installs the logger. The level comes from the flags, then from `RUST_LOG`, and is `warn` by default.
 pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
     let level = match (args.quiet, args.verbose) {
         (true, _) => Some(LevelFilter::ERROR),
@@ -60,7 +60,7 @@ fn escaped_field(out: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) ->
     if field.name() == "message" { out.write_str(&value) } else { write!(out, "{field}={value}") }
 }
 
-/// Writes an object for each event, as programs read it.
+/// Writes each log event as a JSON object.
 struct Objects;
 
 impl<S: Subscriber> Layer<S> for Objects {
@@ -71,7 +71,7 @@ impl<S: Subscriber> Layer<S> for Objects {
     }
 }
 
-/// A line for programs, beside errors.
+/// Formats a log message as a line of JSON.
 pub(crate) fn object(level: &str, message: &str) -> String {
     Log::new(level, message).line()
 }
@@ -115,7 +115,7 @@ impl Visit for Log {
     }
 }
 
-/// What is wrong with a broker's settings is said by whoever lasts longer than this.
+/// How long a command must run before it warns about risky server settings.
 const MOMENT: Duration = Duration::from_secs(3);
 
 /// Logs risky server settings once the command has run for [`MOMENT`], so that short commands do not repeat them for each

@@ -60,7 +60,7 @@ fn parse_and_run() -> ExitCode {
     }
 }
 
-/// Help and version are asked for; the rest is wrong usage.
+/// Prints the help, the version or a usage error.
 fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
     let json = given.iter().any(|arg| arg == "--json");
     let text = secrets::without_secrets(&error.to_string(), given);
@@ -75,7 +75,7 @@ fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
         }
         return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
     }
-    // What follows the first paragraph is how to call it.
+    // The first paragraph is the error; the rest is usage text.
     let message: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
     Failure::usage(message.join(" ").trim_start_matches("error: "))
         .hint("run `flota help` or `flota help COMMAND` for usage")
@@ -116,7 +116,7 @@ fn run(command: &Command) -> Outcome {
     }
 }
 
-/// The part that talks to brokers has a thread of its own: it must go on while this one waits for a slow terminal.
+/// Runs a command on this thread. The client's I/O task runs on a worker thread, so a slow terminal does not block it.
 fn in_runtime(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -124,7 +124,7 @@ fn in_runtime(command: impl Future<Output = Outcome>) -> Outcome {
         .build()
         .map_err(|error: io::Error| Failure::io("cannot start the runtime", &error))?;
     let outcome = runtime.block_on(command);
-    // A thread may still wait for standard input: nobody waits for it.
+    // Do not wait for a thread that is still blocked on standard input.
     runtime.shutdown_background();
     outcome
 }

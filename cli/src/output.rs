@@ -43,7 +43,7 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     write(to_json(value).as_bytes())
 }
 
-/// One object as a line of JSON, with its newline.
+/// Serializes a value as one line of JSON, including the newline.
 pub(crate) fn to_json(value: &impl Serialize) -> String {
     // Structs with text and numbers always serialize.
     let mut text =
@@ -52,7 +52,7 @@ pub(crate) fn to_json(value: &impl Serialize) -> String {
     text
 }
 
-/// Bytes in JSON: text if they are UTF-8, else `{"base64":…}`.
+/// Serializes bytes as a JSON string if they are UTF-8, and as `{"base64":…}` otherwise.
 #[derive(Clone, Debug)]
 pub(crate) struct Bytes<'a>(pub(crate) &'a [u8]);
 
@@ -70,7 +70,7 @@ impl Serialize for Bytes<'_> {
     }
 }
 
-/// Headers for JSON: of one name the first.
+/// Collects headers for JSON output. If a name is repeated, the first value wins.
 pub(crate) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> BTreeMap<&'a str, Bytes<'a>> {
     let mut first = BTreeMap::new();
     for (name, value) in headers {
@@ -85,7 +85,7 @@ pub(crate) fn wall_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A duration as people say it: `450ms`, `2.5s`, `3m 20s`, `5h 2m`, `3d 4h`.
+/// Formats a duration as `450ms`, `2.5s`, `3m 20s`, `5h 2m` or `3d 4h`.
 pub(crate) fn ago(duration: Duration) -> String {
     let seconds = duration.as_secs();
     match seconds {
@@ -97,12 +97,12 @@ pub(crate) fn ago(duration: Duration) -> String {
     }
 }
 
-/// What brokers count, added up. They may say anything, so it ends at the largest number.
+/// Sums counts reported by brokers. The sum saturates, because a broker can report any value.
 pub(crate) fn total(counts: impl IntoIterator<Item = u64>) -> u64 {
     counts.into_iter().fold(0, u64::saturating_add)
 }
 
-/// `1 message`, `2 messages`.
+/// Formats a number with a regular noun: `1 message`, `2 messages`.
 pub(crate) fn count(number: u64, what: &str) -> String {
     format!("{number} {what}{}", if number == 1 { "" } else { "s" })
 }
@@ -112,7 +112,7 @@ pub(crate) fn show(text: fmt::Arguments<'_>) {
     STDERR.log(text.to_string().into_bytes());
 }
 
-/// A line on a terminal's standard error that says how far something long has come.
+/// A progress line on standard error, shown only on a terminal.
 #[derive(Debug)]
 pub(crate) struct Progress {
     wanted: bool,
@@ -121,7 +121,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Nothing is said of what takes less than a second.
+    /// Work that finishes within this time shows no progress.
     const FIRST: Duration = Duration::from_secs(1);
     const AGAIN: Duration = Duration::from_millis(200);
 
@@ -148,7 +148,8 @@ impl Drop for Progress {
     }
 }
 
-/// Text from strangers on one line: control characters escaped, so that nothing reaches the terminal as a command.
+/// Escapes all control characters, including newlines, so that untrusted text stays on one line and cannot control the
+/// terminal.
 pub(crate) fn one_line(text: &str) -> String {
     text.chars().fold(String::new(), |mut line, c| {
         terminal::push_escaped(&mut line, c);
@@ -156,14 +157,14 @@ pub(crate) fn one_line(text: &str) -> String {
     })
 }
 
-/// Colours, where somebody sees them.
+/// Applies colours if the output stream supports them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Style {
     colour: bool,
 }
 
 impl Style {
-    /// Colours for a terminal, unless NO_COLOR is set.
+    /// Enables colours on a terminal, unless `NO_COLOR` is set.
     pub(crate) fn for_stream(terminal: bool) -> Self {
         let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Self { colour: terminal && !unwanted }
@@ -217,7 +218,7 @@ impl Cell {
     }
 }
 
-/// Rows under headings, aligned.
+/// A table with aligned columns.
 #[derive(Debug)]
 pub(crate) struct Table {
     headings: Vec<&'static str>,

@@ -4,7 +4,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::{End, Failure};
 
-/// Both signals, caught from the moment this exists.
+/// Catches both signals from the moment it is created.
 #[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: Signal,
@@ -17,7 +17,7 @@ impl Signals {
         Ok(Self { interrupt: catch(SignalKind::interrupt())?, terminate: catch(SignalKind::terminate())? })
     }
 
-    /// Waits for one, and says how a command ends that runs until it is stopped: being told to is its normal end.
+    /// Waits for a signal and returns how a long-running command should end. SIGTERM is a normal exit.
     pub(crate) async fn next(&mut self) -> End {
         tokio::select! {
             _ = self.interrupt.recv() => End::Interrupted,

@@ -1,4 +1,4 @@
-//! `flota announce`: the announcer of one broker.
+//! `flota announce`: announces one broker.
 
 use std::env;
 use std::net::SocketAddr;
@@ -16,10 +16,11 @@ use crate::logs;
 use crate::output;
 use crate::signal::Signals;
 
-/// Where announcements go when nothing is said: everybody on the segment.
+/// The default destination: every host on the local network.
 const EVERYBODY: [u8; 4] = [255, 255, 255, 255];
 pub(crate) const PORT: u16 = 63000;
-/// The last datagrams leave at once; more time is for a slow network stack.
+/// The timeout for closing an announcer. The final datagrams normally leave at once; this allows for a slow network
+/// stack.
 pub(crate) const CLOSE: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
@@ -48,16 +49,17 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
     Ok(end)
 }
 
-/// Starts the announcer of one broker. Closing the client says `down`.
+/// Starts the announcer of one broker. Closing the client announces `down`.
 pub(crate) async fn start(mut options: Options, what: Announce) -> Result<Client, Failure> {
     let config = options.config_mut();
-    // It has one server to look at, on its own machine: a restarted one is to be announced within an interval.
+    // The announcer connects to one local server, so it can retry often. A restarted server is then announced within
+    // one interval.
     config.timing.backoff_cap = what.interval.max(config.timing.backoff_base);
     config.announce = Some(what);
     Ok(flota_tokio::connect_with(options).await?)
 }
 
-/// People watch this in a terminal or a journal: it says when it begins, when it ends, and why.
+/// Logs when announcing starts or stops, and why.
 fn tell(args: &AnnounceArgs, what: &Announce, diagnostic: &Diagnostic) {
     let say = |line: &str| say(line, args.json);
     match diagnostic.code() {
@@ -107,12 +109,12 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// The fleet's name: as given, else from the environment, else the one that everybody uses.
+/// The fleet name: `given`, then `REDIS_BROADCAST_NAME`, then the default.
 pub(crate) fn fleet_name(given: Option<&str>) -> String {
     given.map(str::to_string).or_else(|| variable("REDIS_BROADCAST_NAME")).unwrap_or("imq-broker".to_string())
 }
 
-/// The server's port on the one address of this host that was selected.
+/// Combines the one address that `SELECTED_INTERFACES` matches with the server's port.
 fn advertise(redis: &Endpoint, selected: Option<&str>) -> Result<Endpoint, Failure> {
     let missing = |what: &str| Failure::usage(format!("cannot choose an address to advertise: {what}"));
     let hint =
@@ -133,7 +135,7 @@ fn listed(addresses: &[std::net::Ipv4Addr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// As announcers in the field read it: whole seconds from 1, or 1.
+/// Parses the interval as existing announcers do: a whole number of seconds, or 1 s if the value is invalid or zero.
 fn interval(text: Option<&str>) -> Duration {
     Duration::from_secs(text.and_then(whole).filter(|seconds| *seconds >= 1).unwrap_or(1))
 }
@@ -142,7 +144,7 @@ fn port(text: Option<&str>) -> u16 {
     text.and_then(whole).and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0).unwrap_or(PORT)
 }
 
-/// White space and a plus sign before the digits are what `strtol` takes.
+/// Parses a whole number. Like `strtol`, it accepts leading white space and a plus sign.
 fn whole(text: &str) -> Option<u64> {
     let digits = text.trim_start();
     let digits = digits.strip_prefix('+').unwrap_or(digits);

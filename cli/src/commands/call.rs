@@ -1,4 +1,4 @@
-//! `flota call`: one request to a service, and its answer.
+//! `flota call`: sends one request to a service and prints the reply.
 
 use flota_core::op::NotSent;
 use flota_tokio::{Answer, CallError, Content, Error};
@@ -16,7 +16,7 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
     let mut signals = Signals::new()?;
     let content = Content { body: request(args)?, content_type: args.content_type.clone() };
     let fleet = Fleet::connect(&args.fleet).await?;
-    // Whoever serves it: a single call costs the same either way.
+    // Compatible mode works with servers that do not use Flota, and costs nothing extra for a single call.
     let service = fleet.client.service(&args.service).timeout(args.timeout).compatible();
     let begun = Instant::now();
     let answer = tokio::select! {
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
     outcome
 }
 
-/// What is asked: requests are text.
+/// Reads the request body, which must be UTF-8.
 fn request(args: &CallArgs) -> Result<String, Failure> {
     let no_text = || no_text("the request");
     match &args.body {
@@ -50,7 +50,7 @@ fn request(args: &CallArgs) -> Result<String, Failure> {
 }
 
 fn print(answer: &Answer, json: bool) -> Result<(), Failure> {
-    /// An answer, as programs read it.
+    /// A reply, as `--json` writes it.
     #[derive(Serialize)]
     struct Line<'a> {
         body: &'a str,

@@ -1,4 +1,4 @@
-//! `flota clear`: everything out of a list queue.
+//! `flota clear`: deletes the waiting and delayed messages of a list queue.
 
 use flota_core::driver::Error;
 use serde::Serialize;
@@ -35,7 +35,7 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
     let failed = |why| Failure::new("clear", format!("cannot clear queue {name}: {why}"));
     let mut marked = Marked::new(fleet);
     let queues = marked.admin.queues(&args.of.prefix, Some(name)).await.map_err(failed)?;
-    // What somebody has in hand stays there.
+    // Messages in flight are not deleted, so they are not counted.
     let (length, scheduled) = queues.first().map_or((0, 0), |queue| (queue.lag, queue.scheduled));
     let what = format!("{} and {}", count(length, "waiting message"), count(scheduled, "delayed message"));
     let loss = Loss::exactly(total([length, scheduled]), args.dry_run);

@@ -1,4 +1,4 @@
-//! `flota consume`: messages of a topic, printed or given to a command.
+//! `flota consume`: prints the messages of a topic, or runs a command for each.
 
 mod worker;
 
@@ -55,7 +55,7 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
         .max_deliveries(args.max_deliveries)
         .on_retry(if args.block_retries { Retry::Block } else { Retry::Requeue });
     let group = match args.claim_after {
-        // A short silence is looked for as often as it may last.
+        // Scan at least once per `--claim-after`, or a short value would have no effect.
         Some(silence) => group.claim_after(silence).claim_period(silence.min(CLAIM_PERIOD)),
         None => group,
     };
@@ -113,7 +113,7 @@ impl Source for Consumer {
     }
 }
 
-/// A message, as programs read it.
+/// A message, as `--json` writes it.
 #[derive(Debug, Serialize)]
 struct Line<'a> {
     id: &'a str,

@@ -1,4 +1,4 @@
-//! `flota decode`: what announcement datagrams mean.
+//! `flota decode`: prints announcement datagrams as JSON.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! `flota demo`: brokers, announcers and workers as processes, faults while messages flow, and an account at the end.
+//! `flota demo`: runs brokers, announcers and workers as processes, injects faults while messages flow, and verifies
+//! that every message was handled.
 
 mod board;
 mod faults;
@@ -35,20 +36,21 @@ use crate::loopback;
 use crate::output;
 use crate::signal::Signals;
 
-/// The topic and the group of the demo.
+/// The topic that the demo uses.
 const TOPIC: &str = "demo";
-/// See [`TOPIC`].
+/// The consumer group of the workers.
 const GROUP: &str = "demo";
 
-/// The faults need this long: a worker's messages are claimed after some seconds, a silent broker expires after six.
+/// The shortest sending time that covers all faults. Claiming a killed worker's messages takes a few seconds, and a
+/// killed broker expires after 6 s.
 const FLOW_WITH_FAULTS: Duration = Duration::from_secs(18);
-/// Fewer messages make bursts too rare for the faults to fall into.
+/// With fewer messages, bursts are so rare that a fault may happen while nothing is in flight.
 const FEWEST_WITH_FAULTS: usize = 1_000;
-/// From the start of the processes to a fleet that is ready.
+/// The timeout for all brokers to become ready.
 const GATHER: Duration = Duration::from_secs(10);
-/// From the last send to the last message handled.
+/// The timeout for all messages to be handled after the last send.
 const DRAIN: Duration = Duration::from_secs(20);
-/// For the processes to end by themselves.
+/// How long child processes may take to exit before they are killed.
 const STOP: Duration = Duration::from_secs(3);
 
 /// Run a local fleet, crash parts of it, and check that no message is lost
@@ -94,7 +96,7 @@ pub(crate) struct DemoArgs {
     pub(crate) json: bool,
 }
 
-/// An embedded broker of a demo: for the demo only.
+/// Flags of the hidden command that runs one embedded broker.
 #[derive(Debug, Args)]
 pub(crate) struct BrokerArgs {
     #[arg(long)]
@@ -103,7 +105,7 @@ pub(crate) struct BrokerArgs {
     dir: PathBuf,
 }
 
-/// A worker of a demo: for the demo only.
+/// Flags of the hidden command that runs one worker.
 #[derive(Debug, Args)]
 pub(crate) struct WorkerArgs {
     #[arg(long)]
@@ -124,7 +126,7 @@ pub(crate) struct WorkerArgs {
     claim_after_ms: u64,
 }
 
-/// Becomes another program that ends with the demo: for the demo only.
+/// Flags of the hidden command that executes a program and ties its lifetime to the demo.
 #[derive(Debug, Args)]
 pub(crate) struct GuardArgs {
     parent: u32,
@@ -132,7 +134,7 @@ pub(crate) struct GuardArgs {
     words: Vec<String>,
 }
 
-/// The account, as `--json` writes it.
+/// The final report, as `--json` writes it.
 #[derive(Debug, Serialize)]
 struct Report {
     sent: usize,
@@ -146,11 +148,11 @@ struct Report {
     recovered_ms: Option<u64>,
     seconds: f64,
     messages_per_second: f64,
-    /// What serves the brokers: the name of a program, or `embedded`.
+    /// The server program's name, or `embedded`.
     server: String,
-    /// What the killed worker had in hand.
+    /// The number of messages that the killed worker had in flight.
     held: usize,
-    /// From the start of the restarted broker's announcer to the next message placed on it.
+    /// The time from starting the restarted broker's announcer to the next message stored on it.
     returned_ms: Option<u64>,
 }
 
@@ -176,7 +178,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Outcome {
             format!("--messages {} is too few: injecting faults needs at least {FEWEST_WITH_FAULTS}", args.messages);
         return Err(Failure::usage(few).hint("add --calm for a small demo without faults"));
     }
-    // Dropped last, when every child is gone.
+    // Dropped last, after every child process has exited.
     let folder = Folder::make(args.keep.as_deref())?;
     tokio::select! {
         result = show(args, &folder.path) => result.map(|()| End::Done),
@@ -184,13 +186,13 @@ pub(crate) async fn run(args: &DemoArgs) -> Outcome {
     }
 }
 
-/// An embedded broker of a demo.
+/// Runs `flota demo-broker`.
 pub(crate) async fn broker(args: &BrokerArgs) -> Outcome {
     let (address, dir) = (args.listen, Some(args.dir.clone()));
     crate::commands::dev::one(Options { address, dir, fsync: Fsync::Always, ..Options::default() }).await
 }
 
-/// A worker of a demo.
+/// Runs `flota demo-worker`.
 pub(crate) async fn worker(args: &WorkerArgs) -> Outcome {
     let work = processes::Work {
         name: args.name.clone(),
@@ -205,7 +207,7 @@ pub(crate) async fn worker(args: &WorkerArgs) -> Outcome {
     processes::work(work).await.map(|()| End::Done)
 }
 
-/// Becomes another program.
+/// Runs `flota demo-guard`.
 pub(crate) fn guard(args: &GuardArgs) -> Outcome {
     processes::guard(args.parent, &args.words).map(|never| match never {})
 }
@@ -221,7 +223,7 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     }
     let mut ports = Ports::new();
     let segment = segment(args, &board, &mut ports)?;
-    // The demo narrates its own faults; log lines would break its table.
+    // The demo reports its own faults, and log lines would break the live table.
     let options =
         flota_tokio::Options::new(processes::config(segment.listen(0), segment.name(), "demo-sender")).tracing(false);
     let client = connect_with(options).await?;
@@ -250,7 +252,7 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     stage.stop_brokers(Instant::now() + STOP).await;
     drop(stage);
     curtain.notify_one();
-    // The table is for looking at: without it the account still counts.
+    // A failure of the display does not affect the result.
     let _ = (&mut shown.0).await;
     tell(args, &report, &facts)?;
     let mut wrong = facts.missing(args.calm);
@@ -274,7 +276,8 @@ fn flow(args: &DemoArgs) -> Duration {
     if args.calm { quick } else { quick.max(FLOW_WITH_FAULTS) }
 }
 
-/// Waits for the sender. Sends wait half a minute for a broker; after that the demo has failed anyway.
+/// Waits for the producer to finish. The timeout allows for a send that waits 30 s for a broker; after that the demo
+/// has failed anyway.
 async fn sent(sending: &mut Task, length: Duration) -> Result<(), Failure> {
     const PATIENCE: Duration = Duration::from_secs(35);
     match tokio::time::timeout(length + PATIENCE, &mut sending.0).await {
@@ -332,7 +335,7 @@ fn tell(args: &DemoArgs, report: &Report, facts: &Facts) -> Result<(), Failure> 
     Ok(())
 }
 
-/// What is wrong besides the faults, in words.
+/// Lists the problems with message delivery. [`Facts::missing`] lists the faults that did not happen.
 fn complaints(board: &Board, messages: usize, drained: bool, dead: Result<usize, String>) -> Vec<String> {
     let state = board.lock();
     let account = state.ledger.account();
@@ -380,7 +383,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A task that ends with whoever holds it.
+/// A task that is aborted when dropped.
 struct Task(JoinHandle<()>);
 
 impl Drop for Task {
@@ -389,7 +392,7 @@ impl Drop for Task {
     }
 }
 
-/// Where the demo's files are; removed at the end unless they are to be kept.
+/// The directory for the demo's files. It is deleted when dropped, unless `--keep` was given.
 struct Folder {
     path: PathBuf,
     keep: bool,
@@ -415,7 +418,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if !self.keep {
-            // A demo that has ended well does not fail over its temporary files.
+            // Leftover temporary files do not make the demo fail.
             let _ = fs::remove_dir_all(&self.path);
         }
     }

@@ -1,4 +1,4 @@
-//! `flota dev`: brokers inside of this program, announced on this machine, for development without a server.
+//! `flota dev`: runs embedded brokers and announces them on this machine.
 
 use std::fs;
 use std::io;
@@ -20,15 +20,15 @@ use crate::loopback;
 use crate::output;
 use crate::signal::Signals;
 
-/// How many brokers when nothing is said and none are there.
+/// The default number of brokers.
 const BROKERS: u16 = 3;
-/// As announcers have it.
+/// The announcement interval, as in `flota announce`.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A port that was free may be taken before the broker has it.
+/// How many ports to try. Another process may take a free port before the broker binds it.
 const TRIES: u32 = 5;
-/// How often to look whether a broker has ended by itself, for want of disk.
+/// How often to check whether a broker has stopped, for example because the disk is full.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// In a broker's folder: where it listened.
+/// The file in a broker's directory that stores its address.
 const ADDRESS: &str = "address";
 
 /// A line of `--json`.
@@ -39,7 +39,7 @@ enum Event<'a> {
         address: SocketAddr,
         #[serde(skip_serializing_if = "Option::is_none")]
         dir: Option<&'a Path>,
-        /// Changes that were read from its log.
+        /// The number of writes restored from the broker's log.
         #[serde(skip_serializing_if = "Option::is_none")]
         replayed: Option<u64>,
     },
@@ -49,7 +49,7 @@ enum Event<'a> {
     },
 }
 
-/// A broker and who speaks for it.
+/// A broker and its announcer.
 struct Member {
     broker: Embedded,
     announcer: Client,
@@ -59,14 +59,14 @@ pub(crate) async fn run(args: &DevArgs) -> Outcome {
     let mut signals = Signals::new()?;
     let mut members = Vec::new();
     let end = tokio::select! {
-        // Nothing may be left half done when a signal comes: members are stopped below.
+        // `members` outlives this future, so the brokers are stopped cleanly below even if a signal cancels it.
         result = serve(args, &mut members) => result.map(|never| match never {}),
         end = signals.next() => Ok(end),
     };
-    // All `down`s before the first broker goes: nobody is sent to one that is about to go, too.
+    // Withdraw all brokers before stopping any, so that clients do not fail over to one that is about to stop.
     let goodbye = |member: &Member| tokio::spawn(member.announcer.clone().close(announce::CLOSE));
     for said in members.iter().map(goodbye).collect::<Vec<_>>() {
-        // It is over in any case: a broker whose goodbye is lost expires.
+        // If the `down` announcement is lost, the broker expires instead.
         let _ = said.await;
     }
     let stopped = members.into_iter().map(|member| member.broker.stop()).collect::<Vec<_>>();
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &DevArgs) -> Outcome {
     Ok(end)
 }
 
-/// Starts the brokers; after that it only ends when one of them does.
+/// Starts the brokers and runs until one of them stops.
 async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert::Infallible, Failure> {
     let name = announce::fleet_name(args.name.as_deref());
     let lacks_broadcast = args.to.is_none_or(|to| to.ip() == loopback::BROADCAST) && !loopback::has_broadcast();
@@ -115,7 +115,7 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
     loop {
         if let Some(index) = members.iter().position(|member| !member.broker.is_running()) {
             let member = members.remove(index);
-            // There is nobody to speak for any more, and the failure says more than this could.
+            // The broker's failure matters more than an error in closing its announcer.
             let _ = member.announcer.close(announce::CLOSE).await;
             let address = member.broker.address();
             let why = member.broker.stop().err();
@@ -157,7 +157,7 @@ fn count(args: &DevArgs) -> Result<u16, Failure> {
     }
 }
 
-/// A broker with a folder, at the address that it had before.
+/// Starts a broker that has a data directory, on its stored address if there is one.
 async fn kept(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
     let file = folder.join(ADDRESS);
     match fs::read_to_string(&file) {
@@ -186,7 +186,7 @@ async fn kept(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
     }
 }
 
-/// A broker at a new address.
+/// Starts a broker on a free port.
 async fn fresh(dir: Option<PathBuf>, ports: &mut Ports) -> Result<Embedded, Failure> {
     let mut tries = 0;
     loop {
@@ -199,7 +199,7 @@ async fn fresh(dir: Option<PathBuf>, ports: &mut Ports) -> Result<Embedded, Fail
     }
 }
 
-/// Reading a long log takes a while.
+/// Starts a broker on a blocking thread, because replaying a long log takes time.
 async fn start(options: Options) -> io::Result<Embedded> {
     tokio::task::spawn_blocking(|| Embedded::start(options)).await.map_err(io::Error::other)?
 }
@@ -226,7 +226,7 @@ fn failed(why: &io::Error) -> Failure {
     Failure::new("dev", why.to_string())
 }
 
-/// A broker of `flota demo`: for the demo only. It runs until it is told to stop.
+/// Runs one embedded broker for `flota demo` until a signal arrives or the broker stops.
 pub(crate) async fn one(options: Options) -> Outcome {
     let mut signals = Signals::new()?;
     let broker = start(options).await.map_err(|why| failed(&why))?;

@@ -1,4 +1,4 @@
-//! `flota dlq`: messages that no handler could handle.
+//! `flota dlq`: lists, shows, replays and deletes dead letters.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -62,7 +62,7 @@ impl DlqFilterArgs {
 }
 
 impl DlqIdArgs {
-    /// Nothing said does not mean all: that would be too easily done.
+    /// Requires ids, a filter or `--all`, so that a forgotten argument does not select every dead letter.
     fn check(&self) -> Result<(), Failure> {
         if self.all || self.letters() != Letters::all() {
             return Ok(());
@@ -82,7 +82,7 @@ fn failed(what: &str, topic: &str, why: &Error) -> Failure {
         .hint("any changes made before the error remain; it is safe to run the command again")
 }
 
-/// Gives each that is meant to `say`, and answers with the ids that nothing has.
+/// Calls `visit` for each selected dead letter. Returns the requested ids that were not found.
 async fn look(
     marked: &mut Marked,
     topic: &str,
@@ -220,11 +220,12 @@ async fn drop_letters(marked: &mut Marked, args: &DlqIdArgs) -> Result<(), Failu
     all_swept(marked, args, &done)
 }
 
-/// Until every one is done, at most `rate` a second, and says how far it has come.
+/// Runs `sweep` to its end, at most `rate` dead letters per second, and shows its progress. The pacing is done here
+/// because the client has no timers of its own.
 async fn sweep_all(mut sweep: Sweep, rate: Option<u32>, what: &str) -> Result<Swept, Error> {
     let begun = Instant::now();
     let mut progress = Progress::new();
-    // Ten steps a second, so that a slow replay is even.
+    // Ten steps per second keep a rate-limited replay smooth.
     let most = rate.map_or(usize::MAX, |rate| usize::try_from(rate / 10).unwrap_or(usize::MAX).max(1));
     while sweep.step(most).await? {
         let Swept { done, gone, seen, of, .. } = sweep.so_far();

@@ -1,4 +1,4 @@
-//! `flota drain`: taking a broker out for good.
+//! `flota drain`: retires a broker without losing messages.
 
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
@@ -13,13 +13,13 @@ use crate::loss::Loss;
 use crate::output::{self, Cell, Style, Table, total, wall_ms};
 use crate::partial::at_least;
 
-/// Between two looks.
+/// The interval between progress checks.
 const LOOK: Duration = Duration::from_secs(1);
-/// Between two looks while nothing is left and the drain only waits for services to notice it.
+/// The interval between checks while the broker is empty and the drain only waits for producers to notice it.
 const LOOK_WHEN_EMPTY: Duration = Duration::from_secs(5);
 /// The most unrecognized keys that the output names.
 const NAMED: usize = 10;
-/// So often in a row nothing was going to happen by itself, and it is said so.
+/// The drain is reported as stuck after this many consecutive checks without progress.
 const PATIENCE: u32 = 3;
 
 pub(crate) async fn run(args: &DrainArgs) -> Outcome {
@@ -60,11 +60,11 @@ struct Cancelled {
     was_draining: bool,
 }
 
-/// One look, as programs read it.
+/// One progress check, as `--json` writes it.
 #[derive(Serialize)]
 struct Look<'a> {
     at_ms: u64,
-    /// `draining`, and at last `empty` or `stuck`; or only `dry_run`.
+    /// `draining` until the last check, which is `empty` or `stuck`. A dry run has the single event `dry_run`.
     event: &'static str,
     address: String,
     messages: u64,
@@ -152,7 +152,7 @@ fn print_preview(args: &DrainArgs, preview: &DrainPreview, coverage: &Coverage) 
     Ok(())
 }
 
-/// The time until the next look. On a broker with many topics, looks take at most a fifth of the time.
+/// The time until the next check. On a broker with many topics, checks take at most a fifth of the time.
 fn pause(now: &Drained, took: Duration) -> Duration {
     if now.left.is_empty() { now.unheard.min(LOOK_WHEN_EMPTY) } else { LOOK.max(4 * took) }
 }
@@ -233,7 +233,7 @@ fn finished(args: &DrainArgs, now: &Drained, moved: u64, namespace: Option<&str>
 
 fn stuck(args: &DrainArgs, now: &Drained, is_capped: bool) -> Failure {
     if !args.json {
-        // A failure is told on standard error whatever becomes of this.
+        // The failure is reported on standard error even if the table cannot be printed.
         let _ = print_left(now);
     }
     let failure = Failure::new(

@@ -1,4 +1,4 @@
-//! `flota groups`: who reads a topic, from where, and whether it does.
+//! `flota groups`: lists and changes the consumer groups of a topic.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &GroupsArgs) -> Outcome {
     .await
 }
 
-/// Why something was not done, and what to do.
+/// Converts the error of an admin operation into a failure with a remedy.
 pub(crate) fn refused(what: &str, why: &Error) -> Failure {
     let message = format!("cannot {what}: {why}");
     match why {
@@ -58,7 +58,7 @@ pub(crate) fn refused(what: &str, why: &Error) -> Failure {
     }
 }
 
-// ---- looking ----
+// ---- listing ----
 
 async fn show(marked: &mut Marked, topic: &str, json: bool) -> Result<(), Failure> {
     let groups = marked.admin.groups(topic).await;

@@ -1,4 +1,4 @@
-//! `flota pop`: messages of a list queue, taken out of it and printed.
+//! `flota pop`: removes messages from a list queue and prints them.
 
 use flota_core::driver::{Mail, Mails};
 use serde::Serialize;
@@ -76,7 +76,7 @@ fn render(mail: &Mail, broker: &str, json: bool) -> Result<String, String> {
     }
 }
 
-/// A message, as programs read it.
+/// A message, as `--json` writes it.
 #[derive(Serialize)]
 struct Line<'a> {
     id: &'a str,

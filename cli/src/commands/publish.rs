@@ -1,4 +1,4 @@
-//! `flota publish`: messages to everybody who listens to a channel.
+//! `flota publish`: broadcasts messages to a channel.
 
 use bytes::Bytes;
 use flota_core::topic::Message;

@@ -1,4 +1,4 @@
-//! `flota push`: messages to a list queue.
+//! `flota push`: sends messages to a list queue.
 
 use std::borrow::Cow;
 
@@ -26,7 +26,7 @@ pub(crate) async fn run(args: &PushArgs) -> Outcome {
     sending.run(&fleet, signals, store).await
 }
 
-/// The queue that is meant.
+/// The queue that the flags identify.
 pub(crate) fn list(fleet: &Fleet, args: &ListArgs) -> List {
     fleet.client.list(&args.list).prefix(&args.prefix)
 }

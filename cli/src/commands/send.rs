@@ -1,4 +1,4 @@
-//! `flota send`: messages to a topic.
+//! `flota send`: sends messages to a topic. `publish` and `push` share its input handling.
 
 mod bodies;
 mod lint;
@@ -42,7 +42,7 @@ pub(crate) async fn run(args: &SendArgs) -> Outcome {
     sending.run(&fleet, signals, store).await
 }
 
-/// Messages from the command line or from standard input, on their way to a topic or a channel.
+/// Sends the command-line argument or standard input to a topic, channel or list queue.
 pub(crate) struct Sending<'a> {
     to: &'a str,
     many: bool,
@@ -56,7 +56,7 @@ impl<'a> Sending<'a> {
         Self { to, many: body.is_none(), json, bodies: Bodies::read(body, lines, format) }
     }
 
-    /// Gives them to `store` as they come, and says what has become of them.
+    /// Passes each batch of bodies to `store` as it is read, then prints the summary.
     pub(crate) async fn run(
         mut self,
         fleet: &Fleet,
@@ -101,7 +101,7 @@ impl<'a> Sending<'a> {
             admitted = fleet.admitted() => admitted?,
         }
         if self.many {
-            // The first broker that is ready must not get them all.
+            // Wait for discovery, or the first ready broker would get all messages.
             tokio::select! {
                 _ = signals.next() => return Ok(End::Interrupted),
                 gathered = fleet.gathered() => gathered?,

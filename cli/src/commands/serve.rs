@@ -1,4 +1,4 @@
-//! `flota serve`: a command that answers the requests to a service.
+//! `flota serve`: runs a command for each request to a service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::exec::{Exec, Output};
 use crate::fleet::{CLOSE, Fleet};
 use crate::signal::Signals;
 
-/// Commands end by their own timeout, and their answers need a moment more.
+/// Added to the library's timeouts, so that a command's own timeout fires first and its reply can still be sent.
 const ANSWER: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: &ServeArgs) -> Outcome {
@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &ServeArgs) -> Outcome {
         end = signals.next() => end,
         ended = &mut run => return ended.map(|()| End::Done).map_err(|why| failure(&why, args)),
     };
-    // What runs may finish, unless a second signal says that there is no time.
+    // Let running commands finish, unless a second signal arrives.
     stopper.stop();
     let end = tokio::select! {
         _ = signals.next() => End::Interrupted,

@@ -1,4 +1,4 @@
-//! `flota subscribe`: what is published to a channel, printed.
+//! `flota subscribe`: prints the messages of a channel.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ pub(crate) async fn run(args: &SubscribeArgs) -> Outcome {
 }
 
 async fn subscribe(fleet: &Fleet, args: &SubscribeArgs) -> Result<Listener, Failure> {
-    // Of brokers that are there nothing comes that was published before.
+    // Wait for discovery first. A broker found after subscribing is read from slightly earlier, which could print older
+    // messages.
     fleet.gathered().await?;
     let overflow = if args.drop_oldest { Overflow::DropOldest } else { Overflow::Block };
     let subscribed = fleet.client.broadcast(&args.channel).overflow(overflow).subscribe().await;
@@ -68,7 +69,7 @@ impl Source for Channel {
     fn settle(&mut self, _: Published, _: Printed) {}
 }
 
-/// A message, as programs read it: fields have the names that `flota consume` gives them.
+/// A message, as `--json` writes it. The field names match those of `flota consume`.
 #[derive(Serialize)]
 struct Line<'a> {
     id: &'a str,

@@ -1,4 +1,4 @@
-//! `flota tail`: messages as they are stored, consumed by nobody.
+//! `flota tail`: prints stored messages without consuming them.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -17,7 +17,7 @@ use crate::signal::Signals;
 use crate::terminal::escape;
 use crate::timestamp::utc;
 
-/// How often brokers are asked while nothing comes: a person does not notice it, and neither do they.
+/// The polling interval while no messages arrive: short enough to look live, and long enough to add little load.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(args: &TailArgs) -> Outcome {
@@ -89,7 +89,7 @@ fn show(message: &Seen, args: &TailArgs) -> Result<(), Failure> {
     output::write(&[&*message.body, b"\n"].concat())
 }
 
-/// A message, as programs read it: fields have the names that `flota consume` gives them.
+/// A message, as `--json` writes it. The field names match those of `flota consume`.
 #[derive(Serialize)]
 struct Line<'a> {
     id: &'a str,

@@ -1,4 +1,4 @@
-//! `flota topic`: changes of a topic.
+//! `flota topic`: grows a topic, sets its retention or deletes it.
 
 mod delete;
 
@@ -44,7 +44,7 @@ async fn grow(args: &GrowArgs) -> Outcome {
         let grown = async {
             let known = !admin.topics(Some(topic)).await?.is_empty();
             let mut grown = admin.grow(topic, args.partitions).await?;
-            // One that nobody has given a number has one partition.
+            // An existing topic without a registered partition count has one partition.
             grown.from = grown.from.max(u32::from(known));
             Ok(grown)
         };

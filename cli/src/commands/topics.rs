@@ -1,4 +1,4 @@
-//! `flota topics`: how much lies where, and who lags.
+//! `flota topics`: shows the length and lag of topics, channels and list queues.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
     .await
 }
 
-/// What messages are sent to.
+/// The kind of a message destination.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Kind {
@@ -54,12 +54,12 @@ impl Found {
     }
 }
 
-/// Topics, then channels, then list queues. A name means the topic, if there is one.
+/// Reads topics, then channels, then list queues. If a name is given and a topic has it, only that topic is returned.
 async fn look(admin: &Admin, args: &TopicsArgs) -> Result<Vec<Found>, Error> {
     let name = args.topic.as_deref();
     let tagged = |kind, reports: Vec<TopicReport>| reports.into_iter().map(move |report| Found { kind, report });
     let mut found: Vec<Found> = match admin.topics(name).await {
-        // The name of a queue may have colons.
+        // A name with colons is invalid for a topic, but may belong to a list queue.
         Err(Error::Name(_)) => Vec::new(),
         topics => tagged(Kind::Topic, topics?).collect(),
     };
@@ -72,7 +72,7 @@ async fn look(admin: &Admin, args: &TopicsArgs) -> Result<Vec<Found>, Error> {
         match others {
             Ok(others) => found.extend(tagged(kind, others)),
             Err(Error::Name(_) | Error::ListName(_)) if name.is_some() => {}
-            // Who may see topics alone sees them.
+            // An ACL user with access to topics only still gets those.
             Err(why @ Error::Op(OpError::Refused(_))) => tracing::warn!("omitting channels or list queues: {why}"),
             Err(why) => return Err(why),
         }

@@ -1,4 +1,4 @@
-//! `flota watch`: the fleet as it changes.
+//! `flota watch`: shows changes of the fleet.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -18,16 +18,16 @@ use crate::fleet::{CLOSE, why_unready};
 use crate::output::{self, Cell, Style, Table, ago, one_line, wall_ms};
 use crate::signal::Signals;
 
-/// How often brokers are asked whether they are being emptied: only who sends is told of it.
+/// How often brokers are polled for their draining state. Only producers are notified of it.
 const MARKS: Duration = Duration::from_secs(2);
-/// How often the table is drawn again when nothing changes, for its ages and counters.
+/// How often the table is redrawn.
 const REDRAW: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &WatchArgs) -> Outcome {
     let options = args.fleet.options()?;
     let mut signals = Signals::new()?;
     let client = flota_tokio::connect_with(options).await?;
-    // Asked for in this order, nothing can happen between the two.
+    // Subscribing before taking the snapshot ensures that no change is missed.
     let mut events = client.events();
     let present = client.inspect().await?;
 
@@ -59,7 +59,7 @@ async fn draining(admin: flota_tokio::Admin, pause: Duration) -> Option<Vec<Endp
     admin.allow_partial().draining().await.ok()
 }
 
-/// One change, as programs read it.
+/// One change, as `--json` writes it.
 #[derive(Debug, Serialize)]
 struct Change {
     at_ms: u64,
@@ -87,7 +87,7 @@ impl Change {
         self
     }
 
-    /// How a member is that was there before anybody watched.
+    /// The state of a broker that was already known when the watch started.
     fn present(broker: &BrokerInfo) -> Self {
         let change = |event| Self::new(event, broker.guid, &broker.address);
         match &broker.unready {
@@ -97,7 +97,7 @@ impl Change {
         }
     }
 
-    /// `None` for what nobody outside has to know.
+    /// Converts an event. Returns `None` for internal events.
     fn of(event: &BrokerEvent) -> Option<Self> {
         let change = |name| Self::new(name, event.guid, &event.address);
         Some(match &event.change {
@@ -128,7 +128,7 @@ impl Change {
     }
 }
 
-/// Datagrams that were not admitted, as programs read it.
+/// Refused datagrams, as `--json` writes them.
 #[derive(Debug, Serialize)]
 struct RefusedDatagrams<'a> {
     at_ms: u64,
@@ -138,16 +138,16 @@ struct RefusedDatagrams<'a> {
     example: &'a str,
 }
 
-/// What is shown, and how.
+/// The output format and display state.
 #[derive(Debug)]
 struct View {
     shape: Shape,
     style: Style,
-    /// Members said to be there in the beginning: their joining may be reported once more.
+    /// The initial event printed for each broker in the snapshot. The event stream may repeat it once.
     present: BTreeMap<BrokerId, &'static str>,
-    /// Those that are being emptied.
+    /// The brokers that are draining.
     draining: Vec<Endpoint>,
-    /// Lines of the table on the screen.
+    /// The number of table lines on the screen.
     drawn: usize,
 }
 
@@ -201,7 +201,7 @@ impl View {
         }
     }
 
-    /// Says which brokers are being emptied since the last look, and which are in use again.
+    /// Reports the brokers that have started or stopped draining since the last poll.
     fn marks(&mut self, client: &Client, draining: Vec<Endpoint>) -> Result<(), Failure> {
         let before = std::mem::replace(&mut self.draining, draining.clone());
         for broker in client.fleet().iter().filter(|broker| broker.ready) {
@@ -223,7 +223,7 @@ impl View {
         match self.shape {
             Shape::Json => output::json(change),
             Shape::Lines => output::styled(&(change.human(self.style) + "\n")),
-            // The next drawing shows it.
+            // The next redraw shows the change.
             Shape::Table => Ok(()),
         }
     }
@@ -249,7 +249,7 @@ impl View {
 
     async fn draw(&mut self, client: &Client) -> Result<(), Failure> {
         let text = table(&client.inspect().await?, &self.draining, self.style);
-        // Back to where the table began, and away with it.
+        // Move the cursor to the top of the previous table and erase it.
         let back = if self.drawn > 0 { format!("\x1b[{}A\x1b[J", self.drawn) } else { String::new() };
         self.drawn = text.lines().count();
         output::styled(&format!("{back}{text}"))

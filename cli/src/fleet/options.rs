@@ -10,7 +10,7 @@ use flota_tokio::Options;
 use crate::args::{ConnectionArgs, FleetArgs};
 use crate::error::Failure;
 
-/// A command line has no use for more: a watcher of a larger fleet is a service.
+/// The most brokers that a command tracks. Monitoring a larger fleet is a job for a service.
 const BROKERS_MAX: u32 = 1_024;
 
 /// A variable, the flag that replaces it, and the flag's value. An empty value hides the variable.

@@ -1,4 +1,4 @@
-//! What the demo knows at this moment: from its own client's events, from the workers' logs, and from the brokers.
+//! The demo's shared state, built from the producer's fleet events, the workers' logs and queries to the brokers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,78 +19,78 @@ use super::ledger::{Ledger, Tail};
 use super::queries;
 use crate::output::total;
 
-/// How often logs are read: the resolution of what is timed by them.
+/// How often the workers' logs are read. This is the resolution of the times measured from them.
 const LOGS_EVERY: Duration = Duration::from_millis(10);
-/// How often brokers are asked what is pending.
+/// How often each broker's pending count is queried.
 const PENDING_EVERY: Duration = Duration::from_millis(200);
 
-/// Shared by the flow, the sender and the screen.
+/// The state shared by the fault injector, the producer and the display.
 #[derive(Debug)]
 pub(crate) struct Board {
     state: Mutex<State>,
     changed: Notify,
 }
 
-/// Everything that is known.
+/// The current state of the demo.
 #[derive(Debug)]
 pub(crate) struct State {
-    /// The books.
+    /// The record of sent and handled messages.
     pub(crate) ledger: Ledger,
-    /// One row a broker, in the order of their starts.
+    /// The brokers, in start order.
     pub(crate) brokers: Vec<BrokerRow>,
-    /// One row a worker, in the order of their starts.
+    /// The workers, in start order.
     pub(crate) workers: Vec<WorkerRow>,
-    /// What to send.
+    /// The total number of messages to send.
     pub(crate) messages: usize,
-    /// The first thing that went wrong with files or sends.
+    /// The first file or send error.
     pub(crate) trouble: Option<String>,
-    /// What happened and has not been shown yet.
+    /// Event lines that have not been displayed yet.
     pub(crate) news: VecDeque<(Instant, String)>,
     placed: BTreeMap<BrokerId, Placed>,
     addresses: BTreeMap<BrokerId, SocketAddr>,
 }
 
-/// A broker as the sending process sees it.
+/// A broker as the producer sees it.
 #[derive(Debug)]
 pub(crate) struct BrokerRow {
-    /// From 1.
+    /// Counted from 1.
     pub(crate) number: usize,
-    /// Where it is.
+    /// The broker's address.
     pub(crate) address: SocketAddr,
-    /// Messages may be sent there.
+    /// Whether the producer can send to the broker.
     pub(crate) ready: bool,
-    /// In words.
+    /// The state shown in the table.
     pub(crate) state: String,
-    /// Its processes were killed and not started again.
+    /// Whether the broker was killed and has not been restarted.
     pub(crate) killed: bool,
-    /// When its last expiry was seen, and after how many milliseconds of silence.
+    /// When the broker last expired, and the milliseconds since its last announcement at that time.
     pub(crate) expired: Option<(Instant, u64)>,
-    /// Messages delivered and not acknowledged, when it was last asked.
+    /// The number of pending messages at the last query.
     pub(crate) pending: Option<u64>,
 }
 
-/// A worker as its log shows it.
+/// A worker's progress, read from its log.
 #[derive(Debug)]
 pub(crate) struct WorkerRow {
-    /// From 1.
+    /// Counted from 1.
     pub(crate) number: usize,
-    /// Its process.
+    /// The process id.
     pub(crate) pid: u32,
-    /// Lines in its log.
+    /// The number of lines in the worker's log.
     pub(crate) handled: u64,
-    /// In words.
+    /// The state shown in the table.
     pub(crate) state: &'static str,
     tail: Tail,
 }
 
-/// Messages placed on one broker, under one of its ids.
+/// The messages stored on one broker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Placed {
-    /// How many.
+    /// The number of messages.
     pub(crate) count: u64,
-    /// When the first was answered for.
+    /// When the first message was confirmed.
     pub(crate) first: Instant,
-    /// When the last was.
+    /// When the last message was confirmed.
     pub(crate) last: Instant,
 }
 
@@ -109,25 +109,25 @@ impl Board {
         Arc::new(Self { state: Mutex::new(state), changed: Notify::new() })
     }
 
-    /// A look, or a change that nobody waits for.
+    /// Locks the state without waking [`until`](Self::until).
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A change.
+    /// Changes the state and wakes [`until`](Self::until).
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let result = change(&mut self.lock());
         self.changed.notify_waiters();
         result
     }
 
-    /// Something worth a line.
+    /// Queues an event line for the display.
     pub(crate) fn say(&self, news: impl Into<String>) {
         let news = news.into();
         self.update(|state| state.news.push_back((Instant::now(), news)));
     }
 
-    /// Waits until `look` finds what it looks for; `None` when it has not by the deadline.
+    /// Waits until `look` returns a value. Returns `None` if the deadline passes first.
     pub(crate) async fn until<T>(&self, deadline: Instant, look: impl Fn(&State) -> Option<T>) -> Option<T> {
         loop {
             let mut changed = std::pin::pin!(self.changed.notified());
@@ -169,7 +169,7 @@ impl State {
         self.workers.iter_mut().find(|row| row.number == number)
     }
 
-    /// Where and when a message was stored.
+    /// Records that a broker has stored a message.
     pub(crate) fn stored(&mut self, stored: &Stored, now: Instant) {
         let placed = self.placed.entry(stored.broker).or_insert(Placed { count: 0, first: now, last: now });
         placed.count += 1;
@@ -179,20 +179,20 @@ impl State {
         }
     }
 
-    /// What was placed on the broker there, under all ids it has had.
+    /// The messages stored at `address`, summed over all broker ids that it has had.
     pub(crate) fn placed_at(&self, address: SocketAddr) -> Option<Placed> {
         let here =
             self.placed.iter().filter(|(id, _)| self.addresses.get(id) == Some(&address)).map(|(_, placed)| *placed);
         here.reduce(|a, b| Placed { count: a.count + b.count, first: a.first.min(b.first), last: a.last.max(b.last) })
     }
 
-    /// Messages delivered and not acknowledged, on all brokers; `None` while one cannot be asked.
+    /// The number of pending messages on all brokers. `None` while any broker's count is unknown.
     pub(crate) fn pending(&self) -> Option<u64> {
         let mut pending = self.brokers.iter().map(|row| row.pending.filter(|_| row.ready));
         pending.try_fold(0u64, |sum, here| Some(sum.saturating_add(here?)))
     }
 
-    /// Whether everything sent was handled and acknowledged.
+    /// Whether every sent message has been handled and acknowledged.
     pub(crate) fn is_drained(&self) -> bool {
         self.ledger.is_settled() && self.pending() == Some(0)
     }
@@ -222,7 +222,7 @@ impl State {
     fn fleet(&mut self, fleet: &[BrokerInfo]) {
         for row in &mut self.brokers {
             let info = fleet.iter().filter(|info| info.address == Endpoint::Ip(row.address));
-            // A broker that came back may be there a second time while its former self is forgotten.
+            // A restarted broker can be listed twice until its old entry is removed.
             let Some(info) = info.max_by_key(|info| (info.ready, !info.leaving)) else {
                 row.ready = false;
                 continue;
@@ -263,7 +263,7 @@ impl State {
     }
 }
 
-/// Keeps the board up to date. It does not end.
+/// Updates the board from fleet events and worker logs until the client stops.
 pub(crate) async fn watch(board: Arc<Board>, client: Client, mut events: FleetEvents) {
     let mut logs = ticks(LOGS_EVERY);
     loop {
@@ -285,7 +285,7 @@ pub(crate) async fn watch(board: Arc<Board>, client: Client, mut events: FleetEv
     }
 }
 
-/// Keeps asking the brokers what is pending. It does not end.
+/// Polls the pending count of each broker forever.
 pub(crate) async fn watch_pending(board: Arc<Board>, client: Client) {
     let mut ask = ticks(PENDING_EVERY);
     loop {
@@ -306,7 +306,7 @@ fn warn(warning: &Warning) -> String {
     match warning {
         Warning::Refused { broker, what, error } => format!("warning: {broker} refused {what}: {error}"),
         Warning::Risky { broker, what } => format!("warning: {broker}: {what}"),
-        // The rest is about consumers, which this process has none of, and about other fleets.
+        // The other warnings concern consumers, which this process does not run, or other fleets.
         other => format!("warning: {other:?}"),
     }
 }

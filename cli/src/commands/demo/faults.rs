@@ -1,4 +1,4 @@
-//! The stage: processes come, die and come back while messages flow.
+//! Starts the demo's processes and injects the faults.
 
 use std::fs;
 use std::io::Write;
@@ -17,49 +17,49 @@ use super::servers::{Broker, Ports, Segment, Server, data_folder};
 use super::{Failure, fail, millis, queries};
 use crate::output::count;
 
-/// After the start of the flow: when a worker is killed, and when a broker is added.
+/// When a worker is killed, counted from the first send.
 const KILL_WORKER: Duration = Duration::from_secs(2);
-/// See [`KILL_WORKER`].
+/// When a broker is added, counted from the first send.
 const ADD_BROKER: Duration = Duration::from_millis(3_500);
-/// After the start of the flow: a broker dies once the killed worker's messages are in other hands, so that none of them
-/// lies on it, but not later than this.
+/// The latest time to kill a broker, counted from the first send. The kill normally happens as soon as the killed
+/// worker's messages are handled, so that none of them is stuck on the dead broker.
 const KILL_BROKER_BY: Duration = Duration::from_secs(8);
-/// A worker is killed with at least this many messages in hand.
+/// The minimum number of messages that a worker must have in flight to be killed.
 const HELD: u64 = 10;
-/// Looking for such a worker ends after this time.
+/// The timeout for finding such a worker.
 const LOOK_FOR_HELD: Duration = Duration::from_secs(5);
-/// What a frozen worker had written before is with the brokers after this time.
+/// The time for a suspended worker's last commands to reach the brokers.
 const SETTLE: Duration = Duration::from_millis(20);
-/// Workers claim the messages of one that has been silent this long.
+/// Workers claim the messages of a consumer that has been unresponsive for this long.
 const CLAIM_AFTER: Duration = Duration::from_secs(2);
-/// From an announcer's start to the first message on its broker; more is a failure.
+/// The timeout from starting an announcer to the first message stored on its broker.
 const JOIN: Duration = Duration::from_secs(5);
-/// From a broker's death to its expiry; more is a failure.
+/// The timeout from killing a broker to its expiry.
 const EXPIRE: Duration = Duration::from_secs(10);
-/// From a worker's death to the last of its messages handled by another; more is a failure.
+/// The timeout from killing a worker until other workers have handled all of its messages.
 const RECOVER: Duration = Duration::from_secs(15);
 
-/// What happened.
+/// The faults that happened, and the recovery times.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) brokers_killed: usize,
     pub(crate) brokers_restarted: usize,
     pub(crate) brokers_added: usize,
     pub(crate) workers_killed: usize,
-    /// Messages the killed worker had in hand.
+    /// The number of messages that the killed worker had in flight.
     pub(crate) held: usize,
-    /// From the start of the added broker's announcer to the first message placed on it.
+    /// The time from starting the added broker's announcer to the first message stored on it.
     pub(crate) joined: Option<Duration>,
-    /// From the killed broker's last announcement to its expiry.
+    /// The time from the killed broker's last announcement to its expiry.
     pub(crate) evicted_ms: Option<u64>,
-    /// From the start of the restarted broker's announcer to the next message placed on it.
+    /// The time from starting the restarted broker's announcer to the next message stored on it.
     pub(crate) returned: Option<Duration>,
-    /// From the kill of the worker to the last of its messages handled by another.
+    /// The time from killing the worker until other workers had handled all of its messages.
     pub(crate) recovered: Option<Duration>,
 }
 
 impl Facts {
-    /// What was to happen and did not.
+    /// Lists the faults and recoveries that should have happened but did not.
     pub(crate) fn missing(&self, calm: bool) -> Vec<String> {
         let faults = [
             (self.workers_killed > 0, "no worker was killed with enough messages in flight"),
@@ -72,7 +72,7 @@ impl Facts {
         missing.map(|(_, what)| (*what).to_string()).collect()
     }
 
-    /// The faults, a line each.
+    /// One summary line for each fault.
     pub(crate) fn story(&self) -> Vec<String> {
         let mut story = Vec::new();
         if let Some(after) = self.recovered {
@@ -92,7 +92,7 @@ impl Facts {
     }
 }
 
-/// The processes, and what is needed to start more.
+/// The running processes, and the settings for starting more.
 pub(crate) struct Stage<'a> {
     board: Arc<Board>,
     client: Client,
@@ -138,7 +138,7 @@ impl<'a> Stage<'a> {
         self.workers.len()
     }
 
-    /// Starts the first brokers and workers, and waits until the sending process can use every broker.
+    /// Starts the initial brokers and workers, and waits until the producer can use every broker.
     pub(crate) async fn gather(&mut self, brokers: u16, workers: u16, deadline: Instant) -> Result<(), Failure> {
         for _ in 0..brokers {
             let broker = self.add_broker().await?;
@@ -157,7 +157,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// The faults, one after another. A fault that fails to happen is missing in the facts.
+    /// Injects the faults in sequence. A fault that could not be injected is missing from the result.
     pub(crate) async fn faults(&mut self, start: Instant) -> Result<Facts, Failure> {
         let mut facts = Facts::default();
         sleep_until((start + KILL_WORKER).into()).await;
@@ -174,7 +174,7 @@ impl<'a> Stage<'a> {
         Ok(facts)
     }
 
-    /// Tells the workers to stop, and waits.
+    /// Stops the workers and waits for them to exit.
     pub(crate) async fn stop_workers(&mut self, deadline: Instant) {
         self.workers.iter_mut().for_each(|worker| worker.process.close_input());
         for worker in &mut self.workers {
@@ -182,14 +182,14 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Ends the brokers.
+    /// Stops the brokers and their announcers.
     pub(crate) async fn stop_brokers(&mut self, deadline: Instant) {
         for broker in &mut self.brokers {
             broker.stop(deadline).await;
         }
     }
 
-    /// Looks through all dead letters and enters them in the books. Answers how many there are.
+    /// Records all dead letters in the ledger and returns their number.
     pub(crate) async fn count_dead(&self) -> Result<usize, String> {
         let mut total = 0;
         for broker in &self.brokers {
@@ -236,7 +236,8 @@ impl<'a> Stage<'a> {
         Ok(Some(Killed { worker: number, at, held }))
     }
 
-    /// Freezes the worker to count what it holds. If that is enough it stays frozen.
+    /// Whether the worker has at least [`HELD`] messages in flight. The worker is suspended for the count, and stays
+    /// suspended if it has.
     async fn holds_enough(&mut self, index: usize) -> Result<bool, Failure> {
         let Some(worker) = self.workers.get_mut(index) else { return Ok(false) };
         let name = name(worker.number);
@@ -284,11 +285,12 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// A broker dies as a machine does, is missed, and comes back with its data.
+    /// Kills a broker with its announcer, waits for it to expire, and restarts it with its data.
     async fn kill_broker(&mut self, facts: &mut Facts) -> Result<(), Failure> {
         let Some(broker) = self.brokers.first_mut() else { return Ok(()) };
         let (number, address) = (broker.number, broker.address);
-        // Before it happens: connections notice within a millisecond, and the cause is to stand above the effect.
+        // Log the kill first. Connections notice it within a millisecond, and the cause should appear above its
+        // effects.
         self.board.say(format!("broker {number} and its announcer killed (SIGKILL)"));
         broker.die()?;
         let died = Instant::now();
@@ -324,7 +326,7 @@ impl<'a> Stage<'a> {
         });
     }
 
-    /// A server, not announced yet.
+    /// Starts a server without announcing it.
     async fn add_broker(&mut self) -> Result<&mut Broker, Failure> {
         let number = self.brokers.len() + 1;
         let broker = Broker::start(number, &self.server, self.folder, &self.segment, &mut self.ports).await?;
@@ -334,7 +336,7 @@ impl<'a> Stage<'a> {
         self.brokers.last_mut().ok_or_else(|| fail("no broker was started"))
     }
 
-    /// For whoever counts later.
+    /// Appends the broker to `brokers.tsv`, for verification after the demo.
     fn write_address(&self, broker: &Broker) -> Result<(), Failure> {
         let path = self.folder.join("brokers.tsv");
         let file = fs::File::options().create(true).append(true).open(&path);
@@ -367,7 +369,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// What a worker's consumers are named for.
+/// The service name of a worker, which prefixes its consumer names.
 fn name(number: usize) -> String {
     format!("demo-worker-{number}")
 }

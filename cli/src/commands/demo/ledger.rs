@@ -1,4 +1,4 @@
-//! What was sent, what was handled, and whether the two agree.
+//! Records sent and handled messages, and compares the two.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use flota_tokio::topic::MessageId;
 
-/// The books of one demo.
+/// The record of all messages of one demo.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     sent: HashSet<MessageId>,
@@ -19,28 +19,28 @@ pub(crate) struct Ledger {
     last_handled: Option<Instant>,
 }
 
-/// One worker's line about one message.
+/// One line of a worker's log.
 #[derive(Clone, Copy, Debug)]
 struct Handling {
     worker: usize,
     seen: Instant,
 }
 
-/// How the books balance.
+/// The totals of the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Account {
-    /// Messages a broker answered for.
+    /// Messages that a broker confirmed.
     pub(crate) sent: usize,
-    /// Distinct ones of these that a worker handled and that are no dead letters.
+    /// Distinct sent messages that a worker handled and that are not dead letters.
     pub(crate) handled: usize,
-    /// The rest.
+    /// Sent messages that do not count as handled.
     pub(crate) lost: usize,
     /// Messages handled more than once.
     pub(crate) redelivered: usize,
 }
 
 impl Ledger {
-    /// Opens the books; ids sent go to `sent_log`, too.
+    /// Creates an empty ledger, which also writes each sent id to `sent_log`.
     pub(crate) fn new(sent_log: &Path) -> io::Result<Self> {
         Ok(Self {
             sent: HashSet::new(),
@@ -52,12 +52,12 @@ impl Ledger {
         })
     }
 
-    /// A broker has stored it.
+    /// Records that a broker has stored a message.
     pub(crate) fn sent(&mut self, id: MessageId) -> io::Result<()> {
         if self.sent.insert(id) { writeln!(self.sent_log, "{id}") } else { Ok(()) }
     }
 
-    /// A worker has logged it.
+    /// Records that a worker has handled a message.
     pub(crate) fn handled(&mut self, id: MessageId, worker: usize, seen: Instant) {
         let handlings = self.handled.entry(id).or_default();
         handlings.push(Handling { worker, seen });
@@ -65,38 +65,39 @@ impl Ledger {
         self.last_handled = Some(seen);
     }
 
-    /// It lies among the dead letters.
+    /// Records that a message is a dead letter.
     pub(crate) fn dead(&mut self, id: MessageId) {
         self.dead.insert(id);
     }
 
-    /// How many were sent so far.
+    /// The number of messages sent so far.
     pub(crate) fn sent_count(&self) -> usize {
         self.sent.len()
     }
 
-    /// How many distinct messages were handled so far.
+    /// The number of distinct messages handled so far.
     pub(crate) fn handled_count(&self) -> usize {
         self.handled.len()
     }
 
-    /// How many were handled more than once so far.
+    /// The number of messages handled more than once so far.
     pub(crate) fn redelivered_count(&self) -> usize {
         self.redelivered
     }
 
     /// Whether each message sent has been handled.
     pub(crate) fn is_settled(&self) -> bool {
-        // Most looks end at the first comparison: there are many looks and many messages.
+        // This is called often and the sets are large, so compare their sizes first.
         self.sent.len() <= self.handled.len() && self.sent.iter().all(|id| self.handled.contains_key(id))
     }
 
-    /// When the last line of a worker was seen.
+    /// When the most recent line of any worker's log was read.
     pub(crate) fn last_handled(&self) -> Option<Instant> {
         self.last_handled
     }
 
-    /// When the last of these had been handled after `since` by another than `worker`; `None` while one has not.
+    /// The time by which workers other than `worker` had handled all of `ids`, counting only work after `since`. `None`
+    /// while any of them is outstanding.
     pub(crate) fn taken_over(&self, ids: &[MessageId], worker: usize, since: Instant) -> Option<Instant> {
         let by_another = |id: &MessageId| {
             let handlings = self.handled.get(id)?;
@@ -105,20 +106,20 @@ impl Ledger {
         ids.iter().map(by_another).try_fold(since, |last, seen| Some(last.max(seen?)))
     }
 
-    /// The balance. A message that lies among the dead letters counts as not handled, whatever the logs say.
+    /// The totals. A dead letter counts as not handled, even if a worker logged it.
     pub(crate) fn account(&self) -> Account {
         let good = |id: &&MessageId| self.handled.contains_key(id) && !self.dead.contains(id);
         let handled = self.sent.iter().filter(good).count();
         Account { sent: self.sent.len(), handled, lost: self.sent.len() - handled, redelivered: self.redelivered }
     }
 
-    /// Messages that a worker handled and nobody sent. There should be none.
+    /// The number of handled messages that were never sent. It should be zero.
     pub(crate) fn strangers(&self) -> usize {
         self.handled.keys().filter(|id| !self.sent.contains(id)).count()
     }
 }
 
-/// Reads what a worker's log grows by.
+/// Follows a worker's log as it grows.
 #[derive(Debug)]
 pub(crate) struct Tail {
     file: File,
@@ -126,17 +127,17 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// From the start of the file, which is made if it is not there.
+    /// Opens the log at its start, creating it if necessary.
     pub(crate) fn new(path: &Path) -> io::Result<Self> {
         let file = File::options().create(true).append(true).read(true).open(path)?;
         Ok(Self { file, rest: Vec::new() })
     }
 
-    /// The ids on the lines that were finished since the last time.
+    /// Returns the ids on the lines completed since the last call.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read, or a line is not a message id.
+    /// The file cannot be read, or a line is not a message id.
     pub(crate) fn ids(&mut self) -> io::Result<Vec<MessageId>> {
         self.file.read_to_end(&mut self.rest)?;
         let end = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);

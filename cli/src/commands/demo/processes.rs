@@ -1,5 +1,4 @@
-//! Child processes that do not outlive the demo, and the two that are this same program: the guard every child starts
-//! through, and the worker.
+//! The demo's child processes, and the code of two of them: the guard that launches every child, and the worker.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -19,8 +18,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Failure, GROUP, TOPIC, fail};
 
-/// A child process. However the demo ends, it ends: dropped, it is killed by its id and waited for; when the demo itself
-/// is killed, the system does it.
+/// A child process that does not outlive the demo. Dropping it kills and reaps the process. If the demo itself is
+/// killed, Linux kills the process; see [`guard`].
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
@@ -29,7 +28,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `program` through this program's own guard. What it writes goes to `log`.
+    /// Starts `program` through [`guard`] and appends its output to `log`.
     pub(crate) fn start(
         what: &str,
         program: &Path,
@@ -42,7 +41,7 @@ impl Process {
         let errors = output.try_clone().map_err(failed)?;
         let mut command = Command::new(this_program()?);
         command.args(["demo-guard", &std::process::id().to_string(), "--"]).arg(program).args(args);
-        // What is set for other programs on this machine must not lead children away from this demo.
+        // The user's Flota settings must not point the children at another fleet.
         for (name, _) in std::env::vars_os() {
             let name = name.to_string_lossy();
             if ["FLOTA_", "REDIS_", "IMQ_"].iter().any(|prefix| name.starts_with(prefix))
@@ -52,52 +51,52 @@ impl Process {
             }
         }
         command.envs(set.iter().copied());
-        // A pipe nobody writes to: its end tells the child that the demo is gone or wants it to stop.
+        // The demo never writes to this pipe. End of file tells a worker that the demo has exited or wants it to stop.
         command.stdin(Stdio::piped()).stdout(output).stderr(errors);
-        // Ctrl-C on the terminal is for the demo alone.
+        // Only the demo should receive Ctrl-C from the terminal.
         command.process_group(0);
         let child = command.spawn().map_err(failed)?;
         Ok(Self { child, what: what.to_string(), ended: false })
     }
 
-    /// Its process id.
+    /// The process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, if it has.
+    /// The exit status, if the process has exited.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.try_wait().ok().flatten();
         self.ended |= status.is_some();
         status
     }
 
-    /// kill -9, without waiting for its end.
+    /// Sends SIGKILL, without waiting for the process to exit.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
         self.signal(Signal::KILL)
     }
 
-    /// Holds it where it is, until `resume` or `kill`.
+    /// Suspends the process with SIGSTOP until `resume` or `kill`.
     pub(crate) fn freeze(&mut self) -> Result<(), Failure> {
         self.signal(Signal::STOP)
     }
 
-    /// Lets it go on.
+    /// Sends SIGCONT.
     pub(crate) fn resume(&mut self) -> Result<(), Failure> {
         self.signal(Signal::CONT)
     }
 
-    /// Asks it to end.
+    /// Sends SIGTERM.
     pub(crate) fn terminate(&mut self) -> Result<(), Failure> {
         self.signal(Signal::TERM)
     }
 
-    /// Tells a worker to stop: its standard input ends.
+    /// Closes standard input, which tells a worker to stop.
     pub(crate) fn close_input(&mut self) {
         drop(self.child.stdin.take());
     }
 
-    /// Waits for its end, at most until `deadline`; afterwards it is killed. True when it ended by itself.
+    /// Waits for the process to exit, and kills it at `deadline`. Returns true if it exited by itself.
     pub(crate) async fn end_by(&mut self, deadline: Instant) -> bool {
         const LOOK_EVERY: Duration = Duration::from_millis(10);
         while self.ended().is_none() {
@@ -111,7 +110,7 @@ impl Process {
     }
 
     fn signal(&mut self, signal: Signal) -> Result<(), Failure> {
-        // A child that was waited for has no id any more: somebody else may have it.
+        // Once the child is reaped, its id may belong to another process.
         if self.ended().is_some() {
             return Err(fail(format!("{} exited unexpectedly; see its log", self.what)));
         }
@@ -135,14 +134,14 @@ impl Drop for Process {
     }
 }
 
-/// Where this program lies.
+/// The path of the running executable.
 pub(crate) fn this_program() -> Result<PathBuf, Failure> {
     std::env::current_exe().map_err(|why| fail(format!("cannot find the path of the flota executable: {why}")))
 }
 
-/// The guard: from here on the system kills this process when `parent` dies. Then it becomes the program.
+/// Asks Linux to kill this process when `parent` dies, then executes the program in `words`.
 ///
-/// Starting a child that way needs no code between fork and exec, and it works for programs that are not ours.
+/// This needs no unsafe code between fork and exec, and it also works for programs other than `flota`.
 pub(crate) fn guard(parent: u32, words: &[String]) -> Result<Infallible, Failure> {
     let (program, args) = words.split_first().ok_or_else(|| fail("demo-guard: no program given"))?;
     #[cfg(target_os = "linux")]
@@ -161,41 +160,41 @@ pub(crate) fn guard(parent: u32, words: &[String]) -> Result<Infallible, Failure
     Err(fail(format!("cannot start {program}: {}", Command::new(program).args(args).exec())))
 }
 
-/// What a worker is told.
+/// The settings of a worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Work {
-    /// Names its consumers.
+    /// The service name, which prefixes the worker's consumer names.
     pub(crate) name: String,
-    /// Where it listens for announcements.
+    /// The address to listen on for announcements.
     pub(crate) listen: SocketAddr,
-    /// The fleet's name.
+    /// The fleet name.
     pub(crate) fleet: String,
-    /// Where it writes the id of each message it has handled.
+    /// The file to which the worker appends the id of each handled message.
     pub(crate) log: PathBuf,
-    /// Messages in hand at most.
+    /// The maximum number of messages in flight.
     pub(crate) in_flight: u32,
-    /// Messages at once.
+    /// The number of messages handled at once.
     pub(crate) concurrency: u32,
-    /// What a message costs.
+    /// The processing time of one message.
     pub(crate) work: Duration,
-    /// Messages of a consumer that has been silent this long are claimed.
+    /// How long a consumer may be unresponsive before its messages are claimed.
     pub(crate) claim_after: Duration,
 }
 
-/// How often a worker looks for consumers that have fallen silent.
+/// How often a worker scans for messages to claim.
 const CLAIM_PERIOD: Duration = Duration::from_millis(500);
 
-/// A worker: handles messages until its standard input ends.
+/// Runs a worker until its standard input is closed.
 ///
-/// Each id is in the log before the message is acknowledged: whoever dies between the two has handled it, and somebody
-/// else will again.
+/// The worker logs each id before it acknowledges the message. If it dies in between, another worker handles the
+/// message again, so the logs can hold duplicates but never miss a message.
 pub(crate) async fn work(work: Work) -> Result<(), Failure> {
     let log = File::options().create(true).append(true).open(&work.log);
     let log = Arc::new(log.map_err(|why| fail(format!("cannot write {}: {why}", work.log.display())))?);
     let client = connect(config(work.listen, &work.fleet, &work.name)).await?;
     let group = client
         .topic(TOPIC)
-        // So that an outsider can count the streams.
+        // Keep all messages, so that the streams can be verified independently after the demo.
         .retention(Retention::forever())
         .group(GROUP)
         .in_flight(work.in_flight)
@@ -207,7 +206,7 @@ pub(crate) async fn work(work: Work) -> Result<(), Failure> {
         let log = Arc::clone(&log);
         async move {
             tokio::time::sleep(cost).await;
-            // One line in one write: a kill leaves no half of it.
+            // One write per line, so that a kill cannot leave half a line.
             (&*log).write_all(format!("{}\n", job.id()).as_bytes())
         }
     });
@@ -218,12 +217,12 @@ pub(crate) async fn work(work: Work) -> Result<(), Failure> {
         stopper.stop();
     });
     run.await.map_err(|why| fail(format!("the worker stopped: {why}")))?;
-    // Nothing is in hand any more; what is left is to close connections.
+    // No message is in flight, so this only closes connections.
     let _ = client.close(Duration::from_secs(1)).await;
     Ok(())
 }
 
-/// A client of the demo's fleet: found by announcements on loopback, and nothing else.
+/// The configuration of a demo client: discovery only, and only loopback addresses.
 pub(crate) fn config(listen: SocketAddr, fleet: &str, service: &str) -> Config {
     let discovery = Discovery {
         listen,

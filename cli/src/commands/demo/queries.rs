@@ -1,4 +1,4 @@
-//! What the demo asks brokers, through its own client.
+//! Queries that the demo sends to brokers through its own client.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,21 +15,21 @@ use flota_tokio::{Client, Error};
 use super::{GROUP, TOPIC};
 use crate::output::total;
 
-/// A broker that does not answer a small question within this time is asked again later.
+/// The timeout for one query. Callers treat a timeout as no result.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// More messages than a demo leaves anywhere.
+/// A `COUNT` that exceeds the number of pending entries or dead letters in any demo.
 const ALL: &str = "1000000";
 
-/// Messages delivered and not acknowledged on one broker, by consumer; `None` when it cannot be asked.
+/// The number of pending messages of each consumer on one broker. `None` if the query fails.
 pub(crate) async fn pending(client: &Client, broker: BrokerId) -> Option<BTreeMap<String, u64>> {
     let stream = key::partition(TOPIC, 0);
     let reply = match ask(client, broker, &["XPENDING", stream.as_str(), GROUP]).await? {
         Ok(reply) => reply,
-        // No message has been there, and no consumer.
+        // The stream or the group does not exist yet.
         Err(Error::Op(OpError::Refused(_))) => return Some(BTreeMap::new()),
         Err(_) => return None,
     };
-    // Count, lowest, highest, and a list of consumers, which is nil when there are none.
+    // The reply is the count, the lowest id, the highest id and the consumers, which are nil if there are none.
     let consumers = reply.view().items()?.nth(3)?;
     let Some(consumers) = consumers.items() else { return Some(BTreeMap::new()) };
     consumers
@@ -41,7 +41,7 @@ pub(crate) async fn pending(client: &Client, broker: BrokerId) -> Option<BTreeMa
         .collect()
 }
 
-/// How many messages the consumers of one worker hold on all brokers that can be asked.
+/// The number of messages that one worker has in flight on the available brokers.
 pub(crate) async fn held_count(client: &Client, worker: &str) -> u64 {
     let mut held = 0;
     for info in client.fleet().iter().filter(|info| info.ready) {
@@ -52,7 +52,7 @@ pub(crate) async fn held_count(client: &Client, worker: &str) -> u64 {
     held
 }
 
-/// The messages that the consumers of one worker hold on all brokers that can be asked.
+/// The ids of the messages that one worker has in flight on the available brokers.
 pub(crate) async fn held(client: &Client, worker: &str) -> Vec<MessageId> {
     let stream = key::partition(TOPIC, 0);
     let mut ids = Vec::new();
@@ -73,7 +73,7 @@ pub(crate) async fn held(client: &Client, worker: &str) -> Vec<MessageId> {
     ids
 }
 
-/// The dead letters on one broker; `None` when it cannot be asked.
+/// The ids of the dead letters on one broker. `None` if the query fails.
 pub(crate) async fn dead(client: &Client, broker: BrokerId) -> Option<Vec<MessageId>> {
     let stream = key::dead_letters(TOPIC);
     let reply = ask(client, broker, &["XRANGE", stream.as_str(), "-", "+", "COUNT", ALL]).await?.ok()?;
@@ -85,13 +85,13 @@ async fn ask(client: &Client, broker: BrokerId, words: &[&str]) -> Option<Result
     tokio::time::timeout(PATIENCE, client.command(broker, Command::Raw(words))).await.ok()
 }
 
-/// The field `id` of each entry of an `XRANGE`.
+/// Extracts the `id` field of each entry in an `XRANGE` reply.
 fn message_ids(reply: &Reply) -> Vec<MessageId> {
     let entries = reply.view().items().into_iter().flatten();
     entries.filter_map(|entry| entry.items()?.nth(1)?.value_of(b"id")?.as_str().and_then(MessageId::parse)).collect()
 }
 
-/// A consumer is named for its service first.
+/// Whether a consumer belongs to a worker. Consumer names start with the service name.
 fn is_of(consumer: &str, worker: &str) -> bool {
     consumer.strip_prefix(worker).is_some_and(|rest| rest.starts_with('.'))
 }

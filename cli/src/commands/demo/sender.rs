@@ -1,4 +1,4 @@
-//! The sender: bursts at a steady pace, each message answered for by a broker.
+//! The demo's producer, which sends bursts of messages at a steady rate.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::board::Board;
 
-/// What one message costs a worker. With the runtime's timers it becomes a millisecond more.
+/// The simulated processing time of one message. The runtime's timer resolution adds about 1 ms.
 const WORK: Duration = Duration::from_millis(3);
-/// Of a worker's time, in hundredths, that the flow should need: bursts leave messages in its hands, and it keeps up.
+/// The target utilisation of a worker: high enough that it has messages in flight, and low enough that it keeps up.
 const BUSY_PERCENT: u128 = 80;
-/// A burst is at least this much for each worker, so that one that is killed right after it has messages in hand.
+/// The minimum burst size per worker, so that a worker killed right after a burst has messages in flight.
 const BURST_PER_WORKER: usize = 20;
 
-/// When to send.
+/// The sending schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     burst: usize,
@@ -26,19 +26,19 @@ pub(crate) struct Pace {
     workload: Workload,
 }
 
-/// What the flow asks of one worker.
+/// The settings that a worker needs to keep up with the producer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Workload {
-    /// What a message costs.
+    /// The processing time of one message.
     pub(crate) work: Duration,
-    /// How many to work on at once.
+    /// The number of messages handled at once.
     pub(crate) concurrency: u32,
-    /// How many to have in hand.
+    /// The maximum number of messages in flight.
     pub(crate) in_flight: u32,
 }
 
 impl Pace {
-    /// Spreads the messages over `length`, which leaves the rate below `rate`.
+    /// Spreads the messages evenly over `length`. The caller picks a `length` that keeps the rate at or below `rate`.
     pub(crate) fn new(messages: usize, rate: u32, length: Duration, workers: u16) -> Self {
         let per_second = (messages as u128 * 1_000_000 / length.as_micros().max(1)).clamp(1, u128::from(rate));
         let tenth = usize::try_from(per_second / 10).unwrap_or(usize::MAX);
@@ -51,18 +51,18 @@ impl Pace {
         Self { burst, every, length, workload }
     }
 
-    /// How long the flow lasts.
+    /// The total sending time.
     pub(crate) fn length(self) -> Duration {
         self.length
     }
 
-    /// What the flow asks of one worker.
+    /// The settings for each worker.
     pub(crate) fn workload(self) -> Workload {
         self.workload
     }
 }
 
-/// Sends `messages` messages and returns when each has been answered for.
+/// Sends `messages` messages and returns when every send has completed.
 pub(crate) async fn send(board: Arc<Board>, topic: Topic, messages: usize, pace: Pace) {
     let mut ticks = interval(pace.every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);

@@ -1,4 +1,4 @@
-//! Brokers: a server each, stock or this program's own, and the announcer that speaks for it.
+//! The demo's brokers. Each is a server process and an announcer process.
 
 use std::fmt;
 use std::fs;
@@ -13,24 +13,24 @@ use super::processes::{Process, this_program};
 use super::{Failure, fail};
 use crate::loopback;
 
-/// How long a server may take to answer after its start; with data it reads its log first.
+/// How long a server may take to start, including loading its data.
 const START: Duration = Duration::from_secs(10);
-/// How often a starting server is asked.
+/// How often a starting server is pinged.
 const ASK_EVERY: Duration = Duration::from_millis(10);
-/// A port that was free may be taken before the server has it.
+/// How many ports to try. Another process may take a free port before the server binds it.
 const TRIES: u32 = 5;
 
-/// What serves a broker.
+/// The server program that brokers run.
 #[derive(Clone, Debug)]
 pub(crate) enum Server {
-    /// A stock server.
+    /// An installed Redis or Valkey server.
     Installed(PathBuf),
-    /// A model of one, inside of this program.
+    /// The embedded broker, run by `flota demo-broker`.
     Embedded,
 }
 
 impl Server {
-    /// A stock server if one is in PATH, unless it is not wanted.
+    /// Picks a server from PATH, unless `embedded` is set or there is none.
     pub(crate) fn pick(embedded: bool) -> Self {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let installed = ["redis-server", "valkey-server"]
@@ -43,7 +43,7 @@ impl Server {
         }
     }
 
-    /// What people call it.
+    /// The name shown in the report.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Installed(program) => program.file_name().unwrap_or_default().to_string_lossy().into_owned(),
@@ -51,7 +51,7 @@ impl Server {
         }
     }
 
-    /// The program that listens on `address` with the data in `data`, each change on the disk before it is answered.
+    /// The command that serves `data` on `address`. The server syncs each write to disk before it replies.
     fn command(&self, address: SocketAddr, data: &Path) -> Result<(PathBuf, Vec<String>), Failure> {
         let (address, ip, port) = (address.to_string(), address.ip().to_string(), address.port().to_string());
         let data = data.display().to_string();
@@ -126,7 +126,7 @@ impl Segment {
     }
 }
 
-/// Free ports below those that the system gives to outgoing connections.
+/// Finds free ports below the ephemeral range, where outgoing connections cannot take them.
 #[derive(Debug)]
 pub(crate) struct Ports {
     next: u16,
@@ -136,7 +136,7 @@ impl Ports {
     const FIRST: u16 = 20_000;
     const COUNT: u16 = 12_000;
 
-    /// Starts at a place of this process's own, so that two demos rarely try the same one.
+    /// Starts at a port derived from the process id, so that two demos rarely try the same port.
     pub(crate) fn new() -> Self {
         let offset = std::process::id().wrapping_mul(97) % u32::from(Self::COUNT);
         Self { next: Self::FIRST + u16::try_from(offset).unwrap_or(0) }
@@ -160,11 +160,11 @@ impl Ports {
     }
 }
 
-/// One broker: its data, its address, and the processes that run at the moment.
+/// One broker: its data directory, its address and its running processes.
 pub(crate) struct Broker {
-    /// From 1.
+    /// Counted from 1.
     pub(crate) number: usize,
-    /// Where it listens.
+    /// The address that the server listens on.
     pub(crate) address: SocketAddr,
     folder: PathBuf,
     kind: Server,
@@ -174,7 +174,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// Starts a server without data and waits until it answers. Nobody knows of it before [`announce`](Self::announce).
+    /// Starts an empty server and waits until it replies. Clients discover it only after [`announce`](Self::announce).
     pub(crate) async fn start(
         number: usize,
         kind: &Server,
@@ -205,7 +205,7 @@ impl Broker {
         }
     }
 
-    /// Starts the server on its address, with the data it has, and waits until it answers.
+    /// Starts the server on its address with its existing data, and waits until it replies.
     pub(crate) async fn serve(&mut self) -> Result<(), Failure> {
         let data = self.folder.join(data_folder(self.number));
         let log = self.folder.join(format!("broker-{}.log", self.number));
@@ -231,7 +231,7 @@ impl Broker {
         }
     }
 
-    /// Starts its announcer.
+    /// Starts the broker's announcer.
     pub(crate) fn announce(&mut self) -> Result<(), Failure> {
         let address = self.address.to_string();
         let mut args = ["announce", "--redis", &address, "--advertise", &address].map(String::from).to_vec();
@@ -243,16 +243,16 @@ impl Broker {
         Ok(())
     }
 
-    /// Both processes at once by SIGKILL, as when the machine dies: nobody says goodbye.
+    /// Kills both processes with SIGKILL, as if the machine had crashed. No `down` is announced.
     pub(crate) fn die(&mut self) -> Result<(), Failure> {
-        // The announcer first: it would see the server go and say `down`.
+        // Kill the announcer first, or it would notice the dead server and announce `down`.
         for mut process in [self.announcer.take(), self.server.take()].into_iter().flatten() {
             process.kill()?;
         }
         Ok(())
     }
 
-    /// The end of the demo: the announcer says goodbye, the server writes what it has.
+    /// Stops both processes with SIGTERM, so that the announcer sends `down` and the server flushes its data.
     pub(crate) async fn stop(&mut self, deadline: Instant) {
         for mut process in [self.announcer.take(), self.server.take()].into_iter().flatten() {
             if process.terminate().is_ok() {
@@ -268,12 +268,12 @@ impl fmt::Display for Broker {
     }
 }
 
-/// The name of a broker's data folder.
+/// The name of a broker's data directory.
 pub(crate) fn data_folder(number: usize) -> String {
     format!("broker-{number}")
 }
 
-/// Whether a server there answers and has read its data.
+/// Whether the server replies to `PING`, which means that it has loaded its data.
 async fn answers(address: SocketAddr) -> bool {
     const PATIENCE: Duration = Duration::from_secs(1);
     let ask = async {

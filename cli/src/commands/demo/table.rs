@@ -1,4 +1,4 @@
-//! What people see meanwhile: a live table on a terminal, lines elsewhere.
+//! The demo's progress display: a live table on a terminal, and plain lines otherwise.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use super::board::{Board, State};
 use crate::logs;
 use crate::output::{Cell, Style, Table, total};
 
-/// Fast enough to look alive, slow enough to read.
+/// The refresh interval of the display.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
-/// A line of progress where nothing can be drawn over.
+/// The interval between progress lines if the output is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(2);
 
-/// Where progress goes.
+/// The progress display.
 #[derive(Debug)]
 pub(crate) struct Screen {
     board: Arc<Board>,
     start: Instant,
     live: bool,
-    /// Standard output is for one JSON object.
+    /// Whether progress goes to standard error as JSON, leaving standard output for the report.
     json: bool,
     style: Style,
     drawn_lines: usize,
@@ -31,14 +31,14 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
-    /// Times are told from `start` on.
+    /// Timestamps are shown relative to `start`.
     pub(crate) fn new(board: Arc<Board>, json: bool, start: Instant) -> Self {
         let live = !json && io::stdout().is_terminal();
         let style = Style::for_stream(live);
         Self { board, start, live, json, style, drawn_lines: 0, next_line: Instant::now() + LINE_EVERY }
     }
 
-    /// Shows what happens until `end` is told. The last look stays.
+    /// Draws until `end` is notified. The last frame stays on the screen.
     pub(crate) async fn show(mut self, end: Arc<Notify>) {
         let mut draw = interval(DRAW_EVERY);
         loop {
@@ -77,7 +77,7 @@ impl Screen {
             }
             text
         };
-        // A demo that nobody watches any more goes on and is counted all the same.
+        // The demo continues if its output is closed.
         let _ = if self.json {
             let lines: String = text.lines().map(|line| logs::object("info", line)).collect();
             io::stderr().write_all(lines.as_bytes())
@@ -123,7 +123,7 @@ impl Screen {
 }
 
 fn totals(state: &State) -> String {
-    // What a broker that is away holds cannot be asked.
+    // The pending count of an unavailable broker is unknown.
     let pending = total(state.brokers.iter().filter(|row| row.ready).filter_map(|row| row.pending));
     format!(
         "sent {} of {}, handled {}, pending {pending}, handled more than once {}",
@@ -134,7 +134,7 @@ fn totals(state: &State) -> String {
     )
 }
 
-/// Back to the first line of what was drawn, and nothing below it.
+/// The escape sequence that erases the last `lines` lines.
 fn erase(lines: usize) -> String {
     if lines == 0 { String::new() } else { format!("\x1b[{lines}A\r\x1b[J") }
 }

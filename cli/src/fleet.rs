@@ -23,7 +23,7 @@ use crate::signal::Signals;
 
 /// Discovery counts as complete when no new broker has appeared for this long. The default announcement interval is 1
 /// s.
-const SETTLED_AFTER: Duration = Duration::from_millis(1_200);
+const DISCOVERY_QUIET: Duration = Duration::from_millis(1_200);
 
 /// The timeout for closing a client that has no work in flight.
 pub(crate) const CLOSE: Duration = Duration::from_secs(1);
@@ -50,11 +50,11 @@ impl Fleet {
     /// Waits until discovery is complete and each broker is either ready or has failed to connect.
     ///
     /// Logs a warning for each unavailable broker, and fails if no broker is available.
-    pub(crate) async fn settled(&self) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_all(&self) -> Result<(), Failure> {
         let begun = Instant::now();
         let deadline = begun + self.wait();
         if !self.first_ready(deadline).await? {
-            return Err(self.nobody(begun.elapsed()).await?);
+            return Err(self.no_broker_error(begun.elapsed()).await?);
         }
         self.complete(deadline).await?;
         for broker in self.client.fleet().iter().filter(|broker| !broker.ready) {
@@ -65,8 +65,8 @@ impl Fleet {
 
     /// Waits briefly for discovery to complete, so that the following work is spread over all brokers. It does not fail
     /// if no broker appears, because a send waits for the first broker itself.
-    pub(crate) async fn gathered(&self) -> Result<(), Failure> {
-        let deadline = Instant::now() + 2 * SETTLED_AFTER;
+    pub(crate) async fn wait_for_discovery(&self) -> Result<(), Failure> {
+        let deadline = Instant::now() + 2 * DISCOVERY_QUIET;
         if self.until(deadline, any_ready).await? {
             self.complete(deadline).await?;
         }
@@ -74,7 +74,7 @@ impl Fleet {
     }
 
     /// Waits for the first attempt to connect to a fixed fleet, and fails if every broker has rejected this client.
-    pub(crate) async fn admitted(&self) -> Result<(), Failure> {
+    pub(crate) async fn check_accepted(&self) -> Result<(), Failure> {
         if self.config.discovery.is_none() {
             let deadline = Instant::now() + self.wait().min(self.config.timing.connect);
             let is_decided = |fleet: &[BrokerInfo]| {
@@ -100,16 +100,16 @@ impl Fleet {
     }
 
     /// Resolves only if no broker becomes ready within `--wait`.
-    pub(crate) async fn missed(&self) -> Result<(), Failure> {
+    pub(crate) async fn wait_timed_out(&self) -> Result<(), Failure> {
         if self.first_ready(Instant::now() + self.wait()).await? { pending().await } else { Ok(()) }
     }
 
-    /// Waits until no new broker has appeared for [`SETTLED_AFTER`] and each broker is ready or has failed to connect.
+    /// Waits until no new broker has appeared for [`DISCOVERY_QUIET`] and each broker is ready or has failed to connect.
     async fn complete(&self, deadline: Instant) -> Result<(), Failure> {
         let judged = |fleet: &[BrokerInfo]| fleet.iter().all(|broker| broker.ready || broker.unready.is_some());
         if self.config.discovery.is_some() {
             let mut known = self.client.fleet().len();
-            let quiet = || Instant::now() + SETTLED_AFTER;
+            let quiet = || Instant::now() + DISCOVERY_QUIET;
             while self.until(quiet().min(deadline), |fleet| fleet.len() > known).await? {
                 known = self.client.fleet().len();
             }
@@ -128,7 +128,7 @@ impl Fleet {
 
     /// Builds the error for finding no ready broker within `waited`: the discovery address, the datagrams received, and
     /// each broker's connection error.
-    pub(crate) async fn nobody(&self, waited: Duration) -> Result<Failure, Failure> {
+    pub(crate) async fn no_broker_error(&self, waited: Duration) -> Result<Failure, Failure> {
         let inspection = self.client.inspect().await?;
         let failure = Failure::new("no_broker", format!("no broker was ready after {}", rounded(waited)));
         Ok(explain(failure, &self.config, &inspection))
@@ -197,7 +197,7 @@ fn explain(mut failure: Failure, config: &Config, inspection: &Inspection) -> Fa
     if let Some(discovery) = &config.discovery {
         let name = discovery.name.as_ref().map_or("any name".to_string(), |name| format!("the name {name:?}"));
         failure = failure.detail(format!("listened on UDP {} for announcements with {name}", discovery.listen));
-        failure = failure.detail(heard(&inspection.stats));
+        failure = failure.detail(datagram_summary(&inspection.stats));
         if let Some(dropped) = inspection.socket.and_then(|socket| socket.dropped).filter(|dropped| *dropped > 0) {
             failure = failure
                 .detail(format!("the operating system dropped {dropped} more because the receive buffer was full"));
@@ -206,7 +206,7 @@ fn explain(mut failure: Failure, config: &Config, inspection: &Inspection) -> Fa
     for broker in inspection.fleet.iter().filter(|broker| !broker.ready) {
         failure = failure.detail(format!("{} is not ready: {}", broker.address, why_unready(broker)));
     }
-    let hint = next_step(config, inspection);
+    let hint = remedy(config, inspection);
     failure.hint(hint)
 }
 
@@ -221,7 +221,7 @@ fn rounded(time: Duration) -> String {
 
 /// Summarizes the datagrams, such as `received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet
 /// name`.
-fn heard(stats: &Stats) -> String {
+fn datagram_summary(stats: &Stats) -> String {
     let mut parts = Vec::new();
     let malformed: u64 = stats.malformed.iter().sum();
     if malformed > 0 {
@@ -252,7 +252,7 @@ pub(crate) fn why_unready(broker: &BrokerInfo) -> String {
     }
 }
 
-fn next_step(config: &Config, inspection: &Inspection) -> String {
+fn remedy(config: &Config, inspection: &Inspection) -> String {
     let stats = &inspection.stats;
     let Some(discovery) = config.discovery.as_ref().filter(|_| inspection.fleet.is_empty()) else {
         let wants_password =
@@ -304,9 +304,9 @@ mod tests {
         stats.malformed[Reject::TooLong.index()] = 1;
         stats.malformed[Reject::BadGuid.index()] = 2;
         assert_eq!(
-            heard(&stats),
+            datagram_summary(&stats),
             "received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet name"
         );
-        assert_eq!(heard(&Stats::default()), "received 0 datagrams");
+        assert_eq!(datagram_summary(&Stats::default()), "received 0 datagrams");
     }
 }

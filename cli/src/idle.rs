@@ -36,7 +36,7 @@ pub(crate) async fn elapsed(fleet: &Fleet, idle: Option<Duration>) -> Result<(),
 pub(crate) async fn check(fleet: &Fleet, quiet: Duration) -> Result<(), Failure> {
     let brokers = fleet.client.fleet();
     if !any_ready(&brokers) {
-        return Err(fleet.nobody(quiet).await?);
+        return Err(fleet.no_broker_error(quiet).await?);
     }
     let probes: JoinSet<_> = brokers.iter().map(|broker| probe(fleet.client.clone(), broker.clone())).collect();
     let mut probes = probes.join_all().await;

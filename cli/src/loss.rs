@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::commands::groups::refused;
 use crate::error::Failure;
 use crate::output::count;
-use crate::partial::Marked;
+use crate::partial::PartialAdmin;
 
 /// The fields that every destructive command adds to its JSON.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -55,7 +55,7 @@ pub(crate) fn counted<T>(result: Result<T, Error>) -> Option<T> {
 
 /// The checks of a dry run: fails if `group` does not exist, and warns if the real command would need `--force`.
 pub(crate) async fn check_groups(
-    marked: &Marked,
+    marked: &PartialAdmin,
     topic: &str,
     group: Option<&str>,
     force: bool,

@@ -51,7 +51,7 @@ fn parse_and_run() -> ExitCode {
     let given = args::with_discover_joined(std::env::args_os());
     let cli = match Cli::try_parse_from(&given) {
         Ok(cli) => cli,
-        Err(error) => return not_understood(&error, &given),
+        Err(error) => return report_parse_error(&error, &given),
     };
     let json = cli.command.json();
     match logs::start(&cli.logs, json).and_then(|()| run(&cli.command)) {
@@ -61,7 +61,7 @@ fn parse_and_run() -> ExitCode {
 }
 
 /// Prints the help, the version or a usage error.
-fn not_understood(error: &clap::Error, given: &[OsString]) -> ExitCode {
+fn report_parse_error(error: &clap::Error, given: &[OsString]) -> ExitCode {
     let json = given.iter().any(|arg| arg == "--json");
     let text = secrets::without_secrets(&error.to_string(), given);
     if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand || !json {

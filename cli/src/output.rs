@@ -130,7 +130,7 @@ impl Progress {
         Self { wanted, next: Instant::now() + Self::FIRST, shown: false }
     }
 
-    pub(crate) fn say(&mut self, text: impl fmt::Display) {
+    pub(crate) fn update(&mut self, text: impl fmt::Display) {
         let now = Instant::now();
         if self.wanted && now >= self.next {
             STDERR.log_styled(format!("\r\x1b[K{}", one_line(&text.to_string())).into_bytes());

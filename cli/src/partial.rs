@@ -8,10 +8,10 @@ use crate::fleet::Fleet;
 use crate::output::{self, Cell, one_line};
 
 /// An admin handle together with the brokers that its calls have missed.
-pub(crate) struct Marked {
+pub(crate) struct PartialAdmin {
     pub(crate) admin: Admin,
     unavailable: Vec<Unavailable>,
-    /// Brokers that [`Fleet::settled`] has already warned about.
+    /// Brokers that [`Fleet::wait_for_all`] has already warned about.
     warned: Vec<String>,
 }
 
@@ -21,8 +21,8 @@ struct Unavailable {
     cause: String,
 }
 
-impl Marked {
-    /// Call after [`Fleet::settled`].
+impl PartialAdmin {
+    /// Call after [`Fleet::wait_for_all`].
     pub(crate) fn new(fleet: &Fleet) -> Self {
         let warned = fleet
             .client

@@ -17,7 +17,7 @@ use crate::output;
 use crate::signal::Signals;
 
 /// The default destination: every host on the local network.
-const EVERYBODY: [u8; 4] = [255, 255, 255, 255];
+const BROADCAST: [u8; 4] = [255, 255, 255, 255];
 pub(crate) const PORT: u16 = 63000;
 /// The timeout for closing an announcer. The final datagrams normally leave at once; this allows for a slow network
 /// stack.
@@ -29,7 +29,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         return Err(Failure::usage("--redis lists more than one server").hint("run one announcer for each server"));
     };
     let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref());
-    let what = what(args, server, preference.unwrap_or_else(|| options.uses_tls(server)))?;
+    let what = announcement(args, server, preference.unwrap_or_else(|| options.uses_tls(server)))?;
     let port = match preference {
         _ if args.advertise.as_ref().is_some_and(|advertise| advertise.has_port) => AnnouncePort::Configured,
         Some(true) => AnnouncePort::Tls,
@@ -42,7 +42,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
     let end = loop {
         tokio::select! {
             end = signals.next() => break end,
-            next = diagnostics.next() => tell(args, &what, &next.ok_or(flota_tokio::Stopped)?),
+            next = diagnostics.next() => log_diagnostic(args, &what, &next.ok_or(flota_tokio::Stopped)?),
         }
     };
     client.close(CLOSE).await?;
@@ -60,29 +60,29 @@ pub(crate) async fn start(mut options: Options, what: Announce) -> Result<Client
 }
 
 /// Logs when announcing starts or stops, and why.
-fn tell(args: &AnnounceArgs, what: &Announce, diagnostic: &Diagnostic) {
-    let say = |line: &str| say(line, args.json);
+fn log_diagnostic(args: &AnnounceArgs, what: &Announce, diagnostic: &Diagnostic) {
+    let log = |line: &str| log(line, args.json);
     match diagnostic.code() {
         "announcing" => {
             let address = diagnostic.broker().unwrap_or(&what.advertise);
             let to: Vec<String> = what.to.iter().map(SocketAddr::to_string).collect();
             let every = what.interval.as_secs_f64();
-            say(&format!("announcing {address} as {:?} to {} every {every} s", what.name, to.join(", ")));
+            log(&format!("announcing {address} as {:?} to {} every {every} s", what.name, to.join(", ")));
         }
-        "broker_unready" => say(&format!("not announcing: {diagnostic}")),
+        "broker_unready" => log(&format!("not announcing: {diagnostic}")),
         "risky_setting" => tracing::warn!(code = diagnostic.code(), "{diagnostic}"),
         _ => {}
     }
 }
 
-fn say(line: &str, json: bool) {
+fn log(line: &str, json: bool) {
     if tracing::enabled!(tracing::Level::WARN) {
         let line = if json { logs::object("info", line) } else { format!("{line}\n") };
         output::show(format_args!("{line}"));
     }
 }
 
-fn what(args: &AnnounceArgs, server: &Endpoint, is_tls: bool) -> Result<Announce, Failure> {
+fn announcement(args: &AnnounceArgs, server: &Endpoint, is_tls: bool) -> Result<Announce, Failure> {
     let name = fleet_name(args.name.as_deref());
     let advertise = match &args.advertise {
         Some(advertise) if advertise.has_port => advertise.address.clone(),
@@ -97,7 +97,7 @@ fn what(args: &AnnounceArgs, server: &Endpoint, is_tls: bool) -> Result<Announce
     }
     let interval = args.interval.unwrap_or_else(|| interval(variable("REDIS_BROADCAST_INTERVAL").as_deref()));
     let to = if args.to.is_empty() {
-        vec![SocketAddr::from((EVERYBODY, port(variable("REDIS_BROADCAST_PORT").as_deref())))]
+        vec![SocketAddr::from((BROADCAST, port(variable("REDIS_BROADCAST_PORT").as_deref())))]
     } else {
         args.to.clone()
     };

@@ -6,7 +6,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::args::CallArgs;
-use crate::commands::send::{blocked, no_text};
+use crate::commands::send::{blocked, not_utf8};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
 use crate::signal::Signals;
@@ -22,7 +22,7 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
     let answer = tokio::select! {
         end = signals.next() => return Ok(end),
         answer = service.call(content) => answer,
-        missed = fleet.missed() => missed.map(|()| Err(Error::Call(CallError::NotSent(NotSent::NoBroker))))?,
+        missed = fleet.wait_timed_out() => missed.map(|()| Err(Error::Call(CallError::NotSent(NotSent::NoBroker))))?,
     };
     let outcome = match answer {
         Ok(answer) => print(&answer, args.json).map(|()| End::Done),
@@ -30,7 +30,7 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
             Err(match (blocked(&fleet, "call", &format!("cannot call {}", args.service)).await?, error) {
                 (Some(failure), CallError::NotSent(_)) => failure,
                 (Some(failure), error) => failure.detail(error.to_string()),
-                (None, CallError::NotSent(_)) => fleet.nobody(begun.elapsed()).await?,
+                (None, CallError::NotSent(_)) => fleet.no_broker_error(begun.elapsed()).await?,
                 (None, error) => failure(&Error::Call(error), args),
             })
         }
@@ -42,10 +42,10 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
 
 /// Reads the request body, which must be UTF-8.
 fn request(args: &CallArgs) -> Result<String, Failure> {
-    let no_text = || no_text("the request");
+    let not_utf8 = || not_utf8("the request");
     match &args.body {
-        Some(body) if body != "-" => body.to_str().map(String::from).ok_or_else(no_text),
-        _ => String::from_utf8(input::all(std::io::stdin().lock(), input::body_limit())?).map_err(|_| no_text()),
+        Some(body) if body != "-" => body.to_str().map(String::from).ok_or_else(not_utf8),
+        _ => String::from_utf8(input::all(std::io::stdin().lock(), input::body_limit())?).map_err(|_| not_utf8()),
     }
 }
 
@@ -70,13 +70,13 @@ fn print(answer: &Answer, json: bool) -> Result<(), Failure> {
 
 fn failure(error: &Error, args: &CallArgs) -> Failure {
     let service = &args.service;
-    let said = format!("cannot call {service}: {error}");
+    let message = format!("cannot call {service}: {error}");
     match error {
-        Error::Call(CallError::Timeout(_)) => Failure::new("no_answer", said).hint(format!(
+        Error::Call(CallError::Timeout(_)) => Failure::new("no_answer", message).hint(format!(
             "check that a server is running (`flota serve {service} --exec CMD`), or increase --timeout"
         )),
-        Error::Call(CallError::Failed(_)) => Failure::new("failed", said),
-        Error::ServiceName(_) => Failure::usage(said),
-        _ => Failure::new("call", said),
+        Error::Call(CallError::Failed(_)) => Failure::new("failed", message),
+        Error::ServiceName(_) => Failure::usage(message),
+        _ => Failure::new("call", message),
     }
 }

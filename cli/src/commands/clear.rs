@@ -9,12 +9,12 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::Loss;
 use crate::output::{self, count, total};
-use crate::partial::Marked;
+use crate::partial::PartialAdmin;
 
 pub(crate) async fn run(args: &ClearArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.of.fleet).await?;
-        fleet.settled().await?;
+        fleet.wait_for_all().await?;
         let done = clear(&fleet, args).await;
         fleet.client.close(CLOSE).await?;
         done.map(|()| End::Done)
@@ -33,7 +33,7 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
     }
     let name = &args.of.list;
     let failed = |why| Failure::new("clear", format!("cannot clear queue {name}: {why}"));
-    let mut marked = Marked::new(fleet);
+    let mut marked = PartialAdmin::new(fleet);
     let queues = marked.admin.queues(&args.of.prefix, Some(name)).await.map_err(failed)?;
     // Messages in flight are not deleted, so they are not counted.
     let (length, scheduled) = queues.first().map_or((0, 0), |queue| (queue.lag, queue.scheduled));

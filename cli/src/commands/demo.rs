@@ -189,7 +189,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Outcome {
 /// Runs `flota demo-broker`.
 pub(crate) async fn broker(args: &BrokerArgs) -> Outcome {
     let (address, dir) = (args.listen, Some(args.dir.clone()));
-    crate::commands::dev::one(Options { address, dir, fsync: Fsync::Always, ..Options::default() }).await
+    crate::commands::dev::run_single(Options { address, dir, fsync: Fsync::Always, ..Options::default() }).await
 }
 
 /// Runs `flota demo-worker`.
@@ -219,7 +219,7 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let ledger = Ledger::new(&sent_log).map_err(|why| fail(format!("cannot write {}: {why}", sent_log.display())))?;
     let board = Board::new(ledger, messages);
     if matches!(server, Server::Embedded) && !args.embedded {
-        board.say("neither redis-server nor valkey-server is in PATH; using embedded brokers");
+        board.log("neither redis-server nor valkey-server is in PATH; using embedded brokers");
     }
     let mut ports = Ports::new();
     let segment = segment(args, &board, &mut ports)?;
@@ -231,10 +231,10 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let mut stage = Stage::new(board.clone(), client.clone(), server.clone(), folder, segment, ports, pace.workload());
 
     let screen = Screen::new(board.clone(), args.json, Instant::now());
-    let curtain = Arc::new(Notify::new());
+    let stop_display = Arc::new(Notify::new());
     let watch = Task(tokio::spawn(board::watch(board.clone(), client.clone(), client.events())));
     let pending = Task(tokio::spawn(board::watch_pending(board.clone(), client.clone())));
-    let mut shown = Task(tokio::spawn(screen.show(Arc::clone(&curtain))));
+    let mut shown = Task(tokio::spawn(screen.show(Arc::clone(&stop_display))));
     stage.gather(args.brokers, args.workers, Instant::now() + GATHER).await?;
 
     let start = Instant::now();
@@ -251,13 +251,13 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let report = report(&server, &board, &stage, &facts, start);
     stage.stop_brokers(Instant::now() + STOP).await;
     drop(stage);
-    curtain.notify_one();
+    stop_display.notify_one();
     // A failure of the display does not affect the result.
     let _ = (&mut shown.0).await;
-    tell(args, &report, &facts)?;
-    let mut wrong = facts.missing(args.calm);
-    wrong.extend(complaints(&board, messages, drained.is_some(), dead));
-    judge(wrong, args.keep.as_deref())
+    print_report(args, &report, &facts)?;
+    let mut problems = facts.missing(args.calm);
+    problems.extend(delivery_problems(&board, messages, drained.is_some(), dead));
+    check(problems, args.keep.as_deref())
 }
 
 /// Picks the discovery addresses, and tells the user if it has to fall back to unicast.
@@ -265,7 +265,7 @@ fn segment(args: &DemoArgs, board: &Board, ports: &mut Ports) -> Result<Segment,
     if loopback::has_broadcast() {
         return Segment::broadcast(ports);
     }
-    board.say("loopback broadcast is unavailable; announcing to each process on its own UDP port");
+    board.log("loopback broadcast is unavailable; announcing to each process on its own UDP port");
     // The producer, the initial workers, and the worker that replaces the killed one.
     Segment::unicast(ports, usize::from(args.workers) + 2)
 }
@@ -279,8 +279,8 @@ fn flow(args: &DemoArgs) -> Duration {
 /// Waits for the producer to finish. The timeout allows for a send that waits 30 s for a broker; after that the demo
 /// has failed anyway.
 async fn sent(sending: &mut Task, length: Duration) -> Result<(), Failure> {
-    const PATIENCE: Duration = Duration::from_secs(35);
-    match tokio::time::timeout(length + PATIENCE, &mut sending.0).await {
+    const SEND_TIMEOUT: Duration = Duration::from_secs(35);
+    match tokio::time::timeout(length + SEND_TIMEOUT, &mut sending.0).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(why)) => Err(fail(format!("the producer failed: {why}"))),
         Err(_) => Err(fail("the producer did not finish in time")),
@@ -315,7 +315,7 @@ fn report(server: &Server, board: &Board, stage: &Stage<'_>, facts: &Facts, star
     }
 }
 
-fn tell(args: &DemoArgs, report: &Report, facts: &Facts) -> Result<(), Failure> {
+fn print_report(args: &DemoArgs, report: &Report, facts: &Facts) -> Result<(), Failure> {
     if args.json {
         return output::json(report);
     }
@@ -336,39 +336,39 @@ fn tell(args: &DemoArgs, report: &Report, facts: &Facts) -> Result<(), Failure> 
 }
 
 /// Lists the problems with message delivery. [`Facts::missing`] lists the faults that did not happen.
-fn complaints(board: &Board, messages: usize, drained: bool, dead: Result<usize, String>) -> Vec<String> {
+fn delivery_problems(board: &Board, messages: usize, drained: bool, dead: Result<usize, String>) -> Vec<String> {
     let state = board.lock();
     let account = state.ledger.account();
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     if account.lost > 0 {
-        wrong.push(format!("{} not handled", output::count(account.lost as u64, "message")));
+        problems.push(format!("{} not handled", output::count(account.lost as u64, "message")));
     }
     if account.sent < messages {
-        wrong.push(format!("{} of {} not sent", messages - account.sent, output::count(messages as u64, "message")));
+        problems.push(format!("{} of {} not sent", messages - account.sent, output::count(messages as u64, "message")));
     }
     match dead {
         Ok(0) => {}
-        Ok(count) => wrong.push(format!("{} dead-lettered", output::count(count as u64, "message"))),
-        Err(why) => wrong.push(why),
+        Ok(count) => problems.push(format!("{} dead-lettered", output::count(count as u64, "message"))),
+        Err(why) => problems.push(why),
     }
     if !drained && account.lost == 0 {
-        wrong.push(format!("{DRAIN:?} after the last send, messages are still pending or a broker is unavailable"));
+        problems.push(format!("{DRAIN:?} after the last send, messages are still pending or a broker is unavailable"));
     }
-    if state.ledger.strangers() > 0 {
-        wrong.push(format!(
+    if state.ledger.unexpected_count() > 0 {
+        problems.push(format!(
             "workers handled {} that the demo did not send",
-            output::count(state.ledger.strangers() as u64, "message")
+            output::count(state.ledger.unexpected_count() as u64, "message")
         ));
     }
-    wrong.extend(state.trouble.clone());
-    wrong
+    problems.extend(state.trouble.clone());
+    problems
 }
 
-fn judge(wrong: Vec<String>, kept: Option<&Path>) -> Result<(), Failure> {
-    if wrong.is_empty() {
+fn check(problems: Vec<String>, kept: Option<&Path>) -> Result<(), Failure> {
+    if problems.is_empty() {
         return Ok(());
     }
-    let failure = wrong.into_iter().fold(fail("the demo failed"), Failure::detail);
+    let failure = problems.into_iter().fold(fail("the demo failed"), Failure::detail);
     Err(match kept {
         Some(folder) => failure.hint(format!("see the logs in {}", folder.display())),
         None => failure.hint("run it again with --keep DIR to keep the logs"),

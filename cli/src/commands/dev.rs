@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How many ports to try. Another process may take a free port before the broker binds it.
 const TRIES: u32 = 5;
 /// How often to check whether a broker has stopped, for example because the disk is full.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The file in a broker's directory that stores its address.
 const ADDRESS: &str = "address";
 
@@ -64,10 +64,10 @@ pub(crate) async fn run(args: &DevArgs) -> Outcome {
         end = signals.next() => Ok(end),
     };
     // Withdraw all brokers before stopping any, so that clients do not fail over to one that is about to stop.
-    let goodbye = |member: &Member| tokio::spawn(member.announcer.clone().close(announce::CLOSE));
-    for said in members.iter().map(goodbye).collect::<Vec<_>>() {
+    let withdraw = |member: &Member| tokio::spawn(member.announcer.clone().close(announce::CLOSE));
+    for closed in members.iter().map(withdraw).collect::<Vec<_>>() {
         // If the `down` announcement is lost, the broker expires instead.
-        let _ = said.await;
+        let _ = closed.await;
     }
     let stopped = members.into_iter().map(|member| member.broker.stop()).collect::<Vec<_>>();
     let end = end?;
@@ -88,10 +88,10 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
     for number in 1..=count(args)? {
         let folder = args.dir.as_deref().map(|dir| dir.join(format!("broker-{number}")));
         let broker = match &folder {
-            Some(folder) => kept(folder, &mut ports).await?,
-            None => fresh(None, &mut ports).await?,
+            Some(folder) => start_persistent(folder, &mut ports).await?,
+            None => start_on_free_port(None, &mut ports).await?,
         };
-        tell(args, &broker, folder.as_deref())?;
+        print_listening(args, &broker, folder.as_deref())?;
         let what = Announce {
             name: name.clone(),
             advertise: broker.address().into(),
@@ -123,7 +123,7 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
                 why.map_or_else(|| failed(&io::Error::other("a broker stopped unexpectedly")), |why| failed(&why));
             return Err(why.detail(format!("broker address: {address}")));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -158,7 +158,7 @@ fn count(args: &DevArgs) -> Result<u16, Failure> {
 }
 
 /// Starts a broker that has a data directory, on its stored address if there is one.
-async fn kept(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
+async fn start_persistent(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
     let file = folder.join(ADDRESS);
     match fs::read_to_string(&file) {
         Ok(text) => {
@@ -177,7 +177,7 @@ async fn kept(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
             })
         }
         Err(why) if why.kind() == io::ErrorKind::NotFound => {
-            let broker = fresh(Some(folder.to_path_buf()), ports).await?;
+            let broker = start_on_free_port(Some(folder.to_path_buf()), ports).await?;
             fs::write(&file, format!("{}\n", broker.address()))
                 .map_err(|why| Failure::io(format!("cannot write {}", file.display()), &why))?;
             Ok(broker)
@@ -187,7 +187,7 @@ async fn kept(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
 }
 
 /// Starts a broker on a free port.
-async fn fresh(dir: Option<PathBuf>, ports: &mut Ports) -> Result<Embedded, Failure> {
+async fn start_on_free_port(dir: Option<PathBuf>, ports: &mut Ports) -> Result<Embedded, Failure> {
     let mut tries = 0;
     loop {
         tries += 1;
@@ -204,7 +204,7 @@ async fn start(options: Options) -> io::Result<Embedded> {
     tokio::task::spawn_blocking(|| Embedded::start(options)).await.map_err(io::Error::other)?
 }
 
-fn tell(args: &DevArgs, broker: &Embedded, dir: Option<&Path>) -> Result<(), Failure> {
+fn print_listening(args: &DevArgs, broker: &Embedded, dir: Option<&Path>) -> Result<(), Failure> {
     let (address, replayed) = (broker.address(), broker.replayed());
     if broker.torn() > 0 {
         tracing::warn!(
@@ -227,7 +227,7 @@ fn failed(why: &io::Error) -> Failure {
 }
 
 /// Runs one embedded broker for `flota demo` until a signal arrives or the broker stops.
-pub(crate) async fn one(options: Options) -> Outcome {
+pub(crate) async fn run_single(options: Options) -> Outcome {
     let mut signals = Signals::new()?;
     let broker = start(options).await.map_err(|why| failed(&why))?;
     if broker.torn() > 0 {
@@ -238,7 +238,7 @@ pub(crate) async fn one(options: Options) -> Outcome {
     }
     let ended = async {
         while broker.is_running() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     };
     tokio::select! {

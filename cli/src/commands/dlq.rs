@@ -12,7 +12,7 @@ use crate::args::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, Dl
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Progress, Style, Table, ago, one_line, wall_ms};
-use crate::partial::Marked;
+use crate::partial::PartialAdmin;
 
 pub(crate) async fn run(args: &DlqArgs) -> Outcome {
     match &args.command {
@@ -24,8 +24,8 @@ pub(crate) async fn run(args: &DlqArgs) -> Outcome {
     interruptible(async {
         let topic = args.command.topic();
         let fleet = Fleet::connect(&topic.fleet).await?;
-        fleet.settled().await?;
-        let mut marked = Marked::new(&fleet);
+        fleet.wait_for_all().await?;
+        let mut marked = PartialAdmin::new(&fleet);
         let outcome = match &args.command {
             DlqCommand::List(args) => list(&mut marked, args).await.and_then(|()| marked.end_read(topic.json)),
             DlqCommand::Show(args) => show(&mut marked, args).await.and_then(|()| marked.end_read(topic.json)),
@@ -83,29 +83,31 @@ fn failed(what: &str, topic: &str, why: &Error) -> Failure {
 }
 
 /// Calls `visit` for each selected dead letter. Returns the requested ids that were not found.
-async fn look(
-    marked: &mut Marked,
+async fn for_each_selected(
+    marked: &mut PartialAdmin,
     topic: &str,
     letters: Letters,
-    mut say: impl FnMut(&mut Marked, &DeadLetter) -> Result<(), Failure>,
+    mut visit: impl FnMut(&mut PartialAdmin, &DeadLetter) -> Result<(), Failure>,
 ) -> Result<Vec<String>, Failure> {
     let unreadable = |why: Error| failed("read", topic, &why);
     let mut pages = marked.admin.dead_letter_pages(topic, letters).map_err(unreadable)?;
     while let Some(page) = pages.next().await.map_err(unreadable)? {
-        page.iter().try_for_each(|letter| say(marked, letter))?;
+        page.iter().try_for_each(|letter| visit(marked, letter))?;
     }
     Ok(pages.unknown())
 }
 
-async fn list(marked: &mut Marked, args: &DlqListArgs) -> Result<(), Failure> {
+async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failure> {
     let (topic, letters) = (&args.of.topic, args.filter.narrow(Letters::all()));
     if args.of.json {
-        return look(marked, topic, letters, |marked, letter| marked.json(&Letter::of(letter))).await.map(drop);
+        return for_each_selected(marked, topic, letters, |marked, letter| marked.json(&DeadLetterLine::of(letter)))
+            .await
+            .map(drop);
     }
     let everything = letters == Letters::all();
     let mut table = Table::new(&["ID", "GROUP", "BROKER", "PARTITION", "ATTEMPTS", "FAILED", "REASON"]);
     let mut count = 0u64;
-    let row = |_: &mut Marked, letter: &DeadLetter| {
+    let row = |_: &mut PartialAdmin, letter: &DeadLetter| {
         count += 1;
         table.row(vec![
             Cell::text(&letter.id),
@@ -118,7 +120,7 @@ async fn list(marked: &mut Marked, args: &DlqListArgs) -> Result<(), Failure> {
         ]);
         Ok(())
     };
-    look(marked, topic, letters, row).await?;
+    for_each_selected(marked, topic, letters, row).await?;
     match count {
         0 if everything => output::line(&format!("topic {topic} has no dead letters")),
         0 => output::line(&format!("no dead letters in topic {topic} match the filters")),
@@ -126,12 +128,12 @@ async fn list(marked: &mut Marked, args: &DlqListArgs) -> Result<(), Failure> {
     }
 }
 
-async fn show(marked: &mut Marked, args: &DlqIdArgs) -> Result<(), Failure> {
+async fn show(marked: &mut PartialAdmin, args: &DlqIdArgs) -> Result<(), Failure> {
     let json = args.of.json;
-    let one = |marked: &mut Marked, letter: &DeadLetter| {
-        if json { marked.json(&Letter::of(letter)) } else { print_whole(letter) }
+    let one = |marked: &mut PartialAdmin, letter: &DeadLetter| {
+        if json { marked.json(&DeadLetterLine::of(letter)) } else { print_whole(letter) }
     };
-    let unknown = look(marked, &args.of.topic, args.letters(), one).await?;
+    let unknown = for_each_selected(marked, &args.of.topic, args.letters(), one).await?;
     all_known(args, &unknown)
 }
 
@@ -161,13 +163,13 @@ fn print_whole(letter: &DeadLetter) -> Result<(), Failure> {
 }
 
 /// Counts the selected dead letters. `result` is the JSON field of the real command: `replayed` or `dropped`.
-async fn dry_run(marked: &mut Marked, args: &DlqIdArgs, result: &str) -> Result<(), Failure> {
+async fn dry_run(marked: &mut PartialAdmin, args: &DlqIdArgs, result: &str) -> Result<(), Failure> {
     let mut selected = 0;
-    let add = |_: &mut Marked, _: &DeadLetter| {
+    let add = |_: &mut PartialAdmin, _: &DeadLetter| {
         selected += 1;
         Ok(())
     };
-    let unknown = look(marked, &args.of.topic, args.letters(), add).await?;
+    let unknown = for_each_selected(marked, &args.of.topic, args.letters(), add).await?;
     if args.of.json {
         marked.json(&serde_json::json!({ result: selected, "gone": 0, "unknown": unknown, "dry_run": true }))?;
     } else {
@@ -181,7 +183,7 @@ async fn dry_run(marked: &mut Marked, args: &DlqIdArgs, result: &str) -> Result<
     all_known(args, &unknown)
 }
 
-async fn replay(marked: &mut Marked, args: &DlqReplayArgs) -> Result<(), Failure> {
+async fn replay(marked: &mut PartialAdmin, args: &DlqReplayArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Summary<'a> {
         replayed: u64,
@@ -201,7 +203,7 @@ async fn replay(marked: &mut Marked, args: &DlqReplayArgs) -> Result<(), Failure
     all_swept(marked, args, &done)
 }
 
-async fn drop_letters(marked: &mut Marked, args: &DlqIdArgs) -> Result<(), Failure> {
+async fn drop_letters(marked: &mut PartialAdmin, args: &DlqIdArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Summary<'a> {
         dropped: u64,
@@ -229,7 +231,7 @@ async fn sweep_all(mut sweep: Sweep, rate: Option<u32>, what: &str) -> Result<Sw
     let most = rate.map_or(usize::MAX, |rate| usize::try_from(rate / 10).unwrap_or(usize::MAX).max(1));
     while sweep.step(most).await? {
         let Swept { done, gone, seen, of, .. } = sweep.so_far();
-        progress.say(format_args!("{done} {what}, {seen} of {of} scanned"));
+        progress.update(format_args!("{done} {what}, {seen} of {of} scanned"));
         if let Some(rate) = rate {
             sleep_until(begun + Duration::from_secs(1).mul_f64((done + gone) as f64 / f64::from(rate))).await;
         }
@@ -242,7 +244,7 @@ fn taken(gone: u64) -> String {
 }
 
 /// Fails if selected dead letters may remain on an unavailable broker, or an id does not exist.
-fn all_swept(marked: &mut Marked, args: &DlqIdArgs, swept: &Swept) -> Result<(), Failure> {
+fn all_swept(marked: &mut PartialAdmin, args: &DlqIdArgs, swept: &Swept) -> Result<(), Failure> {
     if args.ids.is_empty() || !swept.unknown.is_empty() || swept.done + swept.gone < args.ids.len() as u64 {
         marked.require_all()?;
     }
@@ -264,7 +266,7 @@ fn age(ms: u64) -> String {
 }
 
 #[derive(Serialize)]
-struct Letter<'a> {
+struct DeadLetterLine<'a> {
     id: &'a str,
     entry: String,
     broker: String,
@@ -281,7 +283,7 @@ struct Letter<'a> {
     headers: BTreeMap<&'a str, output::Bytes<'a>>,
 }
 
-impl<'a> Letter<'a> {
+impl<'a> DeadLetterLine<'a> {
     fn of(letter: &'a DeadLetter) -> Self {
         let &DeadLetter { partition, deliveries, attempts, first_ms, dead_ms, .. } = letter;
         Self {

@@ -14,18 +14,18 @@ use crate::output::{self, Cell, Style, Table, total, wall_ms};
 use crate::partial::at_least;
 
 /// The interval between progress checks.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between checks while the broker is empty and the drain only waits for producers to notice it.
-const LOOK_WHEN_EMPTY: Duration = Duration::from_secs(5);
+const EMPTY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The most unrecognized keys that the output names.
 const NAMED: usize = 10;
 /// The drain is reported as stuck after this many consecutive checks without progress.
-const PATIENCE: u32 = 3;
+const STUCK_CHECKS: u32 = 3;
 
 pub(crate) async fn run(args: &DrainArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
-        fleet.settled().await?;
+        fleet.wait_for_all().await?;
         let admin = fleet.client.admin();
         let address = &args.address;
         let fail = |why| Failure::new("drain", format!("cannot drain {address}: {why}"));
@@ -62,7 +62,7 @@ struct Cancelled {
 
 /// One progress check, as `--json` writes it.
 #[derive(Serialize)]
-struct Look<'a> {
+struct ProgressLine<'a> {
     at_ms: u64,
     /// `draining` until the last check, which is `empty` or `stuck`. A dry run has the single event `dry_run`.
     event: &'static str,
@@ -92,7 +92,7 @@ struct Row<'a> {
 
 async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<&str>) -> Outcome {
     let fail = |why| Failure::new("drain", format!("cannot continue draining {}: {why}", args.address));
-    let (mut moved, mut idle, mut before, mut said) = (0, 0, 0, String::new());
+    let (mut moved, mut idle, mut before, mut last_line) = (0, 0, 0, String::new());
     loop {
         let begun = Instant::now();
         let now = drain.look().await.map_err(fail)?;
@@ -105,16 +105,16 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
         idle = if step == 0 && !is_falling && !now.is_moving() { idle + 1 } else { 0 };
         let event = match () {
             () if now.is_empty() => "empty",
-            () if idle >= PATIENCE => "stuck",
+            () if idle >= STUCK_CHECKS => "stuck",
             () => "draining",
         };
         if args.json {
-            output::json(&look(args, event, &now, moved, is_capped, unrecognized.len()))?;
+            output::json(&progress_line(args, event, &now, moved, is_capped, unrecognized.len()))?;
         } else {
             let line = progress(&now, moved, is_capped);
-            if line != said && event == "draining" {
+            if line != last_line && event == "draining" {
                 output::line(&line)?;
-                said = line;
+                last_line = line;
             }
         }
         if event != "draining" {
@@ -137,7 +137,7 @@ fn print_preview(args: &DrainArgs, preview: &DrainPreview, coverage: &Coverage) 
     let (now, is_capped) = (&preview.contents, is_capped(&preview.contents, coverage));
     warn_unrecognized(args, &preview.unrecognized_keys);
     if args.json {
-        return output::json(&look(args, "dry_run", now, 0, is_capped, preview.unrecognized_keys.len()));
+        return output::json(&progress_line(args, "dry_run", now, 0, is_capped, preview.unrecognized_keys.len()));
     }
     if !now.left.is_empty() {
         print_left(now)?;
@@ -154,7 +154,7 @@ fn print_preview(args: &DrainArgs, preview: &DrainPreview, coverage: &Coverage) 
 
 /// The time until the next check. On a broker with many topics, checks take at most a fifth of the time.
 fn pause(now: &Drained, took: Duration) -> Duration {
-    if now.left.is_empty() { now.unheard.min(LOOK_WHEN_EMPTY) } else { LOOK.max(4 * took) }
+    if now.left.is_empty() { now.unheard.min(EMPTY_CHECK_INTERVAL) } else { CHECK_INTERVAL.max(4 * took) }
 }
 
 fn warn_unrecognized(args: &DrainArgs, keys: &[String]) {
@@ -166,19 +166,19 @@ fn warn_unrecognized(args: &DrainArgs, keys: &[String]) {
     );
 }
 
-fn look<'a>(
+fn progress_line<'a>(
     args: &DrainArgs,
     event: &'static str,
     now: &'a Drained,
     moved: u64,
     is_capped: bool,
     unrecognized: usize,
-) -> Look<'a> {
+) -> ProgressLine<'a> {
     let row = |left: &'a Left| {
         let &Left { messages, consumed, kind, .. } = left;
         Row { topic: &left.topic, group: left.group.as_deref(), kind: kind.to_string(), messages, consumed }
     };
-    Look {
+    ProgressLine {
         at_ms: wall_ms(),
         event,
         address: args.address.to_string(),

@@ -14,7 +14,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::{Loss, check_groups, counted};
 use crate::output::{self, Cell, Style, Table, ago};
-use crate::partial::{Marked, lag_cell};
+use crate::partial::{PartialAdmin, lag_cell};
 use crate::timestamp::utc;
 
 /// The name that the table shows for [`FREE`]. JSON output keeps the stored name.
@@ -23,8 +23,8 @@ const RELEASED: &str = "(released)";
 pub(crate) async fn run(args: &GroupsArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(args.command.as_ref().map_or(&args.fleet, |command| &command.group().fleet)).await?;
-        fleet.settled().await?;
-        let mut marked = Marked::new(&fleet);
+        fleet.wait_for_all().await?;
+        let mut marked = PartialAdmin::new(&fleet);
         let outcome = match (&args.command, &args.topic) {
             (Some(GroupsCommand::Reset(reset)), _) if reset.dry_run => {
                 dry_run(&mut marked, &reset.of, Some(reset.to), reset.force).await
@@ -60,7 +60,7 @@ pub(crate) fn refused(what: &str, why: &Error) -> Failure {
 
 // ---- listing ----
 
-async fn show(marked: &mut Marked, topic: &str, json: bool) -> Result<(), Failure> {
+async fn show(marked: &mut PartialAdmin, topic: &str, json: bool) -> Result<(), Failure> {
     let groups = marked.admin.groups(topic).await;
     let coverage = marked.update();
     let groups = groups.map_err(|why| refused(&format!("list the groups of topic {topic}"), &why))?;
@@ -188,26 +188,29 @@ impl<'a> Group<'a> {
 
 // ---- changing ----
 
-async fn change(marked: &mut Marked, command: &GroupsCommand) -> Result<(), Failure> {
+async fn change(marked: &mut PartialAdmin, command: &GroupsCommand) -> Result<(), Failure> {
     let GroupArgs { topic, group, json, .. } = command.group();
     let admin = &marked.admin;
     match command {
         GroupsCommand::Pause(_) => {
-            let news = admin.pause_group(topic, group).await;
-            let news = news.map_err(|why| refused(&format!("pause group {group}"), &why))?;
-            let said = if news {
+            let was_changed = admin.pause_group(topic, group).await;
+            let was_changed = was_changed.map_err(|why| refused(&format!("pause group {group}"), &why))?;
+            let outcome = if was_changed {
                 "is paused; its consumers stop fetching within about 6 seconds"
             } else {
                 "was already paused"
             };
-            turned(marked, topic, group, "paused", said, *json)
+            print_state(marked, topic, group, "paused", outcome, *json)
         }
         GroupsCommand::Resume(_) => {
-            let news = admin.resume_group(topic, group).await;
-            let news = news.map_err(|why| refused(&format!("resume group {group}"), &why))?;
-            let said =
-                if news { "is resumed; its consumers start fetching within about 6 seconds" } else { "was not paused" };
-            turned(marked, topic, group, "live", said, *json)
+            let was_changed = admin.resume_group(topic, group).await;
+            let was_changed = was_changed.map_err(|why| refused(&format!("resume group {group}"), &why))?;
+            let outcome = if was_changed {
+                "is resumed; its consumers start fetching within about 6 seconds"
+            } else {
+                "was not paused"
+            };
+            print_state(marked, topic, group, "live", outcome, *json)
         }
         GroupsCommand::Reset(args) => {
             let loss = Loss::of(counted(admin.preview_reset(topic, group, args.to).await), false);
@@ -230,7 +233,12 @@ async fn change(marked: &mut Marked, command: &GroupsCommand) -> Result<(), Fail
 }
 
 /// Counts the messages that the group would lose by a reset `to` a position, or else by its deletion.
-async fn dry_run(marked: &mut Marked, args: &GroupArgs, to: Option<Position>, force: bool) -> Result<(), Failure> {
+async fn dry_run(
+    marked: &mut PartialAdmin,
+    args: &GroupArgs,
+    to: Option<Position>,
+    force: bool,
+) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Preview<'a> {
         topic: &'a str,
@@ -251,24 +259,31 @@ async fn dry_run(marked: &mut Marked, args: &GroupArgs, to: Option<Position>, fo
     marked.end_read(false)
 }
 
-fn turned(marked: &mut Marked, topic: &str, group: &str, state: &str, said: &str, json: bool) -> Result<(), Failure> {
+fn print_state(
+    marked: &mut PartialAdmin,
+    topic: &str,
+    group: &str,
+    state: &str,
+    outcome: &str,
+    json: bool,
+) -> Result<(), Failure> {
     #[derive(Serialize)]
-    struct Turned<'a> {
+    struct StateLine<'a> {
         topic: &'a str,
         group: &'a str,
         state: &'a str,
     }
     if json {
-        marked.json(&Turned { topic, group, state })
+        marked.json(&StateLine { topic, group, state })
     } else {
-        output::line(&format!("group {group} of topic {topic} {said}"))
+        output::line(&format!("group {group} of topic {topic} {outcome}"))
     }
 }
 
 fn changed(
-    marked: &mut Marked,
+    marked: &mut PartialAdmin,
     args: &GroupArgs,
-    said: &str,
+    outcome: &str,
     changes: &[GroupChange],
     loss: Loss,
 ) -> Result<(), Failure> {
@@ -305,5 +320,5 @@ fn changed(
         ]);
     }
     let table = table.render(Style::for_stream(io::stdout().is_terminal()));
-    output::styled(&format!("group {group} of topic {topic} {said}\n\n{table}"))
+    output::styled(&format!("group {group} of topic {topic} {outcome}\n\n{table}"))
 }

@@ -15,7 +15,7 @@ use flota_tokio::Error;
 use tokio::time::{Instant, timeout};
 
 use self::bodies::{BatchEnd, Bodies};
-pub(crate) use self::bodies::{Format, no_text};
+pub(crate) use self::bodies::{Format, not_utf8};
 use self::tally::Tally;
 pub(crate) use self::tally::blocked;
 use crate::args::{LineArgs, SendArgs};
@@ -98,13 +98,13 @@ impl<'a> Sending<'a> {
         let begun = Instant::now();
         tokio::select! {
             _ = signals.next() => return Ok(End::Interrupted),
-            admitted = fleet.admitted() => admitted?,
+            admitted = fleet.check_accepted() => admitted?,
         }
         if self.many {
             // Wait for discovery, or the first ready broker would get all messages.
             tokio::select! {
                 _ = signals.next() => return Ok(End::Interrupted),
-                gathered = fleet.gathered() => gathered?,
+                gathered = fleet.wait_for_discovery() => gathered?,
             }
         }
         *waited = begun.elapsed();
@@ -126,7 +126,7 @@ impl<'a> Sending<'a> {
                 results = &mut stored => (results, End::Done),
             };
             batch.numbers.into_iter().zip(results).for_each(|(line, result)| tally.count(line, result));
-            progress.say(format_args!("{} sent", tally.sent()));
+            progress.update(format_args!("{} sent", tally.sent()));
             if end == End::Interrupted || tally.is_stopped() {
                 *waited += begun.elapsed();
                 return Ok(end);

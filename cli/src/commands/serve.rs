@@ -46,6 +46,6 @@ pub(crate) async fn run(args: &ServeArgs) -> Outcome {
 }
 
 fn failure(why: &Error, args: &ServeArgs) -> Failure {
-    let said = format!("cannot serve {}: {why}", args.service);
-    if let Error::ServiceName(_) = why { Failure::usage(said) } else { Failure::new("serve", said) }
+    let message = format!("cannot serve {}: {why}", args.service);
+    if let Error::ServiceName(_) = why { Failure::usage(message) } else { Failure::new("serve", message) }
 }

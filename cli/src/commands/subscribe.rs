@@ -27,7 +27,7 @@ pub(crate) async fn run(args: &SubscribeArgs) -> Outcome {
 async fn subscribe(fleet: &Fleet, args: &SubscribeArgs) -> Result<Listener, Failure> {
     // Wait for discovery first. A broker found after subscribing is read from slightly earlier, which could print older
     // messages.
-    fleet.gathered().await?;
+    fleet.wait_for_discovery().await?;
     let overflow = if args.drop_oldest { Overflow::DropOldest } else { Overflow::Block };
     let subscribed = fleet.client.broadcast(&args.channel).overflow(overflow).subscribe().await;
     subscribed.map_err(|why| Failure::new("subscribe", format!("cannot subscribe to channel {}: {why}", args.channel)))

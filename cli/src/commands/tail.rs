@@ -18,7 +18,7 @@ use crate::terminal::escape;
 use crate::timestamp::utc;
 
 /// The polling interval while no messages arrive: short enough to look live, and long enough to add little load.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(args: &TailArgs) -> Outcome {
     let mut signals = Signals::new()?;
@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &TailArgs) -> Outcome {
 }
 
 async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
-    fleet.settled().await?;
+    fleet.wait_for_all().await?;
     let start = match args.from {
         From::Start => Start::Oldest,
         From::Now => Start::Now,
@@ -73,7 +73,7 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
             )
             .hint("messages may be stored there; repeat the command when the broker is available"));
         }
-        sleep(left.unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN)).await;
+        sleep(left.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL)).await;
     }
 }
 

@@ -11,7 +11,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::{Loss, counted};
 use crate::output::{self, count};
-use crate::partial::Marked;
+use crate::partial::PartialAdmin;
 
 pub(crate) async fn run(args: &TopicArgs) -> Outcome {
     match &args.command {
@@ -38,8 +38,8 @@ struct Broker {
 async fn grow(args: &GrowArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
-        fleet.settled().await?;
-        let mut marked = Marked::new(&fleet);
+        fleet.wait_for_all().await?;
+        let mut marked = PartialAdmin::new(&fleet);
         let (admin, topic) = (&marked.admin, &args.topic);
         let grown = async {
             let known = !admin.topics(Some(topic)).await?.is_empty();
@@ -95,8 +95,8 @@ struct Rule<'a> {
 async fn retain(args: &RetainArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
-        fleet.settled().await?;
-        let mut marked = Marked::new(&fleet);
+        fleet.wait_for_all().await?;
+        let mut marked = PartialAdmin::new(&fleet);
         let (admin, topic) = (&marked.admin, &args.topic);
         let verb = if args.retention().is_some() { "set" } else { "read" };
         let fail = |why| Failure::new("topic_retain", format!("cannot {verb} the retention of topic {topic}: {why}"));
@@ -163,7 +163,7 @@ async fn retain_counting(admin: &Admin, topic: &str, retention: Retention) -> Re
 }
 
 fn print_preview(
-    marked: &mut Marked,
+    marked: &mut PartialAdmin,
     args: &RetainArgs,
     retention: Retention,
     discarded: Discarded,

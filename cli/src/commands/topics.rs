@@ -12,14 +12,14 @@ use crate::args::TopicsArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, ago, total};
-use crate::partial::{Marked, lag_cell};
+use crate::partial::{PartialAdmin, lag_cell};
 
 pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
-        fleet.settled().await?;
-        let mut marked = Marked::new(&fleet);
-        let found = look(&marked.admin, args).await;
+        fleet.wait_for_all().await?;
+        let mut marked = PartialAdmin::new(&fleet);
+        let found = read_all(&marked.admin, args).await;
         let coverage = marked.update();
         let found = found.map_err(|why| Failure::new("topics", format!("cannot list topics: {why}")))?;
         fleet.client.close(CLOSE).await?;
@@ -55,7 +55,7 @@ impl Found {
 }
 
 /// Reads topics, then channels, then list queues. If a name is given and a topic has it, only that topic is returned.
-async fn look(admin: &Admin, args: &TopicsArgs) -> Result<Vec<Found>, Error> {
+async fn read_all(admin: &Admin, args: &TopicsArgs) -> Result<Vec<Found>, Error> {
     let name = args.topic.as_deref();
     let tagged = |kind, reports: Vec<TopicReport>| reports.into_iter().map(move |report| Found { kind, report });
     let mut found: Vec<Found> = match admin.topics(name).await {

@@ -19,7 +19,7 @@ use crate::output::{self, Cell, Style, Table, ago, one_line, wall_ms};
 use crate::signal::Signals;
 
 /// How often brokers are polled for their draining state. Only producers are notified of it.
-const MARKS: Duration = Duration::from_secs(2);
+const DRAINING_POLL: Duration = Duration::from_secs(2);
 /// How often the table is redrawn.
 const REDRAW: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &WatchArgs) -> Outcome {
                 None => return Err(flota_tokio::Stopped.into()),
             },
             found = &mut marks => {
-                marks.set(draining(client.admin(), MARKS));
+                marks.set(draining(client.admin(), DRAINING_POLL));
                 found.map_or(Ok(()), |found| view.marks(&client, found))?;
             }
             _ = redraw.tick(), if view.is_table() => view.draw(&client).await?,
@@ -177,7 +177,7 @@ impl View {
         for broker in &inspection.fleet {
             let change = Change::present(broker);
             self.present.insert(broker.id, change.event);
-            self.say(&change)?;
+            self.print(&change)?;
         }
         Ok(())
     }
@@ -189,7 +189,7 @@ impl View {
                 if self.present.remove(&event.broker).is_some_and(|known| known == change.event) {
                     return Ok(());
                 }
-                self.say(&change)
+                self.print(&change)
             }
             FleetEvent::Warning(warning) => self.warning(warning),
             // A watcher consumes nothing.
@@ -210,16 +210,16 @@ impl View {
                 (false, true) => {
                     let detail = "receives no new messages; consumers still read from it".to_string();
                     let why = Unready { reason: UnreadyReason::Draining, detail };
-                    self.say(&change("unready").because(&why))?;
+                    self.print(&change("unready").because(&why))?;
                 }
-                (true, false) => self.say(&change("ready"))?,
+                (true, false) => self.print(&change("ready"))?,
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn say(&mut self, change: &Change) -> Result<(), Failure> {
+    fn print(&mut self, change: &Change) -> Result<(), Failure> {
         match self.shape {
             Shape::Json => output::json(change),
             Shape::Lines => output::styled(&(change.human(self.style) + "\n")),

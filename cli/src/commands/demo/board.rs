@@ -122,7 +122,7 @@ impl Board {
     }
 
     /// Queues an event line for the display.
-    pub(crate) fn say(&self, news: impl Into<String>) {
+    pub(crate) fn log(&self, news: impl Into<String>) {
         let news = news.into();
         self.update(|state| state.news.push_back((Instant::now(), news)));
     }
@@ -273,7 +273,7 @@ pub(crate) async fn watch(board: Arc<Board>, client: Client, mut events: FleetEv
                     state.event(&event, Instant::now());
                     state.fleet(&client.fleet());
                 }),
-                Some(FleetEvent::Warning(warning)) => board.say(warn(&warning)),
+                Some(FleetEvent::Warning(warning)) => board.log(warn(&warning)),
                 Some(FleetEvent::Partition(_) | FleetEvent::Gap(_) | FleetEvent::Skipped(_)) => {}
                 None => return,
             },

@@ -231,7 +231,7 @@ impl<'a> Stage<'a> {
             }
         });
         self.board
-            .say(format!("worker {number} killed (SIGKILL) with {} in flight", count(held.len() as u64, "message")));
+            .log(format!("worker {number} killed (SIGKILL) with {} in flight", count(held.len() as u64, "message")));
         self.add_worker()?;
         Ok(Some(Killed { worker: number, at, held }))
     }
@@ -261,7 +261,7 @@ impl<'a> Stage<'a> {
         if let Some(last) = last.await {
             let after = last.saturating_duration_since(killed.at);
             facts.recovered = Some(after);
-            self.board.say(format!(
+            self.board.log(format!(
                 "other workers handled the messages of worker {} within {} ms",
                 killed.worker,
                 millis(after)
@@ -275,12 +275,12 @@ impl<'a> Stage<'a> {
         let announced = Instant::now();
         broker.announce()?;
         facts.brokers_added += 1;
-        self.board.say(format!("broker {number} added"));
+        self.board.log(format!("broker {number} added"));
         let first = self.board.until(announced + JOIN, |state| state.placed_at(address)).await;
         if let Some(placed) = first {
             let after = placed.first.saturating_duration_since(announced);
             facts.joined = Some(after);
-            self.board.say(format!("broker {number} stored its first message after {} ms", millis(after)));
+            self.board.log(format!("broker {number} stored its first message after {} ms", millis(after)));
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl<'a> Stage<'a> {
         let (number, address) = (broker.number, broker.address);
         // Log the kill first. Connections notice it within a millisecond, and the cause should appear above its
         // effects.
-        self.board.say(format!("broker {number} and its announcer killed (SIGKILL)"));
+        self.board.log(format!("broker {number} and its announcer killed (SIGKILL)"));
         broker.die()?;
         let died = Instant::now();
         facts.brokers_killed += 1;
@@ -308,7 +308,7 @@ impl<'a> Stage<'a> {
         broker.announce()?;
         facts.brokers_restarted += 1;
         self.mark_killed(number, false);
-        self.board.say(format!("broker {number} restarted with its data"));
+        self.board.log(format!("broker {number} restarted with its data"));
         let again = self
             .board
             .until(announced + JOIN, |state| state.placed_at(address).filter(|placed| placed.last > announced));

@@ -114,7 +114,7 @@ impl Ledger {
     }
 
     /// The number of handled messages that were never sent. It should be zero.
-    pub(crate) fn strangers(&self) -> usize {
+    pub(crate) fn unexpected_count(&self) -> usize {
         self.handled.keys().filter(|id| !self.sent.contains(id)).count()
     }
 }
@@ -183,7 +183,7 @@ mod tests {
         ledger.dead(id(2));
         ledger.handled(id(9), 2, now);
         assert_eq!(ledger.account(), Account { sent: 4, handled: 2, lost: 2, redelivered: 1 });
-        assert_eq!(ledger.strangers(), 1);
+        assert_eq!(ledger.unexpected_count(), 1);
         assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 4);
         std::fs::remove_file(path).unwrap();
     }

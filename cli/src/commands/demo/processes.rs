@@ -98,13 +98,13 @@ impl Process {
 
     /// Waits for the process to exit, and kills it at `deadline`. Returns true if it exited by itself.
     pub(crate) async fn end_by(&mut self, deadline: Instant) -> bool {
-        const LOOK_EVERY: Duration = Duration::from_millis(10);
+        const POLL_INTERVAL: Duration = Duration::from_millis(10);
         while self.ended().is_none() {
             if Instant::now() >= deadline {
                 self.end();
                 return false;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         true
     }

@@ -16,14 +16,14 @@ use super::{GROUP, TOPIC};
 use crate::output::total;
 
 /// The timeout for one query. Callers treat a timeout as no result.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// A `COUNT` that exceeds the number of pending entries or dead letters in any demo.
 const ALL: &str = "1000000";
 
 /// The number of pending messages of each consumer on one broker. `None` if the query fails.
 pub(crate) async fn pending(client: &Client, broker: BrokerId) -> Option<BTreeMap<String, u64>> {
     let stream = key::partition(TOPIC, 0);
-    let reply = match ask(client, broker, &["XPENDING", stream.as_str(), GROUP]).await? {
+    let reply = match query(client, broker, &["XPENDING", stream.as_str(), GROUP]).await? {
         Ok(reply) => reply,
         // The stream or the group does not exist yet.
         Err(Error::Op(OpError::Refused(_))) => return Some(BTreeMap::new()),
@@ -60,11 +60,11 @@ pub(crate) async fn held(client: &Client, worker: &str) -> Vec<MessageId> {
         let by_consumer = pending(client, info.id).await.unwrap_or_default();
         for consumer in by_consumer.keys().filter(|name| is_of(name, worker)) {
             let words = ["XPENDING", stream.as_str(), GROUP, "-", "+", ALL, consumer.as_str()];
-            let Some(Ok(list)) = ask(client, info.id, &words).await else { continue };
+            let Some(Ok(list)) = query(client, info.id, &words).await else { continue };
             for entry in list.view().items().into_iter().flatten() {
                 let entry = entry.items().and_then(|mut parts| parts.next()).and_then(View::as_str);
                 let Some(entry) = entry else { continue };
-                if let Some(Ok(found)) = ask(client, info.id, &["XRANGE", stream.as_str(), entry, entry]).await {
+                if let Some(Ok(found)) = query(client, info.id, &["XRANGE", stream.as_str(), entry, entry]).await {
                     ids.extend(message_ids(&found));
                 }
             }
@@ -76,13 +76,13 @@ pub(crate) async fn held(client: &Client, worker: &str) -> Vec<MessageId> {
 /// The ids of the dead letters on one broker. `None` if the query fails.
 pub(crate) async fn dead(client: &Client, broker: BrokerId) -> Option<Vec<MessageId>> {
     let stream = key::dead_letters(TOPIC);
-    let reply = ask(client, broker, &["XRANGE", stream.as_str(), "-", "+", "COUNT", ALL]).await?.ok()?;
+    let reply = query(client, broker, &["XRANGE", stream.as_str(), "-", "+", "COUNT", ALL]).await?.ok()?;
     Some(message_ids(&reply))
 }
 
-async fn ask(client: &Client, broker: BrokerId, words: &[&str]) -> Option<Result<Reply, Error>> {
+async fn query(client: &Client, broker: BrokerId, words: &[&str]) -> Option<Result<Reply, Error>> {
     let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    tokio::time::timeout(PATIENCE, client.command(broker, Command::Raw(words))).await.ok()
+    tokio::time::timeout(TIMEOUT, client.command(broker, Command::Raw(words))).await.ok()
 }
 
 /// Extracts the `id` field of each entry in an `XRANGE` reply.

@@ -16,7 +16,7 @@ use crate::loopback;
 /// How long a server may take to start, including loading its data.
 const START: Duration = Duration::from_secs(10);
 /// How often a starting server is pinged.
-const ASK_EVERY: Duration = Duration::from_millis(10);
+const PING_INTERVAL: Duration = Duration::from_millis(10);
 /// How many ports to try. Another process may take a free port before the server binds it.
 const TRIES: u32 = 5;
 
@@ -227,7 +227,7 @@ impl Broker {
             if Instant::now() > deadline {
                 return Err(fail(format!("{self} did not reply within {START:?}; see {}", log.display())));
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(PING_INTERVAL).await;
         }
     }
 
@@ -275,7 +275,7 @@ pub(crate) fn data_folder(number: usize) -> String {
 
 /// Whether the server replies to `PING`, which means that it has loaded its data.
 async fn answers(address: SocketAddr) -> bool {
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(1);
     let ask = async {
         let mut stream = TcpStream::connect(address).await.ok()?;
         stream.write_all(b"*1\r\n$4\r\nPING\r\n").await.ok()?;
@@ -283,7 +283,7 @@ async fn answers(address: SocketAddr) -> bool {
         stream.read_exact(&mut answer).await.ok()?;
         (&answer == b"+PONG\r\n").then_some(())
     };
-    matches!(tokio::time::timeout(PATIENCE, ask).await, Ok(Some(())))
+    matches!(tokio::time::timeout(TIMEOUT, ask).await, Ok(Some(())))
 }
 
 /// The last line of a log.

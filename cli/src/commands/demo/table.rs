@@ -94,7 +94,7 @@ impl Screen {
     fn tables(&self, state: &State) -> String {
         let mut brokers = Table::new(&["BROKER", "ADDRESS", "STATE", "STORED", "PENDING"]);
         for row in &state.brokers {
-            let said = if row.killed && !row.state.starts_with("expired") {
+            let status = if row.killed && !row.state.starts_with("expired") {
                 format!("killed ({})", row.state)
             } else {
                 row.state.clone()
@@ -102,7 +102,7 @@ impl Screen {
             brokers.row(vec![
                 Cell::number(row.number),
                 Cell::text(row.address),
-                Cell::text(said).painted(if row.ready { AnsiColor::Green } else { AnsiColor::Red }),
+                Cell::text(status).painted(if row.ready { AnsiColor::Green } else { AnsiColor::Red }),
                 Cell::number(state.placed_at(row.address).map_or(0, |placed| placed.count)),
                 Cell::number(row.pending.filter(|_| row.ready).map_or("-".into(), |n| n.to_string())),
             ]);

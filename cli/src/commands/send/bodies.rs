@@ -107,7 +107,7 @@ impl Bodies {
             None => batch.end = Some(BatchEnd::Oversized(number)),
             Some(bytes) if self.skip_blank && bytes.trim_ascii().is_empty() => {}
             Some(bytes) if self.format == Format::Json && std::str::from_utf8(&bytes).is_err() => {
-                batch.end = Some(BatchEnd::Invalid(no_text(&self.lint.subject(number))));
+                batch.end = Some(BatchEnd::Invalid(not_utf8(&self.lint.subject(number))));
             }
             Some(bytes) => {
                 self.lint.check(number, &bytes);
@@ -124,7 +124,7 @@ impl Bodies {
 }
 
 /// The error for binary data where only text can be sent.
-pub(crate) fn no_text(subject: &str) -> Failure {
+pub(crate) fn not_utf8(subject: &str) -> Failure {
     Failure::usage(format!("{subject} is not UTF-8, and this command sends only text"))
         .hint("convert text with `iconv -f ENCODING -t UTF-8`, or encode binary data as base64")
 }

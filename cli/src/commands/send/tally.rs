@@ -106,7 +106,7 @@ impl Tally {
         let blocked = if self.no_broker || self.out_of_memory { blocked(fleet, "not_sent", &sum).await? } else { None };
         let mut failure = match blocked {
             Some(failure) => failure,
-            None if self.no_broker && !self.out_of_memory => fleet.nobody(waited).await?.detail(sum),
+            None if self.no_broker && !self.out_of_memory => fleet.no_broker_error(waited).await?.detail(sum),
             None => Failure::new("not_sent", sum).hint("fix the cause, then send the failed messages again"),
         };
         for (error, (count, line)) in &self.errors {

@@ -11,13 +11,13 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::{Loss, check_groups, counted};
 use crate::output::{self, count, total};
-use crate::partial::{Marked, at_least};
+use crate::partial::{PartialAdmin, at_least};
 
 pub(super) async fn run(args: &DeleteArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
-        fleet.settled().await?;
-        let mut marked = Marked::new(&fleet);
+        fleet.wait_for_all().await?;
+        let mut marked = PartialAdmin::new(&fleet);
         warn_if_channel(&fleet, &args.topic).await;
         let done = if args.dry_run {
             dry_run(&mut marked, args).await
@@ -41,7 +41,7 @@ async fn warn_if_channel(fleet: &Fleet, name: &str) {
     }
 }
 
-async fn remove(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {
+async fn remove(marked: &mut PartialAdmin, args: &DeleteArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Deleted<'a> {
         topic: &'a str,
@@ -76,7 +76,7 @@ async fn remove(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {
     }
 }
 
-async fn dry_run(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> {
+async fn dry_run(marked: &mut PartialAdmin, args: &DeleteArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Preview<'a> {
         topic: &'a str,
@@ -98,7 +98,7 @@ async fn dry_run(marked: &mut Marked, args: &DeleteArgs) -> Result<(), Failure> 
 }
 
 /// The usage error for a missing `--yes`, with the contents of the topic.
-async fn would_delete(marked: &mut Marked, topic: &str) -> Result<Failure, Failure> {
+async fn would_delete(marked: &mut PartialAdmin, topic: &str) -> Result<Failure, Failure> {
     let contents = Contents::read(marked, topic).await.map_err(|why| refused(&format!("read topic {topic}"), &why))?;
     if contents.report.brokers.is_empty() {
         return Ok(Failure::usage(format!("topic {topic} has no messages on any available broker"))
@@ -126,7 +126,7 @@ struct Counts {
 }
 
 impl Contents {
-    async fn read(marked: &mut Marked, topic: &str) -> Result<Self, Error> {
+    async fn read(marked: &mut PartialAdmin, topic: &str) -> Result<Self, Error> {
         let report = marked.admin.topics(Some(topic)).await?.pop().unwrap_or_default();
         Ok(Self { report, coverage: marked.update() })
     }

@@ -1,4 +1,7 @@
-//! How machines talk: each gets a [`Cx`] and leaves [`Effect`]s; the engine routes them until there are none.
+//! Communication between state machines. Each receives a [`Cx`] and emits [`Effect`]s, and the engine routes them until
+//! none are left.
+//!
+//! Effects are a closed enum of plain data, so a machine needs no reference to another and can be tested alone.
 
 mod route;
 
@@ -18,7 +21,7 @@ use crate::stats::Stats;
 use crate::time::{Mono, Now};
 use crate::timers::Timers;
 
-/// What a machine may touch besides itself.
+/// The shared engine state that a machine may use.
 pub(crate) struct Cx<'a> {
     pub(crate) now: Now,
     pub(crate) config: &'a Config,
@@ -42,63 +45,63 @@ impl Cx<'_> {
         self.effect(Effect::Report(diagnostic.into()));
     }
 
-    /// Whether this fault is planted.
+    /// Whether this mutant is enabled.
     #[inline(always)]
     pub(crate) fn mutant(&self, mutant: Mutant) -> bool {
         self.config.is_mutant(mutant)
     }
 }
 
-/// What one machine wants from another.
+/// A notification or request from one machine to others.
 #[derive(Debug)]
 pub(crate) enum Effect {
-    /// The fleet has a member: connect to it.
+    /// A broker joined the fleet: connect to it.
     Joined(BrokerId),
     /// A departed member is announced again.
     Rejoined(BrokerId),
-    /// A member that cannot be used is announced by somebody who was not heard before: try it now.
+    /// A new announcer vouches for an unready member: connect now, without waiting for the backoff.
     Hurry(BrokerId),
-    /// A member left: no sends there; what it holds is still read.
+    /// A member left. It gets no more sends, but is still read.
     Left(BrokerId),
-    /// A member's address has an announcer that was not there before: is it still the same process?
+    /// A member's address has a new announcer: check whether the server process is still the same.
     AskIdentity(BrokerId),
-    /// The answer: the same process, or not known to be.
+    /// The result of that check. `false` means that the process is not known to be the same.
     Identity(BrokerId, bool),
-    /// A member moved to another of its addresses: dial that.
+    /// A member moved to another of its addresses: connect there.
     Moved(BrokerId),
-    /// A departed member is done with.
+    /// Drop all state of a departed member.
     Forget(BrokerId),
     /// Another process answers at a member's address.
     Restarted(BrokerId),
-    /// A broker can be used; whether its data set is the one it had before.
+    /// A broker became ready.
     Ready(BrokerId),
-    /// A broker cannot be used.
+    /// A broker became unready.
     Unready(BrokerId, Unready),
-    /// A broker's command lane has room again, or none.
+    /// Whether a broker's command connection can accept more commands.
     Room(BrokerId, bool),
-    /// As many messages as may wait for a broker's word on their topic; or not any more.
+    /// Whether the limit of messages that wait for a topic's registration on this broker is reached.
     Crowded(BrokerId, bool),
-    /// A connection for blocking reads is open; whether the server can push something there.
+    /// A read connection is open. `pushes` says whether it supports RESP3 pushes.
     ReaderReady { sub: SubId, broker: BrokerId, pushes: bool },
-    /// A server has said something that is no answer.
+    /// A server sent a push message.
     Pushed { broker: BrokerId, what: Reply },
-    /// A connection for blocking reads is gone; the server's name for it, to make sure of it.
+    /// A read connection was lost. `client` identifies it for `CLIENT KILL`.
     ReaderLost { sub: SubId, broker: BrokerId, client: Option<Client> },
-    /// Open a connection for blocking reads, under this name.
+    /// Open a read connection with this client name.
     OpenReader { sub: SubId, broker: BrokerId, name: Arc<str> },
-    /// Close it.
+    /// Close a read connection.
     CloseReader { sub: SubId, broker: BrokerId },
-    /// Send on a broker's command lane.
+    /// Send on a broker's command connection.
     Command { broker: BrokerId, command: Command, route: Route },
-    /// Send on a subscription's own connection to a broker.
+    /// Send on a subscription's read connection.
     ReaderCommand { sub: SubId, broker: BrokerId, command: Command, route: Route },
     /// Wake a blocked read.
     Unblock { sub: SubId, broker: BrokerId },
-    /// No answer will come; whether the command had been written.
+    /// A command will get no reply. `sent` says whether it was written to the socket.
     Orphan { broker: BrokerId, route: Route, sent: bool },
-    /// A send was refused for lack of memory; or went through again.
+    /// Whether the broker refused the last send because its memory is full.
     Memory(BrokerId, bool),
-    /// A broker is marked as one that is being emptied, or not any more.
+    /// Whether the broker is marked as draining.
     Draining(BrokerId, bool),
     /// A decision about a broker whose store id is not unique.
     Duplicate(BrokerId, Finding),
@@ -110,8 +113,7 @@ pub(crate) enum Effect {
     Report(Box<Diagnostic>),
 }
 
-/// A server's name for one of our connections. Every server process counts from 1: under another run id the same number
-/// is somebody else.
+/// A connection's `CLIENT ID`. Each server process counts from 1, so the id is valid only with its run id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
     pub(crate) run: Box<str>,
@@ -119,18 +121,18 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Whether it is known to be a connection of this server process. One that does not say its run id is nobody's.
+    /// Whether the connection is known to belong to this server process. It never is if the run id is unknown.
     pub(crate) fn is_of(&self, run: &str) -> bool {
         is_same_process(&self.run, run)
     }
 }
 
-/// Whether two run ids are known to be of one server process. Where `INFO` is forbidden they are empty.
+/// Whether two run ids are known to identify one server process. They are empty where `INFO` is forbidden.
 pub(crate) fn is_same_process(run: &str, other: &str) -> bool {
     !run.is_empty() && run == other
 }
 
-/// A broker's answer, and whose it is. No effect: it is what happens most, and the engine hands it on at once.
+/// A reply and its route. Replies are the most frequent input, so the engine routes them directly and not as effects.
 #[derive(Debug)]
 pub(crate) struct Answered {
     pub(crate) broker: BrokerId,
@@ -138,52 +140,52 @@ pub(crate) struct Answered {
     pub(crate) reply: Reply,
 }
 
-/// What a timer is for.
+/// The purpose of a timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Timer {
-    /// A member's earliest GUID or alternative lapses.
+    /// A member's earliest GUID or alternative address expires.
     Liveness(BrokerId),
-    /// Not-admitted datagrams are reported.
+    /// Report refused announcements.
     AdmissionReport,
-    /// A connection's handshake, reply, or silence.
+    /// A connection's handshake, reply or idle deadline.
     Conn(ConnId),
-    /// A broker's next dial, gentle poll, or alternative address.
+    /// A broker's next connection attempt, readiness poll or switch to an alternative address.
     Link(BrokerId),
-    /// A reader's next dial.
+    /// A read connection's next connection attempt.
     ReaderDial(BrokerId, SubId),
-    /// A departed broker is looked at.
+    /// Check whether a departed broker can be forgotten.
     Departure(BrokerId),
-    /// A full broker is tried.
+    /// Probe a broker whose memory was full.
     Memory(BrokerId),
-    /// A broker's keys go to others, or come back.
+    /// Move a broker's keys to other brokers, or back.
     Home(BrokerId),
-    /// A broker that is being emptied is asked whether it still is.
+    /// Check whether a broker is still draining.
     Draining(BrokerId),
-    /// The oldest waiting operation gives up.
+    /// The oldest waiting operation times out.
     Backlog,
-    /// A subscription renews what it holds.
+    /// A topic subscription renews its in-flight messages.
     Renew(SubId),
-    /// It looks for dead consumers.
+    /// A topic subscription looks for the messages of dead consumers.
     Claim(SubId),
-    /// Its oldest running handler is overdue.
+    /// A topic subscription's oldest running handler times out.
     Handler(SubId),
-    /// It does something at a time of its own.
+    /// A topic subscription's next scheduled task.
     Agenda(SubId),
-    /// Its stop is enforced.
+    /// A topic subscription's shutdown advances to its next phase.
     Stop(SubId),
-    /// A consumer of a list queue does something at a time of its own.
+    /// A list subscription's next scheduled task.
     List(SubId),
-    /// The first call gives up.
+    /// The earliest call deadline, or the end of the caller's backoff.
     Calls,
-    /// A server of requests does something at a time of its own.
+    /// A served service's next scheduled task.
     Serve(SubId),
-    /// Listeners ask a broker again that refused.
+    /// The end of the listeners' backoff after an error reply.
     Broadcast(BrokerId),
     /// Brokers with equal store ids are checked.
     Duplicates,
     /// The next announcement.
     Announce,
-    /// The end of the shutdown's grace.
+    /// The end of the shutdown's grace period.
     Shutdown,
     /// A stall or a recovery is due to be reported.
     Stalls,

@@ -2,42 +2,42 @@
 
 use crate::id::{ConnId, OpId, SubId, TopicId};
 
-/// Whose answer a reply is.
+/// The recipient of a command's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// Nobody's any more.
+    /// The reply is ignored.
     Discard,
-    /// The connection's own: a step of the handshake, a sign of life.
+    /// The connection itself: a handshake step or a health check.
     Own(Own),
-    /// The announcer's sign of life.
+    /// The announcer's health check.
     Announcer,
     /// The announcer's query for the server's ports.
     Listeners,
-    /// Whether a broker has memory again.
+    /// A probe of a broker whose memory was full.
     Memory,
-    /// An operation's.
+    /// An operation of the application.
     Op(OpId),
     /// The registration of a topic by the producer.
     Register(TopicId),
-    /// A partition that the producer trims, by its topic and its number.
+    /// The producer's trim of a partition, by topic and partition number.
     Trim(TopicId, u32),
     /// A step of the producer's trimming pass on a full broker.
     Reclaim,
-    /// Whether a broker is still being emptied.
+    /// A check of the draining mark.
     Draining,
     /// A comparison of brokers with equal store ids.
     Duplicate(DuplicateTag),
-    /// A consumer's.
+    /// A topic subscription.
     Consumer(SubId, TopicTag),
-    /// A consumer's of a list queue.
+    /// A list subscription.
     List(SubId, ListTag),
-    /// Of a broker to requests of this process; by the number of the command.
+    /// The caller's batch of requests, by command serial.
     Ask(u32),
-    /// Answers to such requests.
+    /// The caller's read for replies.
     Replies,
-    /// A server's of requests.
+    /// A served service.
     Serve(SubId, ServeTag),
-    /// The listeners'.
+    /// The broadcast listeners.
     Broadcast(BroadcastTag),
 }
 
@@ -101,47 +101,48 @@ pub(crate) enum TopicTag {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListTag {
     Read,
-    /// Of what became of messages; by the number of the command.
+    /// Settlements, by command serial.
     Said(u32),
-    /// Of later names for what is in hand; by the number of the command.
+    /// Lease renewals, by command serial.
     Prolonged(u32),
-    /// Of moving what is due.
+    /// Moving due messages.
     Due,
-    /// Whether the server tells which keys expire.
+    /// Reading the server's setting for keyspace notifications.
     Tells,
-    /// Whether it is this subscription's turn to look for what the dead held.
+    /// Taking the lock for a scan.
     Turn,
-    /// Of looking for what others hold.
+    /// A step of a scan for expired leases.
     Scan,
-    /// Of putting back what the dead held.
+    /// Requeueing the messages of expired leases.
     Recovered,
-    /// Whether a client of before version 3 was here.
+    /// Checking whether `@imqueue/core` before version 3 has used the broker.
     Older,
 }
 
 /// Identifies a command sent by a request server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServeTag {
-    /// For requests that lie there, or for the next one.
+    /// A read for requests.
     Requests,
-    /// That requests are answered or given back; by the number of the command.
+    /// Settlements, by command serial.
     Said(u32),
-    /// That what another server held is given back.
+    /// Requeueing a dead server's requests.
     Recovered,
-    /// That what nobody has in hand is given back.
+    /// Requeueing this server's undelivered requests.
     Mended,
 }
 
 /// Identifies a command sent by the broadcast listeners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BroadcastTag {
-    /// Where the streams of new listeners end; on the command lane. By its number: a script that the server had forgotten is
-    /// answered late.
+    /// Finding the stream ends for new listeners, on the command connection. It has a serial because a script that is
+    /// sent again after `NOSCRIPT` is answered out of order.
     Begin(u32),
-    /// Whether what was read last is still there; on the readers' connection, unless it was forgotten there.
+    /// Checking that the last entry read still exists. It uses the read connection, except when it is sent again after
+    /// `NOSCRIPT`.
     Look(u32),
     Read,
-    /// Whether a read that waits was woken; on the command lane.
+    /// Unblocking a read, on the command connection.
     Wake,
 }
 

@@ -1,4 +1,4 @@
-//! What one subscription does at times of its own, with one timer for all of it.
+//! The scheduled tasks and handler timeouts of one subscription, multiplexed on one timer.
 
 use alloc::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::id::DeliveryId;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
-/// Tasks and the time of each, and handlers that run.
+/// Tasks with their due times, and running handlers.
 #[derive(Debug)]
 pub(crate) struct Agenda<T> {
     tasks: BTreeSet<(Mono, T)>,
@@ -25,13 +25,13 @@ impl<T: Copy + Ord> Agenda<T> {
         self.timer
     }
 
-    /// Does something at that time.
+    /// Schedules a task.
     pub(crate) fn plan(&mut self, at: Mono, task: T, cx: &mut Cx<'_>) {
         self.tasks.insert((at, task));
         self.arm(cx);
     }
 
-    /// Does something at that time and at no other.
+    /// Schedules a task and cancels its other occurrences.
     pub(crate) fn plan_only(&mut self, at: Mono, task: T, cx: &mut Cx<'_>) {
         self.tasks.retain(|(_, planned)| *planned != task);
         self.plan(at, task, cx);
@@ -50,12 +50,12 @@ impl<T: Copy + Ord> Agenda<T> {
         self.arm(cx);
     }
 
-    /// The next handler whose time is over.
+    /// Removes and returns a handler that has timed out.
     pub(crate) fn next_overdue(&mut self, now: Mono, runs: impl Fn(DeliveryId) -> bool) -> Option<DeliveryId> {
         self.running.next_overdue(now, runs)
     }
 
-    /// The next task whose time has come. When there is none left, the timer is [armed](Self::arm) again.
+    /// Removes and returns a due task. Call [`arm`](Self::arm) when none is left.
     pub(crate) fn next_due(&mut self, now: Mono) -> Option<T> {
         let due = self.tasks.first().copied().filter(|(at, _)| *at <= now)?;
         self.tasks.remove(&due);

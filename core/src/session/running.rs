@@ -1,27 +1,27 @@
-//! The handlers of a subscription that run: whose time is over, found without a look at the others.
+//! The timeouts of a subscription's running handlers.
 
 use alloc::collections::VecDeque;
 
 use crate::id::DeliveryId;
 use crate::time::Mono;
 
-/// All of them have the same time, so whoever started first is overdue first. Those that have ended are not looked for; they
-/// leave as they come to the front.
+/// A queue of handler deadlines. All handlers have the same timeout, so start order is deadline order. Finished
+/// handlers are removed lazily, when they reach the front.
 #[derive(Debug, Default)]
 pub(crate) struct Running(VecDeque<(Mono, DeliveryId)>);
 
 impl Running {
-    /// A handler has started. `held` is how many deliveries are in hand, and `runs` says of one whether it still is.
+    /// Adds a handler. `held` is the number of in-flight deliveries, and `runs` tests whether one is still in flight.
     pub(crate) fn start(&mut self, until: Mono, delivery: DeliveryId, held: u32, runs: impl Fn(DeliveryId) -> bool) {
         self.0.push_back((until, delivery));
         self.forget_ended(&runs);
-        // One that takes long must not keep all that ended behind it.
+        // Finished handlers pile up behind a slow one, so remove them periodically.
         if self.0.len() > 2 * held as usize + 64 {
             self.0.retain(|(_, delivery)| runs(*delivery));
         }
     }
 
-    /// The next one whose time is over; each is named once.
+    /// Removes and returns a handler that has timed out.
     pub(crate) fn next_overdue(&mut self, now: Mono, runs: impl Fn(DeliveryId) -> bool) -> Option<DeliveryId> {
         self.forget_ended(&runs);
         let (_, delivery) = self.0.front().copied().filter(|(until, _)| *until <= now)?;
@@ -29,7 +29,7 @@ impl Running {
         Some(delivery)
     }
 
-    /// When it is time to ask for the next one.
+    /// The earliest deadline.
     pub(crate) fn next(&self) -> Option<Mono> {
         self.0.front().map(|(until, _)| *until)
     }

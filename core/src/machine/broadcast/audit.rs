@@ -1,11 +1,11 @@
-//! What an engine's audit asks about listeners.
+//! The listener state that the engine's audit checks.
 
 use super::Broadcasts;
 use crate::id::BrokerId;
 use crate::timers::TimerSlot;
 
 impl Broadcasts {
-    /// The brokers that any of it is about.
+    /// Every broker that this machine refers to.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let listened = self.listeners.iter().flat_map(|(_, listener)| listener.brokers());
         self.readers.iter().map(|(broker, _)| broker).chain(listened)

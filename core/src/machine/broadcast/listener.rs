@@ -1,4 +1,4 @@
-//! One subscription to a channel: where it has come to on each data set, and what it has had.
+//! One subscription to a channel: its cursor in each store, and the messages that it has received.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -21,7 +21,7 @@ use crate::session::{Identity, StoreMatch};
 use crate::time::Mono;
 use crate::topic::LEAST_KEPT;
 
-/// So many data sets are remembered that no member has any more.
+/// How many stores are remembered after they have left the fleet.
 const REMEMBERED: usize = 16;
 
 #[derive(Debug)]
@@ -32,19 +32,20 @@ pub(super) struct Listener {
     pub(super) key: Key,
     since: Mono,
     here: Table<BrokerId, Spot>,
-    /// Of brokers that are gone, oldest first: they may come back, at another address.
+    /// The state of departed stores, oldest first. They may return at another address.
     gone: VecDeque<Spot>,
-    /// Brokers that were there when it began and have not said yet where the stream ends.
+    /// The brokers that were ready when the listener started and have not yet reported the end of their stream.
     awaited: Vec<BrokerId>,
     is_listening: bool,
     seen: Seen,
-    /// Messages that were handed over and not taken yet.
+    /// Messages that were delivered and that the application has not taken yet.
     untaken: u64,
-    /// No room until half of them are taken.
+    /// The buffer is full, until half of it is taken. A full listener is left out of reads, so it delays no other
+    /// listener, and its unread messages stay on the brokers and not in memory.
     pub(super) is_full: bool,
 }
 
-/// A listener's place on one data set.
+/// A listener's state on one store.
 #[derive(Debug)]
 struct Spot {
     server: Identity,
@@ -52,26 +53,27 @@ struct Spot {
     place: Option<Place>,
     ring: Ring,
     check: Option<Check>,
-    /// The look whose answer is about it; another one is about where it was before.
+    /// The serial of the latest inspection. Replies to earlier ones describe an older cursor and are ignored. They can
+    /// arrive late, because a script is sent again after `NOSCRIPT`.
     asked: Option<u32>,
 }
 
-/// Named for what it waits for.
+/// The next step for a listener on one store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// To ask where the stream ends.
+    /// The end of the stream must be requested.
     New,
     ExpectBegin,
-    /// The connection is another one: to look whether the place still is what it was.
+    /// The cursor must be verified, for example after a reconnect.
     Unsure,
     ExpectLook,
-    /// News.
+    /// The listener reads new entries.
     Live,
-    /// The key is no stream. It is looked at again with the next contact.
+    /// The key is not a stream. It is inspected again later.
     Refused,
 }
 
-/// Many entries came at once: others may have been trimmed before them.
+/// A pending check after a large read, which may have skipped entries that were already trimmed.
 #[derive(Debug)]
 struct Check {
     before: Place,
@@ -97,9 +99,10 @@ impl Listener {
         }
     }
 
-    // ---- brokers come and go ----
+    // ---- broker events ----
 
-    /// A broker is in contact, maybe again, maybe with other data. `is_left` tells whether another one is not.
+    /// Attaches the listener to a ready broker, whose store may be new, unchanged or moved. `is_left` tests whether
+    /// another broker is unavailable.
     pub(super) fn meet(
         &mut self,
         broker: BrokerId,
@@ -143,7 +146,7 @@ impl Listener {
         }
     }
 
-    /// A broker is gone, or has other data now.
+    /// Detaches the listener from a broker that has left or has another store.
     pub(super) fn part(&mut self, broker: BrokerId) {
         let Some(mut spot) = self.here.remove(broker) else { return };
         (spot.check, spot.asked) = (None, None);
@@ -156,7 +159,7 @@ impl Listener {
         }
     }
 
-    /// The connection for reading is another one.
+    /// Requires the cursor to be verified before the next read.
     pub(super) fn doubt(&mut self, broker: BrokerId) {
         if let Some(spot) = self.here.get_mut(broker)
             && spot.place.is_some()
@@ -167,33 +170,35 @@ impl Listener {
         }
     }
 
-    /// It is time to look whether the stream still is the same. Who has something to check is looked at anyway.
+    /// Schedules the periodic verification of the cursor, unless a check is already pending.
     pub(super) fn survey(&mut self, broker: BrokerId) {
         if self.here.get(broker).is_some_and(|spot| spot.stage == Stage::Live && spot.check.is_none()) {
             self.doubt(broker);
         }
     }
 
-    /// A look had no answer that says anything.
+    /// Repeats an inspection that got no usable reply.
     pub(super) fn ask_again(&mut self, broker: BrokerId) {
         let Some(spot) = self.here.get_mut(broker) else { return };
         spot.asked = None;
         match spot.stage {
             Stage::ExpectBegin => spot.stage = Stage::New,
             Stage::ExpectLook => spot.stage = Stage::Unsure,
-            // It was about something to check, which is there still.
+            // The inspection was for a check, which is still pending.
             _ => {}
         }
     }
 
-    // ---- the beginning ----
+    // ---- start ----
 
-    /// A broker that is ready now is asked for its end before anybody relies on listening.
+    /// Delays [`Event::Listening`] until this broker has reported the end of its stream. From then on no message can be
+    /// missed, whatever the clocks say. Reading from `$` would not do, because each read would start at a new end.
     pub(super) fn await_answer(&mut self, broker: BrokerId) {
         self.awaited.push(broker);
     }
 
-    /// It has answered, or it is away: then it counts like one that is met later.
+    /// Stops waiting for a broker that has replied or is unavailable. An unavailable one is treated like a broker that
+    /// joins later.
     pub(super) fn answered(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.awaited.retain(|awaited| *awaited != broker);
         self.tell_if_listening(cx);
@@ -205,28 +210,28 @@ impl Listener {
         }
     }
 
-    // ---- looking ----
+    // ---- inspections ----
 
     pub(super) fn stage(&self, broker: BrokerId) -> Option<Stage> {
         self.here.get(broker).map(|spot| spot.stage)
     }
 
-    /// Whether there is something to check that was not asked yet.
+    /// Whether a check is pending and not sent yet.
     pub(super) fn has_check(&self, broker: BrokerId) -> bool {
         self.here.get(broker).is_some_and(|spot| spot.check.is_some() && spot.asked.is_none())
     }
 
-    /// Whether it is this look that it waits for.
+    /// Whether the listener waits for the inspection with this serial.
     pub(super) fn awaits(&self, broker: BrokerId, look: u32) -> bool {
         self.here.get(broker).is_some_and(|spot| spot.asked == Some(look))
     }
 
-    /// Where it has come to.
+    /// The id of the last entry read.
     pub(super) fn position(&self, broker: BrokerId) -> Option<StreamId> {
         self.here.get(broker)?.place.map(|place| place.id())
     }
 
-    /// It is being asked about its place: the two entries to look for.
+    /// Records that an inspection is being sent. Returns the ids of the two entries that it must look up.
     pub(super) fn ask(&mut self, broker: BrokerId, look: u32) -> Option<[StreamId; 2]> {
         let spot = self.here.get_mut(broker)?;
         spot.asked = Some(look);
@@ -239,7 +244,7 @@ impl Listener {
         Some([at.id(), at.start_id()])
     }
 
-    /// The answer, by a server whose clock says `now_ms`.
+    /// Applies the result of an inspection. `now_ms` is the server's time.
     pub(super) fn on_found(&mut self, broker: BrokerId, found: &Found, now_ms: u64, run: &Arc<str>, cx: &mut Cx<'_>) {
         let was_there = self.awaited.contains(&broker);
         let Some(spot) = self.here.get_mut(broker) else { return };
@@ -285,7 +290,7 @@ impl Listener {
         self.answered(broker, cx);
     }
 
-    /// It may be a stream by now.
+    /// Inspects again a key that was not a stream.
     pub(super) fn look_at_refused(&mut self, broker: BrokerId) {
         if let Some(spot) = self.here.get_mut(broker)
             && spot.stage == Stage::Refused
@@ -294,7 +299,7 @@ impl Listener {
         }
     }
 
-    /// The channel's key is no stream there.
+    /// Records that the channel's key is not a stream on this broker.
     pub(super) fn on_refused(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(spot) = self.here.get_mut(broker) {
             spot.stage = Stage::Refused;
@@ -319,7 +324,7 @@ impl Listener {
 
     // ---- reading ----
 
-    /// The entries of its stream that a read has brought, from at or before its place on. With `more` the read was full.
+    /// Delivers the entries of a read that follow the cursor. `more` means that the read reached its count.
     pub(super) fn take_in(
         &mut self,
         broker: BrokerId,
@@ -361,13 +366,13 @@ impl Listener {
         if !more && next == brought.end {
             place.reach_end();
         }
-        // No stream is trimmed to less than that: who finds less had not been trimmed past.
+        // No stream is trimmed below `LEAST_KEPT` entries, so a shorter read cannot have skipped any.
         if more || brought.end - from >= LEAST_KEPT as usize {
             spot.check = Some(Check { before, batch: batch.clone(), read: from..next });
             spot.asked = None;
         }
         self.untaken += handed;
-        // Only what is taken makes room again: others may have stopped reading for it.
+        // Only `taken` clears the flag, because it must also restart the reads that left this listener out.
         self.is_full |= self.spec.most.is_some_and(|most| self.untaken >= u64::from(most));
         cx.stats.heard += handed;
         let behind = self.behind();
@@ -378,26 +383,26 @@ impl Listener {
         }
     }
 
-    /// How many more messages it may be given.
+    /// How many more messages fit in the listener's buffer.
     pub(super) fn room(&self) -> u64 {
         room(&self.spec, self.untaken)
     }
 
-    /// A read that named its stream found nothing there.
+    /// Records that a read of the stream returned no entries.
     pub(super) fn found_nothing(&mut self, broker: BrokerId) {
         if let Some(place) = self.here.get_mut(broker).and_then(|spot| spot.place.as_mut()) {
             place.reach_end();
         }
     }
 
-    /// The application has taken messages. Whether there is room again that there was not.
+    /// Records that the application has taken messages. Returns whether a full listener can now resume.
     pub(super) fn taken(&mut self, messages: u32) -> bool {
         self.untaken = self.untaken.saturating_sub(u64::from(messages));
         let has_room = self.spec.most.is_none_or(|most| self.untaken <= u64::from(most) / 2);
         self.is_full && has_room && core::mem::replace(&mut self.is_full, false)
     }
 
-    /// How many messages are known to lie unread on brokers.
+    /// The number of messages that are known to be unread on the brokers.
     fn behind(&self) -> u64 {
         let places = self.here.iter().filter_map(|(_, spot)| spot.place);
         places.fold(0, |all, place| all.saturating_add(place.behind()))

@@ -1,11 +1,18 @@
-//! Broadcast: what is published to a channel lies in one stream of one broker, and every listener reads that stream on
-//! every broker.
+//! The listening side of broadcast. The producer stores a published message in the channel's stream on one broker, and
+//! every listener reads that stream on every broker with `XREAD`.
 //!
-//! Nothing of a listener is on any broker. It remembers where it has come to in each data set ([`place`]) and which
-//! messages it has had ([`seen`]); [`listener`] keeps both for one subscription. All channels of a process are read on one
-//! connection per broker, by one command that waits for news of any of them ([`reader`]).
+//! Streams are used in place of `PUBLISH` so that a message survives a lost connection or a broker that is not
+//! discovered yet, and so that no server disconnects a slow listener.
 //!
-//! This file is the face towards the engine. Publishing is the producer's business.
+//! A listener has no state on any broker. [`listener`] keeps its [`cursor`] in each store and the message ids that it
+//! has [`seen`]. [`reader`] reads all channels of the process with one command per broker.
+//!
+//! # Limits
+//!
+//! Before Redis 7.0 a server does not count added entries, so a gap is reported without a count. Messages that a broker
+//! lost before they were read are reported as possibly missed. Messages can be missed without a report on a broker
+//! whose clock jumped forward between the listener's start and their first contact, or that lost all data after that
+//! start and then ran with a clock that was behind.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
@@ -28,15 +35,15 @@ use crate::reply::Reply;
 use crate::rng::Seed;
 use crate::session::{Identity, StoreMatch};
 
-/// All listeners, and the connections on which they listen.
+/// All listeners and their read connections.
 #[derive(Debug)]
 pub(crate) struct Broadcasts {
     listeners: Slab<ListenerId, Listener>,
-    /// Every broker that was in contact and is not forgotten.
+    /// One for each broker that has been ready and is not forgotten.
     readers: Table<BrokerId, Reader>,
-    /// Brokers where there may be something to ask.
+    /// Brokers that may need a command in the next flush.
     dirty: Vec<BrokerId>,
-    /// The name of the connections.
+    /// The client name of the read connections.
     name: Arc<str>,
     seed: Seed,
     stopping: bool,
@@ -82,7 +89,7 @@ impl Broadcasts {
         Ok(id)
     }
 
-    /// Ends a listener at once: there is nothing of it anywhere else.
+    /// Ends a listener immediately. It has no state on the brokers to clean up.
     pub(crate) fn unlisten(&mut self, id: ListenerId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         self.listeners.remove(id).ok_or(Stale)?;
         if self.listeners.is_empty() {
@@ -94,7 +101,7 @@ impl Broadcasts {
         Ok(())
     }
 
-    /// The application has taken this many of the messages that were handed to it.
+    /// Records that the application has taken this many delivered messages.
     pub(crate) fn taken(&mut self, id: ListenerId, messages: u32) {
         let resumes = self.listeners.get_mut(id).is_some_and(|listener| listener.taken(messages));
         if resumes {
@@ -111,7 +118,7 @@ impl Broadcasts {
         }
     }
 
-    // ---- what brokers do ----
+    // ---- broker events ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, server: Identity, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else {
@@ -122,7 +129,7 @@ impl Broadcasts {
         let is_other = reader.server.compare(&server) != StoreMatch::Same;
         reader.server = server.clone();
         if is_other {
-            // The connection leads to what is gone.
+            // The connection leads to the old store.
             reader.close();
             cx.effect(Effect::CloseReader { sub: SubId::BROADCAST, broker });
         }
@@ -141,7 +148,7 @@ impl Broadcasts {
         self.mark(broker);
     }
 
-    /// The command lane is down. The readers' connection may go on.
+    /// Records that the command connection is down. The read connection may still work.
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(broker) {
             reader.ready = false;
@@ -167,7 +174,7 @@ impl Broadcasts {
         }
     }
 
-    /// Whether nothing is known to be left to read on a broker.
+    /// Whether no unread messages are known on the broker.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
         self.listeners.is_empty() || self.readers.get(broker).is_none_or(|reader| reader.found_nothing)
     }
@@ -196,8 +203,8 @@ impl Broadcasts {
         self.mark(broker);
     }
 
-    /// No answer will come, and it is asked again. That says nothing of the readers' connection: a look may have been on its
-    /// way on the other one.
+    /// Repeats a command that will get no reply. The read connection may still be up, because an inspection can use
+    /// either connection.
     pub(crate) fn on_orphan(&mut self, broker: BrokerId, question: BroadcastTag, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
         match question {
@@ -211,7 +218,7 @@ impl Broadcasts {
         self.mark(broker);
     }
 
-    /// The rest after a refusal is over, or it is time for a look.
+    /// Ends a backoff, or starts the periodic verification of cursors.
     pub(crate) fn on_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.listeners.iter_mut().for_each(|(_, listener)| listener.look_at_refused(broker));
         if let Some(reader) = self.readers.get_mut(broker) {
@@ -221,7 +228,7 @@ impl Broadcasts {
         self.mark(broker);
     }
 
-    /// Decides what to ask, once per burst.
+    /// Sends the commands that are needed after a burst of inputs.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(broker) = self.dirty.pop() {
             if let Some(reader) = self.readers.get_mut(broker) {

@@ -1,38 +1,39 @@
-//! Where a listener has come to in one broker's stream, and how it goes on after that was trimmed, lost, or taken back.
+//! A listener's cursor in one stream, and its recovery after the stream was trimmed, lost or rolled back.
 //!
-//! An entry id alone says little: a server that lost its data hands the same ones out again. So a place remembers the
-//! message that lay there, and after each reconnect it is looked whether that still does.
+//! An entry id alone is not enough: a server that lost its data, or whose clock was set back, issues the same ids
+//! again. So a cursor also remembers the message at its entry, and that message is verified after each reconnect. If it
+//! is gone, the stream is read again from the listener's start, and message ids filter out the duplicates.
 
 use core::time::Duration;
 
 use super::seen::MessageName;
 use crate::reply::{StreamId, View};
 
-/// How much earlier than a listener's beginning reading starts on a broker that is met later, besides the drift of
-/// the clocks: what was published at that moment may have an earlier time.
+/// How much earlier than the listener's start a broker that joins later is read, in addition to clock drift. Publishers
+/// may have found the broker first, and an extra message is better than a missing one.
 const SLACK_MS: u64 = 1_000;
 
-/// A place in a stream: after this entry.
+/// The position just after an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Mark {
     pub(super) id: StreamId,
-    /// What lies there; nothing where only the id counts.
+    /// The message in that entry, or `None` if only the id is known.
     pub(super) entry: Option<MessageName>,
 }
 
-/// What a server says of a stream (`scripts/start.lua`).
+/// The result of inspecting a stream with `scripts/start.lua`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Found {
-    /// The last id that was handed out, and what lies there.
+    /// The last generated id, and the message in that entry.
     pub(super) last: Mark,
-    /// How many entries were ever added; unknown before Redis 7.0.
+    /// The number of entries ever added. Unknown before Redis 7.0.
     pub(super) added: Option<u64>,
     pub(super) len: u64,
     /// The oldest entry.
     pub(super) first: Option<StreamId>,
-    /// What lies where reading has come to.
+    /// The message at the cursor.
     pub(super) at: Option<MessageName>,
-    /// … and where it began.
+    /// The message at the listener's start.
     pub(super) start: Option<MessageName>,
 }
 
@@ -40,7 +41,7 @@ impl Found {
     pub(super) fn read(view: View<'_>) -> Option<Self> {
         let mut items = view.items()?;
         let last = StreamId::parse(items.next()?.as_bytes()?)?;
-        // A stream that does not exist has had nothing, also where servers do not count.
+        // A missing stream has had no entries, even on a server that does not count.
         let added = u64::try_from(items.next()?.as_int()?).ok().or((last == StreamId::MIN).then_some(0));
         let len = u64::try_from(items.next()?.as_int()?).ok()?;
         let first = StreamId::parse(items.next()?.as_bytes()?);
@@ -49,13 +50,13 @@ impl Found {
         Some(Self { last: Mark { id: last, entry }, added, len, first, at, start })
     }
 
-    /// How many entries have been removed.
+    /// The number of entries that have been removed.
     fn removed(&self) -> Option<u64> {
         Some(self.added?.saturating_sub(self.len))
     }
 }
 
-/// A server's clock, and how long ago a listener began by its own.
+/// A server's current time, and the listener's age by the local clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     pub(super) now_ms: u64,
@@ -63,7 +64,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// The last id before the listener began.
+    /// The last possible entry id before the listener started.
     fn beginning(self) -> StreamId {
         let ago_ms = u64::try_from(self.ago.as_millis()).unwrap_or(u64::MAX);
         let drift_ms = ago_ms / 5_000 + 1;
@@ -72,47 +73,47 @@ impl Clock {
     }
 }
 
-/// Messages that a listener will not get.
+/// Messages that a listener will not receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Missed {
-    /// They lay after this entry,
+    /// The entry before the gap.
     pub(super) after: StreamId,
-    /// and before this one, if there is one.
+    /// The entry after the gap, if there is one.
     pub(super) before: Option<StreamId>,
-    /// How many; unknown where the server does not count, or has forgotten.
+    /// The number of messages. Unknown if the server does not count or has lost data.
     pub(super) count: Option<u64>,
-    /// The broker has lost data, so it is not certain that there were any.
+    /// The broker has lost data, so it is not certain that any message was missed.
     pub(super) forgotten: bool,
 }
 
-/// A listener's place on one data set.
+/// A listener's cursor in one store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// What was published before does not count.
+    /// Messages up to here were published before the listener started.
     start: Mark,
     at: Mark,
-    /// How many entries had been added up to `at`, as far as that is known.
+    /// The number of entries added up to `at`, if known.
     ordinal: Option<u64>,
-    /// Up to here what was read and what was missed is all that there was.
+    /// Up to this id, every entry was either read or reported as missed.
     sure: StreamId,
-    /// How many entries are known to be unread.
+    /// The number of entries that are known to be unread.
     behind: u64,
 }
 
 impl Place {
-    /// At the end, for a broker that was in contact when the listener began: nothing that is published later is missed.
+    /// A cursor at the end of the stream, for a broker that was ready when the listener started.
     pub(super) fn at_end(found: &Found) -> Self {
         Self { start: found.last, at: found.last, ordinal: found.added, sure: found.last.id, behind: 0 }
     }
 
-    /// On a broker that is met later: where that was when the listener began, by its own clock. Earlier messages may be among
-    /// those that follow, and none is left out unless that clock has leapt.
+    /// A cursor at the listener's start by the broker's clock, for a broker that joined later. Some earlier messages
+    /// may be delivered, and none is missed unless that clock has jumped.
     pub(super) fn since(found: &Found, clock: Clock) -> (Self, Option<Missed>) {
         let at = Mark { id: clock.beginning(), entry: None };
         if found.last.id <= at.id {
             return (Self::at_end(found), None);
         }
-        // With nothing older there, the place lies right behind what was removed.
+        // If no older entry is left, the cursor is directly after the removed entries.
         let ordinal = found.removed().filter(|_| found.first.is_some_and(|first| first > at.id));
         let missed = ordinal.is_some_and(|removed| removed > 0);
         let missed = missed.then_some(Missed { after: at.id, before: found.first, count: None, forgotten: false });
@@ -127,31 +128,31 @@ impl Place {
         self.start.id
     }
 
-    /// How many entries after it are known.
+    /// The number of entries that are known to follow the cursor.
     pub(super) fn behind(&self) -> u64 {
         self.behind
     }
 
-    /// An entry was read, handed over or not.
+    /// Advances past an entry, whether it was delivered or was a duplicate.
     pub(super) fn pass(&mut self, id: StreamId, entry: MessageName) {
         self.at = Mark { id, entry: Some(entry) };
         self.ordinal = self.ordinal.map(|ordinal| ordinal + 1);
         self.behind = self.behind.saturating_sub(1);
     }
 
-    /// The end was reached.
+    /// Records that the end of the stream was reached.
     pub(super) fn reach_end(&mut self) {
         self.behind = 0;
     }
 
-    /// After a reconnect: goes on where it was, or where that is now.
+    /// Verifies the cursor against an inspection, and moves it if the stream has changed.
     pub(super) fn resume(&mut self, found: &Found, clock: Clock, same_process: bool) -> Option<Missed> {
         let intact = self.at.entry.is_some() && found.at == self.at.entry;
         let is_new = found.first.is_none_or(|first| first > self.at.id);
         let missed = if intact {
             None
         } else if is_new {
-            // Whatever is there came after what was read last; that was trimmed, or the stream is another one.
+            // All entries are newer than the cursor: its entry was trimmed, or the stream was recreated.
             let missed = self.missed_before(found, same_process);
             if found.last.id < self.at.id {
                 self.at = found.last;
@@ -161,11 +162,12 @@ impl Place {
             }
             missed
         } else if self.at.entry.is_none() {
-            // Nothing has been read since the place was found by its id alone.
+            // The cursor was set by id, and nothing has been read since.
             self.at.id = self.at.id.min(found.last.id);
             None
         } else {
-            // The data went back: an older file, or a lost end and a clock that is behind.
+            // The stream was rolled back: the server loaded an older file, or lost its latest entries and its clock is
+            // behind.
             let after = self.at.id;
             self.at = self.beginning_in(found, clock);
             self.ordinal = None;
@@ -175,7 +177,7 @@ impl Place {
         missed.or(uncounted)
     }
 
-    /// Where to read again from after the data went back. What was handed out before is known by its message ids.
+    /// Where to read again after a rollback. Message ids filter out the messages that were already delivered.
     fn beginning_in(&self, found: &Found, clock: Clock) -> Mark {
         let start = self.start;
         let is_there = found.last.id >= start.id && start.entry == found.start;
@@ -183,31 +185,31 @@ impl Place {
         if is_there || all_later {
             start
         } else if found.last.id < start.id && clock.now_ms >= start.id.ms {
-            // It went back beyond the start, and what was added since would have later ids.
+            // The rollback went past the start, and entries added since would have later ids.
             Mark { entry: None, ..found.last }
         } else {
             Mark { id: clock.beginning().min(found.last.id), entry: None }
         }
     }
 
-    /// What was removed before anybody read it, when all there is came after this place.
+    /// The messages that were removed unread, given that all remaining entries are newer than the cursor.
     fn missed_before(&self, found: &Found, same_process: bool) -> Option<Missed> {
         let missed = |count, forgotten| Missed { after: self.at.id, before: found.first, count, forgotten };
         let nothing_read = self.at.entry.is_none();
-        // A stream that has had fewer entries than were read from it is another one.
+        // A stream with fewer added entries than were read from it was recreated.
         let is_other = found.added.zip(self.ordinal).is_some_and(|(added, ordinal)| added < ordinal);
         match (found.removed(), self.ordinal) {
             (Some(removed), Some(ordinal)) if !is_other && (same_process || nothing_read) => {
                 (removed > ordinal).then(|| missed(Some(removed - ordinal), false))
             }
-            // Whether there was anything cannot be told.
+            // There is no way to know whether messages were missed.
             _ if nothing_read => None,
             _ => Some(missed(None, is_other || !same_process)),
         }
     }
 
-    /// After entries were read that began at the place `before`, `read` of them with ids below `found.first`: whether others
-    /// had been trimmed that nobody will read.
+    /// Checks whether a read that started at `before` skipped trimmed entries. `read` is the number of its entries with
+    /// ids below `found.first`.
     pub(super) fn check(&mut self, before: &Self, read: u64, found: &Found) -> Option<Missed> {
         let there = before.at.entry.is_some() && found.at == before.at.entry;
         let trimmed = !there && found.first.is_none_or(|first| first > before.at.id);
@@ -220,7 +222,7 @@ impl Place {
                 (count > 0).then(|| missed(Some(count)))
             }
             (Some(0), None) => None,
-            // Whether there was anything cannot be told.
+            // There is no way to know whether messages were missed.
             (None, _) if before.at.entry.is_none() => None,
             _ => Some(missed(None)),
         };
@@ -228,8 +230,8 @@ impl Place {
         missed.or(uncounted)
     }
 
-    /// Compares what was read with what the server has counted. Where the end has been reached, the difference was removed
-    /// before anybody noticed: by an operator, who may leave fewer entries than a cap does.
+    /// Compares the entries read with the server's count. At the end of the stream, any difference was removed
+    /// unnoticed: an operator can trim to fewer entries than a channel's limit allows.
     fn count(&mut self, found: &Found) -> Option<Missed> {
         let counted = found.added.zip(self.ordinal);
         let ahead = counted.map(|(added, ordinal)| added.saturating_sub(ordinal));

@@ -1,9 +1,11 @@
-//! One connection to one broker, on which all channels are read.
+//! The connection on which all channels are read from one broker.
 //!
-//! At most one read is under way. It names every stream once, from the place of the listener that is furthest behind, and
-//! waits on the server for the first message. Two things are asked on the same connection, so that the answers are about what
-//! is read there: after a reconnect whether the places still are what they were, and after a large answer whether other
-//! entries had been trimmed before it.
+//! At most one `XREAD` is outstanding. It names each stream once, from the cursor of the listener that is furthest
+//! behind, and blocks until a message arrives. Reads are batched, because reading one entry at a time is 37 times
+//! slower.
+//!
+//! Two inspections use the same connection, so that they describe the server that is being read: the verification of
+//! cursors after a reconnect, and the check for trimmed entries after a large read.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -26,55 +28,56 @@ use crate::session::Identity;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
-/// Streams that one look is about.
+/// The maximum number of streams in one inspection.
 const LOOK: usize = 100;
-/// Entries of one stream that one read brings at most, and of all streams together.
+/// The maximum number of entries in one read, per stream and in total.
 const MOST: u32 = 1_000;
 const MOST_OF_ALL: usize = 1 << 16;
-/// Before anything is known of how large they are.
+/// The count of the first read, before message sizes are known.
 const FIRST: u32 = 64;
-/// What a read should bring of one stream.
+/// The target size of one read, per stream.
 const BYTES: u64 = 1 << 20;
-/// How often a read is told to end: it comes on another connection than the order to end it, and may come later.
+/// The maximum number of `CLIENT UNBLOCK` attempts for one read. They use another connection, so they can overtake the
+/// read.
 const WAKES: u32 = 8;
-/// After a refusal.
+/// The backoff after an error reply.
 const REST: Duration = Duration::from_secs(1);
-/// After a key turned out to be no stream.
+/// The delay before a key that was not a stream is inspected again.
 const REFUSED: Duration = Duration::from_secs(30);
-/// How often it is looked whether each stream still is the same: one that was made anew under a clock that was set back goes
-/// on below what is waited for. And how far those are behind that take nothing.
+/// The interval of the periodic verification. It finds a stream that was recreated with lower ids after a clock was set
+/// back, and updates the lag of full listeners.
 const SURVEY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) server: Identity,
-    /// The command lane is up.
+    /// The command connection is up.
     pub(super) ready: bool,
-    /// The connection for reading is up.
+    /// The read connection is up.
     pub(super) connected: bool,
     read: Option<Outstanding>,
-    /// Whom the looks under way are for, by their numbers, and how many there were.
+    /// The listeners of each outstanding inspection, by serial.
     pub(super) asked: BTreeMap<u32, Vec<ListenerId>>,
     looks: u32,
-    /// A listener wants to be part of the read and is not.
+    /// A listener needs to be added to the outstanding read.
     pub(super) news: bool,
-    /// How many entries of a stream to ask for.
+    /// The count of the next read.
     count: u32,
     surveyed: Mono,
     pub(super) found_nothing: bool,
     pub(super) resting: bool,
-    /// A refusal was told, and nothing has gone well since.
+    /// An error reply was reported, and no read has succeeded since.
     refused: bool,
     pub(super) timer: TimerSlot,
     pub(super) dirty: bool,
 }
 
-/// A read under way: the streams in the order of the request, with who listens.
+/// An outstanding read: its streams in request order, each with its listeners.
 #[derive(Debug)]
 struct Outstanding {
     streams: Vec<(Key, Vec<ListenerId>)>,
     count: u32,
-    /// It was told to end, so often; and the last time is not answered.
+    /// The number of `CLIENT UNBLOCK` attempts. `waking` is set unless the last one is known to have missed the read.
     wakes: u32,
     waking: bool,
 }
@@ -99,20 +102,20 @@ impl Reader {
         }
     }
 
-    /// The connection is gone.
+    /// Records that the read connection is closed.
     pub(super) fn close(&mut self) {
         self.connected = false;
         self.read = None;
     }
 
-    /// A read will have no answer: that may have been too large to arrive.
+    /// Ends a read that got no reply. The reply may have been too large to receive, so the next read is smaller.
     pub(super) fn lose_read(&mut self) {
         if self.read.take().is_some() {
             self.count = (self.count / 4).max(1);
         }
     }
 
-    /// How many entries to ask for next, after so many of one stream, of so many bytes together.
+    /// Sets the count of the next read from the number and total size of one stream's entries in the last read.
     fn adapt(&mut self, entries: u32, bytes: u64) {
         let average = bytes / u64::from(entries.max(1)) + 1;
         let fit = u32::try_from(BYTES / average).unwrap_or(MOST);
@@ -121,7 +124,7 @@ impl Reader {
 }
 
 impl Broadcasts {
-    /// Asks a broker what there is to ask.
+    /// Sends the next commands for one broker.
     pub(super) fn drive(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker).filter(|reader| !reader.resting) else { return };
         let (ready, connected) = (reader.ready, reader.connected);
@@ -226,7 +229,7 @@ impl Broadcasts {
         }
     }
 
-    /// These have no answer that says anything, and are asked about again.
+    /// Repeats an inspection that got no usable reply.
     pub(super) fn look_anew(&mut self, broker: BrokerId, number: u32, asked: Vec<ListenerId>, cx: &mut Cx<'_>) {
         for id in asked {
             if let Some(listener) = self.listeners.get_mut(id).filter(|listener| listener.awaits(broker, number)) {
@@ -236,13 +239,13 @@ impl Broadcasts {
         }
     }
 
-    /// Waits for news of every channel.
+    /// Sends a blocking read for all channels.
     fn read(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let mut streams: BTreeMap<&Key, (StreamId, Vec<ListenerId>)> = BTreeMap::new();
         let mut room = 0;
         for (id, listener) in self.listeners.iter().filter(|(_, of)| of.stage(broker) == Some(Stage::Live)) {
             if listener.is_full {
-                // Without a read there is no other occasion.
+                // Without a read, only the timer triggers the periodic verification.
                 if let Some(reader) = self.readers.get(broker) {
                     let due = (reader.surveyed + SURVEY).max(cx.now.mono + REST);
                     cx.timers.arm_no_later(reader.timer, due);
@@ -267,7 +270,7 @@ impl Broadcasts {
         cx.effect(Effect::ReaderCommand { sub: SubId::BROADCAST, broker, command, route });
     }
 
-    /// 0 means that nothing was waiting on that connection.
+    /// Handles the reply to `CLIENT UNBLOCK`. 0 means that the read was not blocked yet.
     pub(super) fn on_woken(&mut self, broker: BrokerId, reply: &Reply) {
         let read = self.readers.get_mut(broker).and_then(|reader| reader.read.as_mut());
         if let Some(read) = read
@@ -283,7 +286,7 @@ impl Broadcasts {
         let entries = match reply {
             Reply::Error(error) if error.class() == ErrorClass::Unblocked => return,
             Reply::Error(error) => {
-                // A look tells which of the keys is to blame.
+                // An inspection shows which key caused the error.
                 self.listeners.iter_mut().for_each(|(_, listener)| listener.doubt(broker));
                 return self.rest(broker, "reading channels (XREAD)", error, cx);
             }
@@ -309,7 +312,7 @@ impl Broadcasts {
         self.survey(broker, cx);
     }
 
-    /// Has every place looked at, if the last time was long ago.
+    /// Schedules the periodic verification of all cursors, if it is due.
     pub(super) fn survey(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
         if cx.now.mono.since(reader.surveyed) < SURVEY {
@@ -345,7 +348,7 @@ impl Broadcasts {
         }
     }
 
-    /// The server refuses: it is asked again after a moment.
+    /// Backs off after an error reply, and reports the first error of a series.
     fn rest(&mut self, broker: BrokerId, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         self.pause(broker, cx);
         if let Some(reader) = self.readers.get_mut(broker)

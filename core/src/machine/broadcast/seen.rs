@@ -1,5 +1,8 @@
-//! Which messages a listener has had: a publisher that had no answer places its message again, maybe on another broker, and
-//! a broker that went back in time is read again.
+//! Deduplication for one listener.
+//!
+//! A publisher that gets no reply sends its message again, possibly to another broker, and a stream that was rolled
+//! back is read again. Message ids are compared across all stores but remembered per store, so that a busy broker does
+//! not evict the ids of a quiet one.
 
 use alloc::collections::VecDeque;
 use core::hash::Hasher;
@@ -10,29 +13,29 @@ use siphasher::sip::SipHasher13;
 use crate::name::MessageId;
 use crate::rng::{Purpose, Rng, Seed};
 
-/// What an entry is known by.
+/// The identity of the message in an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessageName {
-    /// Its message's id.
+    /// The message id.
     Id(MessageId),
-    /// Its message has none: somebody else wrote it, and two of them look alike.
+    /// The entry has no id, because another program wrote it. Such entries cannot be told apart.
     Nameless,
 }
 
 impl MessageName {
-    /// By the field `id` of an entry.
+    /// Parses the `id` field of an entry.
     pub(super) fn of(field: Option<&[u8]>) -> Self {
         let id = field.and_then(|id| MessageId::parse(core::str::from_utf8(id).ok()?));
         id.map_or(Self::Nameless, Self::Id)
     }
 
-    /// As `scripts/start.lua` tells it: nothing where there is no entry.
+    /// Parses a value from `scripts/start.lua`, which is empty if the entry does not exist.
     pub(super) fn told(text: &[u8]) -> Option<Self> {
         (!text.is_empty()).then(|| Self::of(Some(text)))
     }
 }
 
-/// The last messages of one data set, oldest first.
+/// The ids of one store's latest messages, oldest first.
 #[derive(Debug)]
 pub(super) struct Ring {
     ids: VecDeque<MessageId>,
@@ -40,25 +43,25 @@ pub(super) struct Ring {
 }
 
 impl Ring {
-    /// Remembers at least as many messages as a stream holds.
+    /// A ring that holds at least `len` ids.
     pub(super) fn for_stream_of(len: u64) -> Self {
         let mut ring = Self { ids: VecDeque::new(), room: 0 };
         ring.fit(len);
         ring
     }
 
-    /// The stream holds that many.
+    /// Grows the ring for a stream of `len` entries.
     pub(super) fn fit(&mut self, len: u64) {
-        // Servers trim by whole nodes: a stream is up to a hundred entries longer than its cap, and grows between two looks.
+        // Servers trim whole nodes, so a stream is up to 100 entries over its limit. It also grows between inspections.
         let room = usize::try_from(len).unwrap_or(usize::MAX).saturating_add(200);
         self.room = self.room.max(room);
     }
 }
 
-/// The messages of all rings of a listener, and how many rings have each.
+/// The ids in all rings of a listener, each with its number of occurrences.
 #[derive(Debug)]
 pub(super) struct Seen {
-    // Publishers choose the ids.
+    // A keyed hash, because publishers choose the ids.
     key: (u64, u64),
     ids: HashTable<(MessageId, u32)>,
 }
@@ -69,7 +72,7 @@ impl Seen {
         Self { key: (rng.next_u64(), rng.next_u64()), ids: HashTable::new() }
     }
 
-    /// Remembers a message. Whether it is new.
+    /// Remembers a message id. Returns whether it is new.
     pub(super) fn note(&mut self, id: MessageId, ring: &mut Ring) -> bool {
         let key = self.key;
         let hash = hash(key, id);
@@ -90,7 +93,7 @@ impl Seen {
         is_new
     }
 
-    /// Forgets all messages of a ring.
+    /// Forgets all ids of a ring.
     pub(super) fn forget(&mut self, mut ring: Ring) {
         while !ring.ids.is_empty() {
             self.forget_oldest(&mut ring);
@@ -128,7 +131,7 @@ mod tests {
         let (mut a, mut b) = (Ring::for_stream_of(0), Ring::for_stream_of(0));
         assert!(seen.note(id(1), &mut a));
         assert!(!seen.note(id(1), &mut b));
-        // One ring forgets it, the other one still knows.
+        // One ring forgets the id, and the other still has it.
         seen.forget(a);
         assert!(!seen.note(id(1), &mut b));
         seen.forget(b);

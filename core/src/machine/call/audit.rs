@@ -1,4 +1,4 @@
-//! Recounts calls, requests in hand, and what was asked for.
+//! Checks the counters of the caller and the servers against their state.
 
 use alloc::string::String;
 
@@ -9,21 +9,21 @@ use crate::id::{BrokerId, SubId};
 use crate::timers::TimerSlot;
 
 impl Caller {
-    /// Compares the accounts of each broker with the calls that lie there.
+    /// Compares each broker's count of open calls with the calls themselves.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.desks().try_for_each(|(broker, desk)| {
             same("calls", format_args!("under way at {broker:?}"), desk.calls as usize, self.calls_at(broker))
         })
     }
 
-    /// The brokers that are called through.
+    /// Every broker that the caller refers to.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.desks().map(|(broker, _)| broker)
     }
 }
 
 impl Servers {
-    /// Compares the accounts with what is in hand and asked for.
+    /// Compares the credit counters with the in-flight requests and outstanding reads.
     pub(crate) fn audit(&self) -> Result<(), String> {
         let (subs, hand) = (&self.subs, self.subs.deliveries());
         subs.audit()?;
@@ -39,7 +39,7 @@ impl Servers {
         same("credit", "requests in hand of services that nobody serves", 0, orphans)
     }
 
-    /// The brokers that any of it is about.
+    /// Every broker that the servers refer to.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let posts = self.subs.iter().flat_map(|(_, server)| server.posts.iter().map(|post| post.broker));
         self.subs.contacts().into_iter().map(|(broker, _)| broker).chain(posts)

@@ -1,7 +1,9 @@
-//! Calls of this process, from accepted to answered, over brokers that come and go.
+//! The calling side of request-reply.
 //!
-//! A call waits for a broker that can take it, lies there, and is answered through the same broker. What certainly was not
-//! stored looks for another one; what may have been is never repeated.
+//! A call waits for a usable broker, is stored there, and receives its reply through the same broker. A request that
+//! was certainly not stored is sent to another broker. One that may have been stored is never repeated: if its broker
+//! is lost, the call fails immediately with [`CallError::Ambiguous`], because the application can decide what to do
+//! better than a timeout can.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
@@ -30,32 +32,32 @@ use crate::send::{NotSent, Refused};
 use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
 
-/// After a refusal, before answers are waited for again.
+/// The backoff before replies are read again after an error reply.
 const REST: Duration = Duration::from_secs(1);
 /// Time for the first read connection to a broker to open before calls prefer other brokers.
 const CONNECT: Duration = Duration::from_millis(500);
-/// Calls that have ended and may still stand in line, besides as many as there are.
+/// How many stale ids the waiting queue may hold, beyond twice the number of calls, before it is compacted.
 const TIDY: usize = 64;
 
-/// Accepted calls.
+/// All open calls of this process.
 #[derive(Debug)]
 pub(crate) struct Caller {
     calls: Slab<CallId, Call>,
-    /// Those that look for a broker, and some that have ended meanwhile.
+    /// Calls that wait for a broker. It may contain stale ids.
     waiting: VecDeque<CallId>,
-    /// The bodies of all calls.
+    /// The total size of all request bodies.
     bytes: u64,
     deadlines: BTreeSet<(Mono, CallId)>,
     timer: TimerSlot,
     desks: Table<BrokerId, Desk>,
-    /// Desks with requests that leave together.
+    /// Brokers with requests that are not sent yet.
     placed: Vec<BrokerId>,
-    /// What was sent and has no answer yet, by the number of the command.
+    /// Requests that were sent and are not confirmed as stored, by command serial.
     asked: BTreeMap<u32, Vec<CallId>>,
     commands: u32,
-    /// Desks that may have something to wait for, and whether answers lie there already.
+    /// Brokers that may need a read for replies, and whether replies may already be waiting there.
     dirty: Vec<(BrokerId, bool)>,
-    /// Makes the names of lists, which nobody can guess.
+    /// Generates unguessable names for reply lists.
     names: Rng,
     connection: Arc<str>,
     stopping: bool,
@@ -65,15 +67,15 @@ pub(crate) struct Caller {
 struct Call {
     ask: Ask,
     deadline: Mono,
-    /// The broker that has it.
+    /// The broker that has the request.
     broker: Option<BrokerId>,
     channel: Option<Key>,
-    /// What the last broker said that refused it for reasons of its own.
+    /// The last temporary refusal. It becomes the call's error if no other broker accepts the request in time.
     refused: Option<Box<Refused>>,
 }
 
 impl Caller {
-    /// `client_name` is that of the process's other connections.
+    /// `client_name` is the name of the process's command connections.
     pub(crate) fn new(seed: Seed, client_name: &str, timers: &mut Timers<Timer>) -> Self {
         Self {
             calls: Slab::new(),
@@ -113,7 +115,7 @@ impl Caller {
         self.bytes += bytes;
         self.deadlines.insert((deadline, id));
         cx.timers.arm_no_later(self.timer, deadline);
-        // Those that have ended behind one that waits for long are swept out now and then.
+        // Finished calls pile up behind one that waits long, so remove them periodically.
         if self.waiting.len() > 2 * self.calls.len() + TIDY {
             self.waiting.retain(|id| self.calls.get(*id).is_some_and(|call| call.broker.is_none()));
         }
@@ -122,7 +124,7 @@ impl Caller {
         Ok(id)
     }
 
-    /// Whether a call looks for a broker.
+    /// Whether a call waits for a broker.
     pub(crate) fn has_waiting(&mut self) -> bool {
         while let Some(id) = self.waiting.front() {
             if self.calls.get(*id).is_some_and(|call| call.broker.is_none()) {
@@ -133,12 +135,12 @@ impl Caller {
         false
     }
 
-    /// Whether answers cannot be read from a broker, so that a call placed there would probably time out.
+    /// Whether replies cannot be read from a broker, so that a call placed there would probably time out.
     pub(crate) fn is_unreadable(&self, broker: BrokerId, now: Mono) -> bool {
         self.desks.get(broker).is_some_and(|desk| desk.rests_until.is_some() || (!desk.lane && desk.connect_by <= now))
     }
 
-    /// Gives the first call that waits to a broker. Its request leaves with others, when [`send`](Self::send) says so.
+    /// Assigns the first waiting call to a broker. [`send`](Self::send) sends its request in a batch.
     pub(crate) fn place(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(id) = self.waiting.pop_front() else { return };
         let (Some(call), Some(desk)) = (self.calls.get_mut(id), self.desks.get_mut(broker)) else { return };
@@ -172,7 +174,8 @@ impl Caller {
         }
     }
 
-    /// Sends the requests that were placed: those for one service as one command.
+    /// Sends the assigned requests, with one command per broker and service. Under load, one script per request would
+    /// be most of the broker's cost of a call.
     pub(crate) fn send(&mut self, cx: &mut Cx<'_>) {
         while let Some(broker) = self.placed.pop() {
             self.send_from(broker, cx);
@@ -182,7 +185,8 @@ impl Caller {
     fn send_from(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(desk) = self.desks.get_mut(broker) else { return };
         let mut placed = core::mem::take(&mut desk.placed);
-        // Where nothing else is under way, the requests and the wait for their answers leave as one write.
+        // With no other call open, send the requests and the read for their replies in one write. A write costs the
+        // server as much as the commands in it.
         let goes_ahead = desk.calls as usize == placed.len() && desk.is_free();
         while let Some(list) = placed.first().map(|first| first.list.clone()) {
             let (these, others) = placed.into_iter().partition(|placed| placed.list == list);
@@ -199,7 +203,7 @@ impl Caller {
         self.dirty.push((broker, false));
     }
 
-    /// What a broker said to requests.
+    /// Handles the broker's reply to a batch of requests.
     pub(crate) fn on_stored(&mut self, command: u32, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
         let asked = self.asked.remove(&command);
         if let Reply::Error(error) = reply {
@@ -223,7 +227,7 @@ impl Caller {
         }
     }
 
-    /// A broker will not say whether it has these requests.
+    /// Handles a batch of requests that will get no reply. `sent` says whether it was written to the socket.
     pub(crate) fn on_orphan(&mut self, command: u32, broker: BrokerId, sent: bool, cx: &mut Cx<'_>) {
         for id in self.asked.remove(&command).into_iter().flatten() {
             if self.calls.get(id).is_none_or(|call| call.broker != Some(broker)) {
@@ -237,7 +241,7 @@ impl Caller {
         }
     }
 
-    /// Answers, or that there are none.
+    /// Handles the result of a read for replies.
     pub(crate) fn on_replies(&mut self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(desk) = self.desks.get_mut(broker) else { return };
         let took = desk.end_read();
@@ -246,7 +250,7 @@ impl Caller {
         if let Reply::Error(error) = reply
             && error.class() != ErrorClass::Unblocked
         {
-            // It would say so again at once, for as long as there are calls.
+            // Back off: an immediate retry would fail in the same way.
             let until = cx.now.mono + REST;
             desk.rests_until = Some(until);
             cx.timers.arm_no_later(self.timer, until);
@@ -254,7 +258,7 @@ impl Caller {
             let what = "reading replies";
             return cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
-        // Who waits is told the list first.
+        // `BLPOP` returns the name of the list before the reply.
         let channel = if took { None } else { items().next().and_then(|list| desk.caller_at(list.as_bytes()?)) };
         for bytes in items().skip(usize::from(!took)).filter_map(|item| item.as_bytes()) {
             (found, longest) = (true, longest.max(bytes.len()));
@@ -273,12 +277,12 @@ impl Caller {
         let named = if cx.mutant(Mutant::AnswerToAnyCall) { self.calls.keys().next() } else { named() };
         let call = channel.or(named).filter(|id| self.calls.get(*id).is_some_and(|call| call.broker == Some(broker)));
         let Some(call) = call else {
-            // Its caller has given up.
+            // The call has already ended.
             cx.stats.late_answers += 1;
             return;
         };
         let Some(reply) = reply else {
-            // Nothing else will come into its list.
+            // The call has its own reply list, and no other reply will arrive there.
             let at = self.desks.get(broker).map(|desk| desk.at.clone());
             return at.into_iter().for_each(|at| self.finish(call, Err(CallError::Unreadable(at)), cx));
         };
@@ -294,7 +298,7 @@ impl Caller {
         self.finish(call, result, cx);
     }
 
-    /// No answer will come to a read. The connection says by itself if it is lost.
+    /// Handles a read that will get no reply. A lost connection is reported separately.
     pub(crate) fn on_unread(&mut self, broker: BrokerId) {
         if let Some(desk) = self.desks.get_mut(broker) {
             desk.lose_read();
@@ -302,7 +306,7 @@ impl Caller {
         }
     }
 
-    // ---- what brokers do ----
+    // ---- broker events ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, at: Endpoint) {
         match self.desks.get_mut(broker) {
@@ -318,8 +322,8 @@ impl Caller {
         }
     }
 
-    /// The connection where answers were waited for is gone, and may have taken some with it; and may take more, if its
-    /// server does not know yet. So the next answers go to another inbox.
+    /// Handles the loss of the read connection, which may have taken replies with it. Later calls get a new inbox,
+    /// because the server may not have noticed the loss and would deliver the next reply to the dead connection.
     pub(crate) fn on_reader_lost(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(desk) = self.desks.get_mut(broker) {
             desk.lane = false;
@@ -329,7 +333,7 @@ impl Caller {
         }
     }
 
-    /// Whoever waits for an answer from there learns it at once.
+    /// Fails all calls on this broker immediately.
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if self.desks.get(broker).is_none_or(|desk| desk.calls == 0) {
             return;
@@ -344,12 +348,12 @@ impl Caller {
         self.desks.remove(broker);
     }
 
-    /// Whether nothing is awaited from a broker.
+    /// Whether no call waits for a reply from the broker.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
         self.desks.get(broker).is_none_or(|desk| desk.calls == 0)
     }
 
-    // ---- time ----
+    // ---- timers ----
 
     pub(crate) fn on_timer(&mut self, cx: &mut Cx<'_>) {
         for (broker, desk) in self.desks.iter_mut() {
@@ -369,7 +373,7 @@ impl Caller {
                 cx.timers.arm_no_later(self.timer, at);
                 return;
             }
-            // Whatever becomes of the call: this comes to an end.
+            // Remove the deadline first, so that the loop always ends.
             self.deadlines.pop_first();
             let Some(call) = self.calls.get_mut(id) else { continue };
             let error = match (call.broker, call.refused.take()) {
@@ -380,13 +384,13 @@ impl Caller {
         }
     }
 
-    // ---- once per burst ----
+    // ---- flush ----
 
     pub(crate) fn has_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
-    /// Waits for answers where there are calls.
+    /// Starts reads for replies on the brokers that have open calls.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some((broker, more)) = self.dirty.pop() {
             if let Some(desk) = self.desks.get_mut(broker) {
@@ -395,9 +399,9 @@ impl Caller {
         }
     }
 
-    // ---- the end ----
+    // ---- shutdown ----
 
-    /// No new calls; those that wait for a broker are given up, the others may be answered yet.
+    /// Refuses new calls and fails those that wait for a broker. Calls that were sent may still get a reply.
     pub(crate) fn stop(&mut self, cx: &mut Cx<'_>) {
         self.stopping = true;
         while self.has_waiting() {
@@ -411,20 +415,20 @@ impl Caller {
         self.calls.is_empty()
     }
 
-    /// The grace is over: everything still open resolves now.
+    /// Fails all open calls at the end of the grace period.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         let open: Vec<CallId> = self.calls.keys().collect();
         open.into_iter().for_each(|id| self.doubt(id, cx));
     }
 
-    // ---- inside ----
+    // ---- helpers ----
 
     fn place_again(&mut self, id: CallId) {
         self.take_from_desk(id);
         self.waiting.push_front(id);
     }
 
-    /// It may have been handled, unless nobody has it.
+    /// Fails a call as ambiguous, or as not sent if it has no broker.
     fn doubt(&mut self, id: CallId, cx: &mut Cx<'_>) {
         let broker = self.calls.get(id).and_then(|call| call.broker);
         let at = broker.and_then(|broker| self.desks.get(broker)).map(|desk| desk.at.clone());
@@ -441,7 +445,7 @@ impl Caller {
         cx.event(Event::Answered { call: id, result });
     }
 
-    /// Its broker has nothing to do with it any more.
+    /// Removes a call from its broker's session.
     fn take_from_desk(&mut self, id: CallId) {
         let Some(call) = self.calls.get_mut(id) else { return };
         let (broker, channel) = (call.broker.take(), call.channel.take());
@@ -467,14 +471,14 @@ impl Caller {
     }
 }
 
-/// The name of a list that nobody has used.
+/// A new name for a reply list.
 fn channel(names: &mut Rng) -> Key {
     let mut random = [0; 16];
     names.fill(&mut random);
     format!("{CHANNEL}{}", uuid::Builder::from_random_bytes(random).as_uuid().hyphenated()).into()
 }
 
-/// Puts requests into a list that goes away by itself.
+/// The command that pushes requests to a list and sets its time to live.
 fn put(list: Key, requests: Vec<Placed>, ttl: Duration) -> Command {
     let ttl = Arg::Int(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
     let args = requests.into_iter().map(|placed| Arg::Bytes(placed.request)).chain([ttl]).collect();

@@ -1,7 +1,8 @@
-//! Where answers that come through one broker are waited for: one connection, however many calls are under way.
+//! A caller's state on one broker: its reply lists and unsent requests.
 //!
-//! Answers share a list, the *inbox*, and name their calls. Servers of other systems name none: for them a call has a list
-//! of its own, its *channel*, and all channels are waited for together with the inbox.
+//! One connection reads the replies of all calls. Replies share one list, the *inbox*, and carry the id of their call,
+//! so thousands of concurrent calls cost as much as one. Servers of other systems do not repeat the id. For them each
+//! call has its own list, a *channel*, and one `BLPOP` waits on the inbox and all channels.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,41 +18,42 @@ use crate::id::{BrokerId, CallId, SubId};
 use crate::key::Key;
 use crate::time::Mono;
 
-/// Answers that are taken at once, at first and at most, and about how many bytes.
+/// The initial and maximum number of replies in one read, and its approximate maximum size.
 const FIRST: usize = 16;
 const MOST: usize = 256;
 const MOST_BYTES: usize = 4 << 20;
-/// Requests that leave as one command.
+/// The maximum number of requests in one command.
 const TOGETHER: usize = 64;
-/// One of so many bytes waits for no others.
+/// A request of this size is sent without waiting for others.
 const LARGE: usize = 16 << 10;
-/// The longest wait while there are channels: a call that begins just as a wait does is not heard of before it ends.
+/// The longest blocking read while there are channels. A channel that is added just as a read starts is not read until
+/// that read ends.
 const BLOCK_WITH_CHANNELS: Duration = Duration::from_millis(250);
 
-/// What a process knows of one broker as a caller.
+/// A caller's state on one broker.
 #[derive(Debug)]
 pub(super) struct Desk {
     pub(super) at: Endpoint,
-    /// A connection to wait on was asked for.
+    /// The read connection was requested.
     pub(super) opened: bool,
-    /// It is there.
+    /// The read connection is up.
     pub(super) lane: bool,
     /// The first connection attempt counts as failed from this time.
     pub(super) connect_by: Mono,
     pub(super) inbox: Key,
     channels: BTreeMap<Key, CallId>,
-    /// Calls that are under way there.
+    /// The number of open calls on this broker.
     pub(super) calls: u32,
-    /// … and of these, those whose requests are about to leave.
+    /// The requests that are not sent yet.
     pub(super) placed: Vec<Placed>,
     read: Option<Read>,
-    /// It refuses to be waited at.
+    /// The end of the backoff after a read was refused.
     pub(super) rests_until: Option<Mono>,
-    /// The longest of the last answers: the next ones may be as long. Forgotten little by little.
+    /// A decaying maximum of recent reply sizes, which limits the size of the next read.
     longest: usize,
 }
 
-/// A request, and where it is to lie.
+/// A request and its destination list.
 #[derive(Debug)]
 pub(super) struct Placed {
     pub(super) call: CallId,
@@ -61,11 +63,11 @@ pub(super) struct Placed {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Read {
-    /// For the first answer in any of the lists.
+    /// A blocking read on the inbox and all channels.
     Waits,
-    /// The same, and since then a call has begun with a channel of its own.
+    /// A blocking read that lacks a channel added since it started.
     WaitsForFew,
-    /// What lies in the inbox already.
+    /// A non-blocking read of several replies from the inbox.
     Takes,
 }
 
@@ -86,7 +88,7 @@ impl Desk {
         }
     }
 
-    /// Whether the requests that wait here are as many as one command should have, or as large.
+    /// Whether the unsent requests fill a command.
     pub(super) fn has_enough(&self) -> bool {
         let is_large = |placed: &Placed| placed.request.len() >= LARGE;
         self.placed.len() >= TOGETHER || self.placed.last().is_some_and(is_large)
@@ -103,41 +105,41 @@ impl Desk {
         self.channels.remove(channel);
     }
 
-    /// Whose channel it is.
+    /// The call that owns a channel.
     pub(super) fn caller_at(&self, channel: &[u8]) -> Option<CallId> {
         self.channels.get(&Key::from(core::str::from_utf8(channel).ok()?)).copied()
     }
 
-    /// Whether its connection is there, and no read blocks what would be sent on it.
+    /// Whether the read connection is up and has no outstanding read.
     pub(super) fn is_free(&self) -> bool {
         self.lane && self.read.is_none()
     }
 
-    /// A read has its answer, or will have none. Whether it was for what lay there already.
+    /// Ends the outstanding read. Returns whether it was a non-blocking one.
     pub(super) fn end_read(&mut self) -> bool {
         self.read.take() == Some(Read::Takes)
     }
 
-    /// A read has no answer: that may have been too large to arrive.
+    /// Ends a read that got no reply. The reply may have been too large to receive, so the next read is smaller.
     pub(super) fn lose_read(&mut self) {
         if self.end_read() {
             self.longest = self.longest.saturating_mul(4).min(MOST_BYTES);
         }
     }
 
-    /// A read has brought answers of which the longest had so many bytes.
+    /// Records the size of the largest reply of a read.
     pub(super) fn note_longest(&mut self, bytes: usize) {
         self.longest = bytes.max(self.longest - self.longest / 4);
     }
 
-    /// Waits for answers as long as there are calls. `more`: there may be some already.
+    /// Starts a read for replies if there are open calls. `more` means that replies may already be waiting.
     pub(super) fn listen(&mut self, broker: BrokerId, more: bool, cx: &mut Cx<'_>) {
         if self.calls == 0 || !self.lane || self.rests_until.is_some() {
             return;
         }
         let sub = SubId::CALLER;
         if self.read == Some(Read::WaitsForFew) {
-            // It ends at once, and the next one is for all.
+            // Unblock the read, so that the next one includes all channels.
             self.read = Some(Read::Waits);
             return cx.effect(Effect::Unblock { sub, broker });
         }

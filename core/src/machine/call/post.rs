@@ -1,9 +1,17 @@
-//! One service on one broker: taking requests in hand, answering them, and giving back what nobody answers.
+//! One served service on one broker: reading requests, sending replies and requeueing unanswered requests.
 //!
-//! What is in hand lies in a list of its own there, the *held list*. Requests that lie in the lists of the last two, this and
-//! the next minute are taken by a script, because the clocks of callers differ by up to a minute, and a request may have to wait
-//! until its minute is over; the next one is waited for in this minute's list alone. The script also says that this server
-//! lives: what the held list of one has that does not is given back by others.
+//! An in-flight request stays on the broker, in the server's *held list*, until it is answered. A popped request would
+//! be lost with a crashed server, and its caller would wait in vain. The price is that a request may be handled twice;
+//! the first reply counts.
+//!
+//! Requests are stored in one list per minute. A script polls the lists of the last two minutes, this minute and the
+//! next, because callers' clocks may differ by up to a minute and a request may outlast its minute. A blocking move has
+//! only one source, so between polls the server waits on this minute's list; callers whose clocks differ are served up
+//! to [`POLL`] late.
+//!
+//! The polling script also records a heartbeat. Other servers requeue the held list of a server whose heartbeat has
+//! stopped. The script keeps the held list non-empty and renews its time to live, because a blocking move would
+//! otherwise recreate the list without one.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -30,91 +38,91 @@ use crate::script::Script;
 use crate::session::{Contact, Session};
 use crate::time::{Mono, Wall};
 
-/// The most requests that are taken at once.
+/// The maximum number of requests in one read.
 const MOST: u32 = 256;
-/// … and about the most bytes.
+/// The approximate maximum size of one read or one batch of replies.
 const MOST_BYTES: usize = 1 << 20;
-/// Requests that one command answers, in as many bytes.
+/// The maximum number of settlements in one command.
 const EACH: usize = 64;
-/// The most bytes of requests in hand: a broker gives all of them back in one step when their server dies.
+/// The maximum size of all in-flight requests. A broker requeues them in one step if this server dies.
 const IN_HAND: usize = 16 << 20;
-/// How often the lists of all these minutes are looked through.
+/// The interval between polls.
 const LOOK: Duration = Duration::from_millis(250);
-/// The same while there is no room: to say that this server lives.
+/// The interval between polls while there is no credit. They only record the heartbeat.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
-/// A server that has not said so for this long is dead to others. Its requests are late by that, and callers wait for ten
-/// seconds usually.
+/// Other servers requeue this server's requests after so long without a heartbeat. The default call timeout is twice as
+/// long.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
-/// The oldest requests that are given back from a dead server, by their own dates: a minute for clocks that differ, and half
-/// of one for the request itself. So a request that kills its servers does not go round for ever.
+/// Older requests of a dead server are dropped, so that a request that crashes its servers does not circulate for ever.
+/// This allows a minute of clock skew and 30 s for the request.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// After a refusal, before it is asked again: memory may be free soon, other reasons last.
+/// The backoff after an error reply. It is shorter for full memory, which may be freed soon.
 const REST_FULL: Duration = Duration::from_millis(500);
 const REST: Duration = Duration::from_secs(5);
-/// Clocks that differ by more than this are worth a word: from a minute on, requests are not found.
+/// A larger clock skew causes a warning. From one minute on, requests are not found.
 const SKEW_MS: i64 = 30_000;
 
-/// What a server knows of one broker.
+/// A served service's state on one broker.
 #[derive(Debug)]
 pub(super) struct Post {
     pub(super) broker: BrokerId,
     pub(super) session: Session,
-    /// What is in hand lies under this name there.
+    /// The name of this server's held list and heartbeat.
     name: Arc<str>,
     held: Key,
-    /// It refused something, and is left alone for a moment.
+    /// Reads are paused after an error reply.
     pub(super) resting: bool,
-    /// There are more requests than the next one, or nobody has looked yet.
+    /// More requests are probably waiting, or there has been no poll yet.
     found: bool,
-    /// When it was last told that this server lives.
+    /// The time of the last heartbeat.
     looked: Option<Mono>,
-    /// The last look found several requests.
+    /// The last poll found several requests.
     busy: bool,
     read: Option<Read>,
     lost: Lost,
     pub(super) words: Vec<Word>,
-    /// What it was told and has not answered, by the number of the command: a script that the server had forgotten is
-    /// answered late.
+    /// Settlements that were sent and await a reply, by command serial. Replies can be out of order, because a script
+    /// is sent again after `NOSCRIPT`.
     said: BTreeMap<u32, Vec<Word>>,
     commands: u32,
     left: bool,
 }
 
-/// A question for requests, on the post's own connection.
+/// An outstanding read on the read connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Read {
-    /// For as many as there are, and no more than that.
+    /// A poll for up to this many requests.
     Takes(u32),
-    /// For the next one. Room is not reserved for that.
+    /// A blocking read for one request, which reserves no credit.
     Waits,
 }
 
-/// Whether requests may be held that nobody has seen, because a read had no answer.
+/// Whether the held list may contain requests that were never delivered, because a read got no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lost {
     Nothing,
     Perhaps,
-    /// They are being given back.
+    /// Those requests are being requeued.
     Mending,
 }
 
-/// What a broker is to hear of a request.
+/// A verdict that the broker has not confirmed yet.
 #[derive(Debug)]
 pub(super) struct Word {
     pub(super) what: What,
     pub(super) request: Bytes,
-    /// Who wants to know what came of it.
+    /// Set if the application wants [`Event::Settled`].
     pub(super) told: Option<DeliveryId>,
 }
 
-/// What is to become of a request.
+/// How a request is settled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// This goes there.
+    /// Push this reply to this list.
     Answer(Key, Bytes),
-    /// Another server is to have it.
+    /// Requeue the request for another server.
     Back,
-    /// Nobody can answer it.
+    /// Delete a request that cannot be answered.
     Drop,
 }
 
@@ -146,7 +154,7 @@ impl Post {
         self.found = true;
     }
 
-    /// No answer will come. How much room that frees.
+    /// Handles a command that will get no reply. Returns the credit that it had reserved.
     pub(super) fn on_orphan(&mut self, asked: ServeTag, sent: bool) -> u32 {
         match asked {
             ServeTag::Requests => {
@@ -157,10 +165,10 @@ impl Post {
                 }
                 return reserved;
             }
-            // To say it again does no harm: the first answer counts.
+            // Repeating a settlement is harmless: the caller takes the first reply.
             ServeTag::Said(number) => self.words.extend(self.said.remove(&number).into_iter().flatten()),
             ServeTag::Mended => self.lost = Lost::Perhaps,
-            // Somebody else sees that server, too.
+            // Other servers will notice the dead server too.
             ServeTag::Recovered => {}
         }
         0
@@ -174,13 +182,13 @@ impl Post {
         if let Some(Read::Takes(most)) = self.read { most } else { 0 }
     }
 
-    /// Whether nothing is known to be left there, as of the last look.
+    /// Whether no requests were left on the broker at the last poll.
     pub(super) fn is_drained(&self) -> bool {
         !self.found && self.owes_nothing()
     }
 
-    /// Whether everything was said to the broker that a server which leaves has to say. If it is away, others will find what
-    /// is held.
+    /// Whether a stopping server has nothing more to send to this broker. If the broker is unavailable, other servers
+    /// will requeue the held list.
     pub(super) fn has_left(&self) -> bool {
         let is_told = self.lost == Lost::Nothing && (self.left || self.looked.is_none());
         !self.session.is_ready() || (self.read.is_none() && self.owes_nothing() && is_told)
@@ -190,7 +198,7 @@ impl Post {
         self.words.is_empty() && self.said.is_empty()
     }
 
-    /// Answers that the broker has not confirmed.
+    /// The number of replies that the broker has not confirmed.
     pub(super) fn unconfirmed(&self) -> usize {
         self.words
             .iter()
@@ -207,7 +215,7 @@ impl Post {
             && self.lost == Lost::Nothing
     }
 
-    /// Nobody will hear what came of verdicts there.
+    /// Reports as lost the settlements that the application waits for.
     pub(super) fn stop_telling(self, cx: &mut Cx<'_>) {
         for word in self.words.into_iter().chain(self.said.into_values().flatten()) {
             tell(word.told, Settled::Lost("the broker left the fleet".into()), cx);
@@ -218,7 +226,7 @@ impl Post {
         cx.effect(Effect::Command { broker: self.broker, command, route });
     }
 
-    /// Gives back what a holder has in its list, except what is `kept`.
+    /// The command that requeues a server's held list, except the requests in `kept`.
     fn recover(&self, why: &'static str, who: &str, kept: Vec<Arg>, service: &Service, now: Wall) -> Command {
         let keys = alloc::vec![service.holders(), service.held(who), service.requests(minute(now))];
         let mut args = alloc::vec![Arg::Word(why), Arg::Text(who.into()), ms(PATIENCE), ms(REQUEST_TTL)];
@@ -231,10 +239,10 @@ fn ms(duration: Duration) -> Arg {
     Arg::Int(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
 }
 
-// ---- asking ----
+// ---- reading ----
 
 impl Server {
-    /// How many more requests it may have in hand.
+    /// The available credit.
     fn free(&self) -> u32 {
         self.free_within(self.window.as_ref().map_or(u32::MAX, |window| window.limit(0)))
     }
@@ -246,8 +254,8 @@ impl Server {
         self.credit.available(limit.min(self.spec.in_flight))
     }
 
-    /// Asks every broker that is not asked already, as long as there is room. A server that stops goes on to say that it
-    /// lives, for as long as it has requests in hand: or others would be given those.
+    /// Sends a read to every broker that has none outstanding. A stopping server keeps sending heartbeats while it has
+    /// requests in flight, so that other servers do not take them.
     pub(super) fn ask(&mut self, cx: &mut Cx<'_>) {
         if self.stop.is_some() && (self.credit.held() == 0 || cx.mutant(Mutant::SilentWhileStopping)) {
             return;
@@ -276,7 +284,7 @@ impl Server {
         }
     }
 
-    /// Takes what lies there. Says that this server lives, unless it has just done so.
+    /// Polls for up to `most` requests, with a heartbeat if one is due.
     fn take(&mut self, at: usize, most: u32, cx: &mut Cx<'_>) {
         let Some(post) = self.posts.get_mut(at) else { return };
         let looks = post.looked.is_none_or(|looked| looked + LOOK <= cx.now.mono);
@@ -294,7 +302,7 @@ impl Server {
         self.read(at, Command::Eval(eval.into(), By::Sha1), Read::Takes(most), cx);
     }
 
-    /// Waits for the next request of this minute, until it is time to look at all lists again.
+    /// Waits for one request of this minute, until the next poll is due.
     fn wait(&mut self, at: usize, cx: &mut Cx<'_>) {
         let Some(post) = self.posts.get(at) else { return };
         let rest_of_minute = 60_000 - cx.now.wall.0.rem_euclid(60_000);
@@ -314,7 +322,7 @@ impl Server {
         cx.effect(Effect::ReaderCommand { sub: self.id, broker: post.broker, command, route });
     }
 
-    /// The answer to a question for requests.
+    /// Handles the reply to a read.
     pub(super) fn on_requests(&mut self, at: usize, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(post) = self.posts.get_mut(at) else { return };
         let Some(read) = post.read.take() else { return };
@@ -330,15 +338,16 @@ impl Server {
         if let Read::Takes(_) = read
             && !requests.is_empty()
         {
-            // A script that takes requests names a dead server first, or nobody.
+            // The first item of a poll's reply is the name of a dead server, or empty.
             let dead = requests.remove(0);
             if let Some(dead) = core::str::from_utf8(&dead).ok().filter(|dead| !dead.is_empty()) {
                 let command = post.recover("dead", dead, Vec::new(), &self.spec.service, cx.now.wall);
                 post.send(command, Route::Serve(self.id, ServeTag::Recovered), cx);
             }
         }
-        // One that was waited for comes alone, mostly: whether there are more is said when it is answered. Where several lay
-        // together, the first of the next ones is not alone either.
+        // A poll costs the broker as much as a call, so a blocking read is normally followed by another one, and the
+        // reply to the settlement says whether more requests wait. Under load, when the last poll found several, poll
+        // again.
         post.found = !requests.is_empty() && (read != Read::Waits || post.found || post.busy);
         if read != Read::Waits {
             post.busy = requests.len() > 1;
@@ -349,7 +358,7 @@ impl Server {
         }
     }
 
-    /// `fresh`: it was waited for, so it has just been sent.
+    /// Delivers one request. `fresh` means that a blocking read returned it, so the caller has just sent it.
     fn hand_out(&mut self, at: usize, request: Bytes, fresh: bool, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         // Reserved credit holds even if the prefetch window has shrunk since.
         let free = if fresh { self.free() } else { self.free_within(u32::MAX) };
@@ -401,7 +410,7 @@ impl Server {
     fn on_refused(&mut self, at: usize, error: &ErrorReply, cx: &mut Cx<'_>) {
         let class = error.class();
         let Some(post) = self.posts.get_mut(at) else { return };
-        // A wait takes memory; to take what is there does not.
+        // A full server refuses a blocking move but runs the script, so use the script next.
         post.found = true;
         if class == ErrorClass::Unblocked {
             return;
@@ -424,10 +433,10 @@ impl Server {
     }
 }
 
-// ---- answering ----
+// ---- settling ----
 
 impl Server {
-    /// Tells brokers what they have not heard yet.
+    /// Sends the queued settlements.
     pub(super) fn speak(&mut self, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         for post in self.posts.iter_mut().filter(|post| post.session.is_ready()) {
             let mut words = core::mem::take(&mut post.words);
@@ -437,7 +446,8 @@ impl Server {
                 post.commands = post.commands.wrapping_add(1);
                 let command = answer(&post.held, &said, &self.spec.service, cx.now.wall);
                 let (broker, route) = (post.broker, Route::Serve(self.id, ServeTag::Said(post.commands)));
-                // What is said before the next read leaves as one write with it.
+                // Send the settlements and the next read in one write. A write costs the server as much as the commands
+                // in it.
                 cx.effect(if post.may_read() && self.stop.is_none() {
                     Effect::ReaderCommand { sub: self.id, broker, command, route }
                 } else {
@@ -445,7 +455,7 @@ impl Server {
                 });
                 post.said.insert(post.commands, said);
             }
-            // First of all: a read that hangs must not take anything after its list was looked through.
+            // Kill a hanging read first. It must not move a request to the held list after that list was requeued.
             if let Some(lost) =
                 post.session.take_stale_client().filter(|lost| lost.is_of(post.session.identity().run_id()))
             {
@@ -470,7 +480,7 @@ impl Server {
         let Some(post) = self.posts.get_mut(at) else { return };
         let Some(words) = post.said.remove(&number) else { return };
         let result = match reply {
-            // It refuses everything for now, and is told again when it does not.
+            // The error is temporary: queue the settlements again.
             Reply::Error(error) if error.class().is_transient() => return post.words.extend(words),
             Reply::Error(error) => {
                 let (broker, error) = (post.session.endpoint().clone(), error.text().to_string());
@@ -486,11 +496,11 @@ impl Server {
         words.into_iter().for_each(|word| tell(word.told, result.clone(), cx));
     }
 
-    /// Everything that is held there is known again.
+    /// Handles the reply to requeueing this server's undelivered requests.
     pub(super) fn on_mended(&mut self, at: usize, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(post) = self.posts.get_mut(at) else { return };
         post.found = true;
-        // It refuses everything for now, and is told again when it does not.
+        // The error is temporary: try again.
         if matches!(reply, Reply::Error(error) if error.class().is_transient()) {
             (post.lost, post.left) = (Lost::Perhaps, false);
             return;
@@ -504,7 +514,7 @@ impl Server {
     }
 }
 
-/// How many of these words are said in one command: at least one.
+/// How many of these settlements fit in one command. At least one does.
 fn at_once(words: &[Word]) -> usize {
     let bytes =
         |word: &Word| word.request.len() + if let What::Answer(_, reply) = &word.what { reply.len() } else { 0 };
@@ -516,7 +526,7 @@ fn at_once(words: &[Word]) -> usize {
     words.iter().take(EACH).take_while(fits).count().max(1)
 }
 
-/// By this a held list's owner names a request: a long one by its length, its beginning and its end.
+/// Identifies a request in the held list: a short one by its bytes, a long one by its length, head and tail.
 fn short(request: &Bytes) -> Arg {
     const WHOLE: usize = 256;
     if request.len() <= WHOLE {
@@ -531,7 +541,7 @@ fn size(bytes: usize) -> Arg {
     Arg::Int(i64::try_from(bytes).unwrap_or(i64::MAX))
 }
 
-/// Says what becomes of requests.
+/// The command that settles requests.
 fn answer(held: &Key, words: &[Word], service: &Service, now: Wall) -> Command {
     let mut keys = alloc::vec![held.clone(), service.requests(minute(now))];
     let mut args = alloc::vec![ms(REPLY_TTL), ms(REQUEST_TTL)];

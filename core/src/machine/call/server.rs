@@ -1,5 +1,5 @@
-//! Serving: each service that this process serves takes requests from every broker, has a bounded number of them in hand, and
-//! answers them.
+//! The serving side of request-reply. Each service reads from every broker, with a bounded number of requests in
+//! flight.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
@@ -22,13 +22,13 @@ use crate::reply::Reply;
 use crate::session::{Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Window, deliveries_of};
 use crate::time::Mono;
 
-/// All services that are served here, and every request in hand.
+/// All services that this process serves, with their in-flight requests.
 #[derive(Debug)]
 pub(crate) struct Servers {
     pub(super) subs: Subscriptions<Server, Held>,
-    /// What this process calls itself.
+    /// The name of this process.
     me: Arc<str>,
-    /// How many names were given to what is held.
+    /// Numbers the held lists of this process.
     holders: u64,
 }
 
@@ -39,47 +39,47 @@ pub(super) struct Server {
     pub(super) spec: Serve,
     pub(super) posts: Vec<Post>,
     pub(super) credit: Credit,
-    /// … and their bytes.
+    /// The total size of the in-flight requests.
     pub(super) held_bytes: usize,
     pub(super) window: Option<Window>,
     pub(super) agenda: Agenda<Task>,
     pub(super) stop: Option<Stop>,
-    /// Since when it may complain again of requests that cannot be answered.
+    /// The time of the last warning about an invalid request.
     complained: Option<Mono>,
 }
 
-/// What a service does at a time of its own.
+/// A scheduled task of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
-    /// That broker is looked at again: it was refused there, or there was no room.
+    /// Poll this broker again, after a backoff or while there is no credit.
     Look(BrokerId),
-    /// The stop is enforced.
+    /// Advance the shutdown to its next phase.
     Stop,
 }
 
-/// A request in the application's hands.
+/// An in-flight request.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) sub: SubId,
     pub(super) broker: BrokerId,
-    /// As it came: by this its broker knows it.
+    /// The request as it was read, which identifies it in the held list.
     pub(super) request: Bytes,
     pub(super) reply_to: Key,
-    /// The caller's name for its call.
+    /// The caller's id for the call.
     pub(super) id: Option<String>,
     pub(super) since: Mono,
-    /// A handler has begun with it.
+    /// A handler has started on the request.
     started: bool,
 }
 
-/// Between two complaints of one service.
+/// The shortest interval between warnings about one service's invalid requests.
 const COMPLAINTS: Duration = Duration::from_secs(10);
 
 impl Servers {
-    /// The part of the ids of subscriptions and deliveries that are of services.
+    /// This machine's part of the subscription and delivery id space.
     const PART: u8 = 2;
 
-    /// `me` is what answers name as their server.
+    /// `me` is the server name in replies.
     pub(crate) fn new(me: Arc<str>) -> Self {
         Self { subs: Subscriptions::part(Self::PART), me, holders: 0 }
     }
@@ -96,7 +96,7 @@ impl Servers {
         Ok(id)
     }
 
-    /// Ends a service. Handlers that run have the grace; then their requests are given back.
+    /// Ends a service. Running handlers may finish within `grace`; then their requests are released.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let server = self.subs.get_mut(sub).ok_or(Stale)?;
         if server.stop.is_none() {
@@ -110,17 +110,17 @@ impl Servers {
         Ok(())
     }
 
-    /// Whether it is a subscription of this machine.
+    /// Whether the subscription belongs to this machine.
     pub(crate) fn has(&self, sub: SubId) -> bool {
         self.subs.contains(sub)
     }
 
-    /// Whether it is a delivery of this machine, and in hand.
+    /// Whether the delivery belongs to this machine and is in flight.
     pub(crate) fn holds(&self, delivery: DeliveryId) -> bool {
         self.subs.deliveries().contains(delivery)
     }
 
-    /// A handler has started: its time runs.
+    /// Starts the handler timeout of a delivery.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
         let (server, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
@@ -145,7 +145,7 @@ impl Servers {
         let empty = "".into();
         let most = cx.config.limits.body_bytes;
         let too_large = match verdict {
-            // No broker would take it, however often it is told.
+            // The broker would never accept the reply, so send the caller an error.
             Verdict::Answer(content) if content.body.len() > most as usize => {
                 Some(format!("the reply is larger than {most} bytes (the server's limits.body_bytes)"))
             }
@@ -189,7 +189,7 @@ impl Servers {
         self.subs.unconfirmed()
     }
 
-    // ---- what brokers do ----
+    // ---- broker events ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
         for sub in self.subs.ids() {
@@ -199,7 +199,7 @@ impl Servers {
         self.subs.add_contact(broker, contact);
     }
 
-    /// A service can take requests there (again).
+    /// Starts or resumes reading a service's requests from a broker.
     fn contact(&mut self, sub: SubId, broker: BrokerId, contact: &Contact, cx: &mut Cx<'_>) {
         let Some(server) = self.subs.get_mut(sub) else { return };
         if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
@@ -221,7 +221,7 @@ impl Servers {
         self.subs.mark_all();
     }
 
-    /// What is in hand of it may be handled to the end; there is nobody to answer.
+    /// Forgets a broker. Handlers of its requests may finish, but their replies are lost.
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.subs.remove_contact(broker);
         for (_, server) in self.subs.iter_mut() {
@@ -234,7 +234,7 @@ impl Servers {
         self.subs.mark_all();
     }
 
-    /// Whether no service knows of anything left on a broker.
+    /// Whether no service knows of requests that are left on the broker.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
         let mut posts = self.subs.iter().flat_map(|(_, server)| &server.posts).filter(|post| post.broker == broker);
         posts.all(Post::is_drained) && self.subs.deliveries().iter().all(|(_, held)| held.broker != broker)
@@ -266,7 +266,7 @@ impl Servers {
         self.subs.mark(sub);
     }
 
-    /// No answer will come; whether the command had been written.
+    /// Handles a command that will get no reply. `sent` says whether it was written to the socket.
     pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, sent: bool) {
         let Some(server) = self.subs.get_mut(sub) else { return };
         if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
@@ -290,7 +290,7 @@ impl Servers {
                     server.agenda.plan(cx.now.mono + FLUSH_TIMEOUT, Task::Stop, cx);
                     server.give_back(hand, cx);
                 }
-                // What was not said by now stays unsaid: other servers find what is held.
+                // Unsent settlements are dropped. Other servers requeue the held list.
                 Task::Stop => return self.remove(sub, cx),
             }
         }
@@ -298,13 +298,13 @@ impl Servers {
         self.subs.mark(sub);
     }
 
-    // ---- once per burst ----
+    // ---- flush ----
 
     pub(crate) fn has_dirty(&self) -> bool {
         self.subs.has_marked()
     }
 
-    /// Answers requests, and asks for more.
+    /// Sends queued settlements and new reads.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
             let Some((server, hand)) = self.subs.split_mut(sub) else { continue };
@@ -317,17 +317,17 @@ impl Servers {
         }
     }
 
-    // ---- the end ----
+    // ---- shutdown ----
 
-    /// Ends them all; no new ones.
+    /// Ends all services and refuses new ones.
     pub(crate) fn stop(&mut self, grace: Duration, cx: &mut Cx<'_>) {
         for sub in self.subs.close() {
-            // It exists: it was just listed.
+            // Cannot fail: the id was just listed.
             let _ = self.unsubscribe(sub, grace, cx);
         }
     }
 
-    /// The time for last words is over, everywhere.
+    /// Removes all services without waiting for their settlements.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         self.subs.ids().into_iter().for_each(|sub| self.remove(sub, cx));
     }
@@ -347,7 +347,7 @@ impl Servers {
         cx.event(Event::Unsubscribed { sub });
     }
 
-    // ---- inside ----
+    // ---- lookups ----
 
     fn post(&mut self, sub: SubId, broker: BrokerId) -> Option<&mut Post> {
         self.subs.get_mut(sub)?.posts.iter_mut().find(|post| post.broker == broker)
@@ -373,7 +373,7 @@ impl Server {
         }
     }
 
-    /// The application has let go of a request.
+    /// Queues the settlement of a request and returns its credit.
     fn let_go(&mut self, held: Held, what: What, told: Option<DeliveryId>, cx: &mut Cx<'_>) {
         self.credit.on_settled();
         self.held_bytes -= held.request.len();
@@ -387,19 +387,19 @@ impl Server {
         }
     }
 
-    /// The grace is over: what is in hand is given back.
+    /// Releases the in-flight requests at the end of the grace period.
     fn give_back(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         for held in deliveries_of(hand, self.id).into_iter().filter_map(|id| hand.remove(id)) {
             self.let_go(held, What::Back, None, cx);
         }
     }
 
-    /// Whether it has ended, and every broker that can be reached has heard it.
+    /// Whether the service is stopping and every reachable broker has confirmed its settlements.
     fn has_stopped(&self) -> bool {
         self.stop.is_some() && self.credit.held() == 0 && self.posts.iter().all(Post::has_left)
     }
 
-    /// Says what is wrong with the requests of others, now and then.
+    /// Warns about an invalid request, at a limited rate.
     pub(super) fn complain(&mut self, what: String, cx: &mut Cx<'_>) {
         if self.complained.is_none_or(|at| cx.now.mono.since(at) >= COMPLAINTS) {
             self.complained = Some(cx.now.mono);
@@ -421,7 +421,7 @@ impl Held {
     }
 }
 
-/// Tells whoever wants to know what came of a verdict.
+/// Reports the result of a settlement, if the application asked for it.
 pub(super) fn tell(delivery: Option<DeliveryId>, result: Settled, cx: &mut Cx<'_>) {
     if let Some(delivery) = delivery {
         cx.event(Event::Settled { delivery, result });

@@ -1,4 +1,4 @@
-//! Recounts what is in hand of list queues, and what was asked for.
+//! Checks the list consumer's counters against its state.
 
 use alloc::string::String;
 
@@ -8,7 +8,7 @@ use crate::id::{BrokerId, SubId};
 use crate::timers::TimerSlot;
 
 impl Lists {
-    /// Compares the accounts with what is in hand and asked for.
+    /// Compares the credit counters with the in-flight messages and outstanding reads.
     pub(crate) fn audit(&self) -> Result<(), String> {
         let (subs, hand) = (&self.subs, self.subs.deliveries());
         subs.audit()?;
@@ -30,7 +30,7 @@ impl Lists {
         same("credit", format_args!("messages in hand of lists that nobody consumes"), 0, orphans)
     }
 
-    /// The brokers that any of it is about.
+    /// Every broker that this machine refers to.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let read =
             self.subs.iter().flat_map(|(_, consumer)| consumer.readers.iter().filter_map(|reader| reader.broker));

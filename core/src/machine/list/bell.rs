@@ -1,8 +1,12 @@
-//! Being told that a message is due which others have put aside.
+//! Keyspace notifications, which tell a consumer that a delayed message is due.
 //!
-//! Who puts one aside puts a key there that expires when it is due, and a server names keys as they expire if its operator wants
-//! that. All consumers of a process listen on one connection to each such server, which does nothing else: a server cuts off
-//! whoever listens and has much to read, and messages may be large.
+//! A client that delays a message also sets a wake-up key that expires when the message is due. `@imqueue/core` and
+//! Flota wake each other with the same keys. Notifications are optional: the server's configuration belongs to its
+//! operator, so Flota never enables them, and it polls for due messages in any case.
+//!
+//! All consumers of a process share one dedicated connection to each server that sends notifications. It carries
+//! nothing else, because a server disconnects a subscriber with a large output buffer, and replies with messages can be
+//! large.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -15,10 +19,10 @@ use crate::id::{BrokerId, SubId};
 use crate::mutant::Mutant;
 use crate::reply::{Reply, View};
 
-/// What an operator has set. It is only ever read.
+/// The server setting that enables notifications. Flota only reads it.
 pub(super) const SETTING: &str = "notify-keyspace-events";
 
-/// The connections on which servers tell.
+/// The connections that are subscribed to key expiry.
 #[derive(Debug)]
 pub(super) struct Bells {
     name: Arc<str>,
@@ -30,7 +34,8 @@ impl Bells {
         Self { name: alloc::format!("flota.{name}:expired").into(), open: BTreeSet::new() }
     }
 
-    /// What a server says of its setting; whether that is its last word. Others may change it: services with `@imqueue/core` do.
+    /// Handles the reply to `CONFIG GET`. Returns `false` if the setting should be read again later: services that use
+    /// `@imqueue/core` enable it when they start.
     pub(super) fn on_tells(&mut self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) -> bool {
         let set = reply.view().items().and_then(|mut pair| pair.nth(1)?.as_str()).unwrap_or_default();
         let tells = set.contains('E') && set.contains(['x', 'A']);
@@ -44,7 +49,7 @@ impl Bells {
         self.open.remove(&broker);
     }
 
-    /// Nobody consumes any more.
+    /// Closes all connections, after the last subscription has ended.
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         for broker in core::mem::take(&mut self.open) {
             cx.effect(Effect::CloseReader { sub: SubId::BELLS, broker });
@@ -53,7 +58,7 @@ impl Bells {
 }
 
 impl Lists {
-    /// The connection is there. Without pushes a server could say nothing unasked.
+    /// Subscribes on a new connection. This needs RESP3 pushes.
     pub(crate) fn on_bell_ready(&self, broker: BrokerId, pushes: bool, database: u32, cx: &mut Cx<'_>) {
         if pushes {
             let command = raw(&["SUBSCRIBE", &alloc::format!("__keyevent@{database}__:expired")]);
@@ -61,7 +66,7 @@ impl Lists {
         }
     }
 
-    /// A key has expired: maybe something is due that others have put aside since it was last asked.
+    /// Handles an expired key. A wake-up key means that a delayed message may be due.
     pub(crate) fn on_pushed(&mut self, broker: BrokerId, what: &Reply, cx: &mut Cx<'_>) {
         let Some(key) = what.view().items().and_then(|mut parts| parts.nth(2)).and_then(View::as_str) else { return };
         if cx.mutant(Mutant::ListDeaf) {
@@ -70,7 +75,7 @@ impl Lists {
         let its = self.subs.iter().filter(|(_, consumer)| consumer.spec.list.is_bell(key));
         for sub in its.map(|(sub, _)| sub).collect::<Vec<_>>() {
             if let Some(reader) = self.reader_mut(sub, broker) {
-                // Those that expire together are one question.
+                // A flag, so that keys that expire together cause one command.
                 reader.sweep.is_due = true;
                 self.subs.mark(sub);
             }

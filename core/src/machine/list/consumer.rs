@@ -1,5 +1,4 @@
-//! Consuming list queues: each subscription takes from every broker, has a bounded number of messages in hand, and says
-//! what became of them.
+//! The subscriptions to list queues. Each reads from every broker, with a bounded number of messages in flight.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
@@ -22,7 +21,7 @@ use crate::rng::{Purpose, Rng, Seed};
 use crate::session::{Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Window, deliveries_of};
 use crate::time::Mono;
 
-/// All subscriptions to list queues, and every message of theirs in hand.
+/// All subscriptions to list queues, with their in-flight messages.
 #[derive(Debug)]
 pub(crate) struct Lists {
     pub(super) subs: Subscriptions<Consumer, Held>,
@@ -43,48 +42,48 @@ pub(super) struct Consumer {
     pub(super) stop: Option<Stop>,
 }
 
-/// What a subscription does at a time of its own.
+/// A scheduled task of a subscription. The number is the index of a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
-    /// What is due there is moved to the queue.
+    /// Move due messages to the queue.
     Due(u32),
-    /// A reader that was refused tries again.
+    /// End the backoff after an error reply.
     Resume(u32),
-    /// What the dead held there is looked for.
+    /// Look for the messages of dead consumers.
     Sweep(u32),
-    /// What is in hand is held for longer.
+    /// Renew the leases of in-flight messages.
     Prolong,
-    /// The stop is enforced.
+    /// Advance the shutdown to its next phase.
     Stop,
 }
 
-/// A message in the application's hands.
+/// An in-flight message.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) sub: SubId,
     pub(super) reader: u32,
     pub(super) place: Place,
     pub(super) bytes: u64,
-    /// A handler has begun with it.
+    /// A handler has started on the message.
     started: bool,
 }
 
-/// Where a message lies while it is in hand.
+/// Where an in-flight message is stored.
 #[derive(Clone, Debug)]
 pub(super) enum Place {
-    /// On its broker, under one of these names.
+    /// On its broker, under one of these lease keys. This is the default, so that a consumer crash loses nothing.
     There(Names),
-    /// Only here.
+    /// Only in this process (`at_most_once`).
     Here(Bytes),
-    /// Somebody else has it by now.
+    /// The lease was lost, and another consumer may have the message.
     Gone,
 }
 
 impl Lists {
-    /// The part of the ids of subscriptions and deliveries that are of lists.
+    /// This machine's part of the subscription and delivery id space.
     const PART: u8 = 1;
 
-    /// `name` is this process's, for its connections.
+    /// `name` identifies this process in connection names.
     pub(crate) fn new(seed: Seed, name: &str) -> Self {
         Self { subs: Subscriptions::part(Self::PART), tags: Rng::new(seed, Purpose::ListTags), bells: Bells::new(name) }
     }
@@ -106,7 +105,7 @@ impl Lists {
         Ok(id)
     }
 
-    /// Ends a subscription. Handlers that run have the grace; then their messages are given back.
+    /// Ends a subscription. Running handlers may finish within `grace`; then their messages are released.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
         if consumer.stop.is_none() {
@@ -124,17 +123,17 @@ impl Lists {
         Ok(())
     }
 
-    /// Whether it is a subscription of this machine.
+    /// Whether the subscription belongs to this machine.
     pub(crate) fn has(&self, sub: SubId) -> bool {
         self.subs.contains(sub)
     }
 
-    /// Whether it is a delivery of this machine, and in hand.
+    /// Whether the delivery belongs to this machine and is in flight.
     pub(crate) fn holds(&self, delivery: DeliveryId) -> bool {
         self.subs.deliveries().contains(delivery)
     }
 
-    /// A handler has started: its time runs.
+    /// Starts the handler timeout of a delivery.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
         let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
@@ -189,7 +188,7 @@ impl Lists {
         self.subs.unconfirmed()
     }
 
-    // ---- what brokers do ----
+    // ---- broker events ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
         let (consumers, hand) = self.subs.split_all_mut();
@@ -206,7 +205,7 @@ impl Lists {
         self.subs.mark_all();
     }
 
-    /// A broker has left the fleet, or is back.
+    /// Records that a broker has left the fleet or rejoined it.
     pub(crate) fn set_departed(&mut self, broker: BrokerId, departed: bool) {
         if let Some(contact) = self.subs.contact_mut(broker) {
             contact.set_departed(departed);
@@ -231,7 +230,7 @@ impl Lists {
         }
     }
 
-    /// Whether no subscription knows of anything left on a broker.
+    /// Whether no subscription knows of messages that are left on the broker.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
         let mut readers = self.subs.iter().flat_map(|(_, consumer)| &consumer.readers);
         readers.all(|reader| reader.broker != Some(broker) || reader.is_drained())
@@ -271,7 +270,7 @@ impl Lists {
         self.subs.mark(sub);
     }
 
-    /// No answer will come; whether the command had been written.
+    /// Handles a command that will get no reply. `sent` says whether it was written to the socket.
     pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: ListTag, sent: bool, cx: &mut Cx<'_>) {
         let Some(consumer) = self.subs.get_mut(sub) else { return };
         let Some(at) = consumer.reader_index(broker) else { return };
@@ -290,13 +289,13 @@ impl Lists {
                 Task::Resume(reader) => consumer.resume(reader),
                 Task::Sweep(reader) => consumer.sweep(reader, cx),
                 Task::Prolong => {
-                    // What is held elsewhere by now has not been prolonged for a while.
+                    // Move leases to their store's new address first: they could not be renewed at the old one.
                     consumer.unite(hand, cx);
                     consumer.prolong(hand, cx);
                     consumer.agenda.plan(cx.now.mono + PROLONG, Task::Prolong, cx);
                 }
                 Task::Stop if consumer.stop == Some(Stop::Draining) => consumer.close(hand, cx),
-                // What was not said by now stays unsaid: what is held is found when its time is over.
+                // Unsent settlements are dropped. Other consumers requeue these messages when their leases expire.
                 Task::Stop => return self.remove(sub, cx),
             }
         }
@@ -304,13 +303,13 @@ impl Lists {
         self.subs.mark(sub);
     }
 
-    // ---- once per burst ----
+    // ---- flush ----
 
     pub(crate) fn has_dirty(&self) -> bool {
         self.subs.has_marked()
     }
 
-    /// Tells brokers what became of messages, and asks for more.
+    /// Sends queued settlements and new reads.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
             let Some((consumer, hand)) = self.subs.split_mut(sub) else { continue };
@@ -325,17 +324,17 @@ impl Lists {
         }
     }
 
-    // ---- the end ----
+    // ---- shutdown ----
 
-    /// Ends them all; no new ones.
+    /// Ends all subscriptions and refuses new ones.
     pub(crate) fn stop(&mut self, grace: Duration, cx: &mut Cx<'_>) {
         for sub in self.subs.close() {
-            // It exists: it was just listed.
+            // Cannot fail: the id was just listed.
             let _ = self.unsubscribe(sub, grace, cx);
         }
     }
 
-    /// The time for last words is over, everywhere.
+    /// Removes all subscriptions without waiting for their settlements.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         self.subs.ids().into_iter().for_each(|sub| self.remove(sub, cx));
     }
@@ -360,7 +359,7 @@ impl Lists {
         cx.event(Event::Unsubscribed { sub });
     }
 
-    // ---- inside ----
+    // ---- lookups ----
 
     pub(super) fn reader_mut(&mut self, sub: SubId, broker: BrokerId) -> Option<&mut Reader> {
         self.subs.get_mut(sub)?.readers.iter_mut().find(|reader| reader.broker == Some(broker))
@@ -390,7 +389,7 @@ impl Consumer {
         self.readers.iter().position(|reader| reader.broker == Some(broker)).and_then(|at| u32::try_from(at).ok())
     }
 
-    /// The grace is over: what is in hand is given back.
+    /// Ends the grace period and releases the in-flight messages.
     fn close(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         self.stop = Some(Stop::Closing);
         self.agenda.plan(cx.now.mono + FLUSH_TIMEOUT, Task::Stop, cx);
@@ -401,7 +400,7 @@ impl Consumer {
         }
     }
 
-    /// Whether it has ended, and every broker that can be reached has heard it.
+    /// Whether the subscription is stopping and every reachable broker has confirmed its settlements.
     fn has_stopped(&self) -> bool {
         self.stop.is_some() && self.credit.held() == 0 && self.readers.iter().all(Reader::is_done)
     }

@@ -1,7 +1,8 @@
-//! The names under which messages are held.
+//! Lease keys: the lists that hold in-flight messages.
 //!
-//! A message in hand is the only one in a list `QUEUE:worker:UUID:OWNER:DEADLINE`. Whoever finds one whose deadline is over
-//! puts the message back, so its holder gives it a later name in time. Other clients do the same, by their own clocks.
+//! Each in-flight message is the only element of a list named `QUEUE:worker:UUID:OWNER:DEADLINE`. Any client that finds
+//! an expired lease requeues its message, so the owner renews the lease by renaming the key. `@imqueue/core` compares
+//! the deadline with its own clock.
 
 use alloc::format;
 use core::time::Duration;
@@ -13,30 +14,30 @@ use uuid::fmt::Hyphenated;
 use crate::key::Key;
 use crate::list::{APART, ListSub};
 
-/// From the name that is given to the end of it. Prolonged after a third, so that the clocks of others may be a minute
+/// The duration of a lease. It is renewed after a third of this time, so the clocks of other clients may be a minute
 /// ahead.
 pub(super) const LEASE: Duration = Duration::from_secs(90);
-/// How often that is done.
+/// The interval between renewals.
 pub(super) const PROLONG: Duration = Duration::from_secs(30);
 
-/// One name of a held message.
+/// One lease key of an in-flight message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lease {
-    /// Counts up: messages taken later have larger ones.
+    /// Increases with each message that is read.
     pub(super) number: u64,
-    /// Of the server's clock, in milliseconds.
+    /// The deadline by the server's clock, in milliseconds.
     until_ms: i64,
     apart: bool,
 }
 
-/// All names that a held message may have, from the oldest: after an answer that never came it is one of them. Only the
-/// last one is as late as it should be.
+/// The keys that an in-flight message may have, oldest first. There are several after a renewal without a reply, and
+/// only the last has the intended deadline.
 pub(super) type Names = SmallVec<[Lease; 1]>;
 
-/// Makes the names of one subscription.
+/// Generates the lease keys of one subscription.
 #[derive(Debug)]
 pub(super) struct Leases {
-    /// Drawn for the subscription: nobody else's names begin like that.
+    /// A random prefix of the UUIDs, unique to the subscription.
     tag: u64,
     taken: u64,
 }
@@ -46,7 +47,7 @@ impl Leases {
         Self { tag, taken: 0 }
     }
 
-    /// A name for the next message.
+    /// A lease for the next message.
     pub(super) fn next(&mut self, server_ms: i64, apart: bool) -> Lease {
         self.taken += 1;
         Lease { number: self.taken, until_ms: deadline(server_ms), apart }
@@ -58,7 +59,7 @@ impl Leases {
         format!("{apart}{queue}:worker:{}:{}:{until_ms}", self.id(number), sub.owner).into()
     }
 
-    /// An id that is no message's, for a message that is put aside.
+    /// A fresh id for the wake-up key of a delayed message.
     pub(super) fn another_id(&mut self) -> Hyphenated {
         self.taken += 1;
         self.id(self.taken)
@@ -70,12 +71,12 @@ impl Leases {
 }
 
 impl Lease {
-    /// Whether nobody else may take the message yet.
+    /// Whether the lease is still valid at this server time.
     pub(super) fn holds_at(self, server_ms: i64) -> bool {
         server_ms < self.until_ms
     }
 
-    /// A later name for the same message.
+    /// The same lease with a later deadline.
     pub(super) fn prolonged(self, server_ms: i64, apart: bool) -> Self {
         Self { until_ms: deadline(server_ms), apart, ..self }
     }
@@ -85,7 +86,7 @@ fn deadline(server_ms: i64) -> i64 {
     server_ms.saturating_add(i64::try_from(LEASE.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The deadline in the name of a key where a message of this queue is held, by whichever client; none for any other key.
+/// The deadline in any client's lease key for this queue, or `None` for any other key.
 pub(super) fn held_until(key: &str, queue: &Key) -> Option<i64> {
     let rest = key.strip_prefix(APART).unwrap_or(key).strip_prefix(queue.as_str())?.strip_prefix(":worker:")?;
     rest.rsplit_once(':')?.1.parse().ok()

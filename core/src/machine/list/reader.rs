@@ -1,7 +1,8 @@
-//! One subscription on one broker: asking for messages and handing them out.
+//! One subscription on one broker: reading and delivering messages.
 //!
-//! A broker that had something is asked for as much as there is room for; on every other one the next message is waited
-//! for. What such a wait brings when there is no room any more goes straight back.
+//! A broker whose last read returned messages is asked for a batch that fits the available credit. Every other broker
+//! gets a blocking read for one message, without reserved credit: a broker with no read outstanding would keep its
+//! messages. If that message arrives when no credit is left, it is released immediately.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -26,44 +27,44 @@ use crate::script::Script;
 use crate::session::{Contact, Session, StoreMatch};
 use crate::time::Mono;
 
-/// The most messages that one answer brings, and about the most bytes.
+/// The maximum number of messages in one reply, and its approximate maximum size.
 const MOST: u32 = 256;
 const MOST_BYTES: i64 = 1 << 20;
 
-/// After a refusal, before it is asked again: memory may be free soon, other reasons last.
+/// The backoff after an error reply. It is shorter for full memory, which may be freed soon.
 const REST_FULL: Duration = Duration::from_millis(500);
 const REST: Duration = Duration::from_secs(5);
 
-/// What a subscription knows of one broker. It outlives the broker's address, as long as something is to be said there.
+/// A subscription's state on one broker. It outlives the broker while settlements for its store are queued.
 #[derive(Debug)]
 pub(super) struct Reader {
-    /// Absent while no member has this data set.
+    /// `None` while no member of the fleet has this store.
     pub(super) broker: Option<BrokerId>,
     pub(super) session: Session,
-    /// It refused something, and is left alone for a moment.
+    /// Reads are paused after an error reply.
     pub(super) resting: bool,
-    /// The last answer brought something, or nobody has looked yet.
+    /// The last read returned messages, or there has been no read yet.
     pub(super) found: bool,
     pub(super) read: Option<Read>,
-    /// Messages in the application's hands.
+    /// The number of in-flight messages.
     pub(super) held: u32,
-    /// What became of messages, and the broker has not heard.
+    /// Settlements that are not sent yet.
     pub(super) words: VecDeque<Word>,
-    /// What it was told and has not answered, by the number of the command: a script that the server had forgotten is
-    /// answered late.
+    /// Settlements that were sent and await a reply, by command serial. Replies can be out of order, because a script
+    /// is sent again after `NOSCRIPT`.
     pub(super) said: BTreeMap<u32, Vec<Word>>,
     pub(super) commands: u32,
-    /// Later names that it was told and has not confirmed, likewise.
+    /// Lease renewals that await a reply, by command serial.
     pub(super) prolonging: BTreeMap<u32, Vec<(DeliveryId, Lease)>>,
     pub(super) sweep: Sweep,
 }
 
-/// A question for messages, on the reader's own connection.
+/// An outstanding read on the read connection.
 #[derive(Debug)]
 pub(super) struct Read {
-    /// Where what it brings lies meanwhile; nowhere if it is not kept.
+    /// The keys that will hold the messages. Empty with `at_most_once`.
     leases: Vec<Lease>,
-    /// It waits for one, and room is not reserved for that.
+    /// A blocking read for one message, which reserves no credit.
     waits: bool,
     pub(super) reserved: u32,
 }
@@ -91,12 +92,12 @@ impl Reader {
         self.sweep.apart || self.session.is_namespaced()
     }
 
-    /// Whether its data set is no longer where it was, as far as can be told.
+    /// Whether the store appears to have left this broker.
     pub(super) fn has_moved(&self, now: Mono) -> bool {
         self.broker.is_none() || self.session.has_moved(now)
     }
 
-    /// Whether nothing refers to it any more.
+    /// Whether the slot can be reused.
     fn is_vacant(&self) -> bool {
         self.broker.is_none() && self.held == 0 && self.words.is_empty()
     }
@@ -110,18 +111,18 @@ impl Reader {
         self.session.is_ready() && self.session.is_read_ready() && self.read.is_none() && !self.resting
     }
 
-    /// Whether nothing is known to be left there, as of the last contact.
+    /// Whether no messages were left on the broker at the last contact.
     pub(super) fn is_drained(&self) -> bool {
         self.held == 0 && !self.found && self.owes_nothing() && !self.sweep.knows_of_some()
     }
 
-    /// Whether nothing is to be said or heard there any more, by who takes nothing new.
+    /// Whether a stopping subscription has nothing more to send to this broker or receive from it.
     pub(super) fn is_done(&self) -> bool {
         self.owes_nothing() && self.read.is_none()
     }
 
-    /// Whether the broker has heard everything. Of what lies there it will find by itself what is to go back, if it is away,
-    /// and all of it, if it is gone. What lies only here nobody finds.
+    /// Whether no settlement needs to reach the broker. Lease expiry replaces a release on an unavailable broker, and
+    /// any settlement on one that has left. It cannot replace the settlement of a message that is only in this process.
     fn owes_nothing(&self) -> bool {
         let is_moot = |word: &Word| word.what == What::Back || self.broker.is_none();
         let is_there = |word: &Word| matches!(word.place, Place::There(_));
@@ -131,7 +132,7 @@ impl Reader {
 }
 
 impl Consumer {
-    /// A broker can be used (again). A data set that was known under another address is taken up where it was.
+    /// Starts or resumes reading from a broker. If the store was known at another address, its state moves here.
     pub(super) fn on_broker_ready(
         &mut self,
         broker: BrokerId,
@@ -146,12 +147,13 @@ impl Consumer {
                 .get(at)
                 .is_some_and(|reader| reader.session.identity().compare(contact.identity()) == StoreMatch::Different)
         {
-            // What is in hand there lies in the data set that is gone, and its read belongs to that, too.
+            // The in-flight messages and the outstanding read belong to the old store.
             self.detach(at, cx);
             cx.effect(Effect::CloseReader { sub: self.id, broker });
             known = None;
         }
-        // A read that hangs at another address of this process takes messages yet.
+        // A read that hangs at another address of the same server process can still take messages, so it must be
+        // killed.
         let mut gone = self.readers.iter_mut().filter(|reader| reader.broker.is_none());
         let lost_client = gone.find_map(|reader| reader.session.take_stale_client_of(contact.identity()));
         let at = known.unwrap_or_else(|| self.new_reader(contact));
@@ -164,7 +166,8 @@ impl Consumer {
             reader.broker = Some(broker);
             cx.effect(Effect::OpenReader { sub: self.id, broker, name: self.spec.connection() });
         }
-        // Where this data set was before, there is nothing to wait for; unless it has been here before, too: then there are two.
+        // Stop waiting for the store's previous address. If this broker was already known, the other may be a clone
+        // that does not have our leases, so wait until that one counts as moved. The leases last long enough for this.
         for old in 0..self.readers.len() {
             let is_left =
                 |reader: &&Reader| !reader.session.is_ready() && (known.is_none() || reader.has_moved(cx.now.mono));
@@ -185,7 +188,7 @@ impl Consumer {
         self.sweep(at, cx);
     }
 
-    /// The broker is gone, or another data set is behind its address: what it was asked and told has no answer.
+    /// Detaches a reader whose broker has left or has another store. Its outstanding commands will get no reply.
     pub(super) fn detach(&mut self, at: usize, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.broker = None;
@@ -197,7 +200,7 @@ impl Consumer {
         open.into_iter().for_each(|answer| self.on_orphan(at, answer, true, cx));
     }
 
-    /// A place among the readers: one that nothing refers to any more, or a new one.
+    /// Creates a reader in a vacant or new slot, and returns its index.
     fn new_reader(&mut self, contact: &Contact) -> usize {
         let at = self.readers.iter().position(Reader::is_vacant).unwrap_or(self.readers.len());
         let reader = Reader::new(contact);
@@ -208,13 +211,13 @@ impl Consumer {
         at
     }
 
-    /// How many more messages it may have in hand.
+    /// The available credit.
     fn free(&self) -> u32 {
         let limit = self.window.as_ref().map_or(u32::MAX, |window| window.limit(0));
         self.credit.available(limit.min(self.spec.in_flight))
     }
 
-    /// Asks every broker that is not asked already, as long as there is room.
+    /// Sends a read to every broker that has none outstanding, if credit is available.
     pub(super) fn ask(&mut self, cx: &mut Cx<'_>) {
         if self.stop.is_some() || self.free() == 0 {
             return;
@@ -241,7 +244,8 @@ impl Consumer {
         let leases = self.new_leases(at, most, cx);
         let held = leases.iter().map(|lease| self.leases.key(*lease, &self.spec));
         let keys = core::iter::once(self.spec.list.queue().clone()).chain(held).collect();
-        // By a script in any case: an answer that is too large to arrive would take with it what is kept nowhere.
+        // Use a script even without leases, to limit the size of the reply. `RPOP` counts messages, not bytes, and with
+        // `at_most_once` a reply that is too large to receive would lose its messages.
         let eval = Eval { script: Script::ListTake, keys, args: alloc::vec![Arg::Int(MOST_BYTES), most.into()] };
         let command = Command::Eval(eval.into(), By::Sha1);
         self.credit.reserve(most);
@@ -259,7 +263,7 @@ impl Consumer {
         self.read(at, Command::List(command), Read { leases, waits: true, reserved: 0 }, cx);
     }
 
-    /// Names for so many messages; none if they are not kept.
+    /// Leases for `count` messages, or none with `at_most_once`.
     fn new_leases(&mut self, at: usize, count: u32, cx: &Cx<'_>) -> Vec<Lease> {
         let Some(reader) = self.readers.get(at).filter(|_| self.spec.safe) else { return Vec::new() };
         let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.holds_apart());
@@ -274,7 +278,7 @@ impl Consumer {
         cx.effect(Effect::ReaderCommand { sub: self.id, broker, command, route });
     }
 
-    /// The answer to a read.
+    /// Handles the reply to a read.
     pub(super) fn on_read(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(read) = reader.read.take() else { return };
@@ -282,7 +286,7 @@ impl Consumer {
         if let Reply::Error(error) = reply {
             return self.on_read_refused(at, error, cx);
         }
-        // Who waits for one without keeping it is told the name of the list first.
+        // `BRPOP` returns the name of the list before the message.
         let batch = Entries::of_values(reply, usize::from(read.waits && read.leases.is_empty()));
         reader.found = !batch.is_empty();
         *(if batch.is_empty() { &mut cx.stats.empty_reads } else { &mut cx.stats.reads }) += 1;
@@ -340,7 +344,7 @@ impl Consumer {
         let is_full = error.class() == ErrorClass::Oom;
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         reader.resting = true;
-        // A wait takes memory; to take what is there does not.
+        // A full server refuses a blocking move but runs the script, so use the script next.
         reader.found = true;
         if !is_full {
             let what = "reading a list queue";
@@ -360,7 +364,7 @@ impl Consumer {
         }
     }
 
-    /// No answer will come to something; whether it had been written.
+    /// Handles a command that will get no reply. `sent` says whether it was written to the socket.
     pub(super) fn on_orphan(&mut self, at: u32, answer: ListTag, sent: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         match answer {
@@ -368,15 +372,15 @@ impl Consumer {
                 let Some(read) = reader.read.take() else { return };
                 self.credit.unreserve(read.reserved);
                 reader.found |= !read.waits;
-                // What it took lies under these names, if anything: nobody has seen it.
+                // The read may have moved messages to these keys. They were never delivered, so release them.
                 let taken = read.leases.into_iter().filter(|_| sent);
                 let back = |lease| Word::new(What::Back, Place::There(smallvec![lease]), None);
                 reader.words.extend(taken.map(back));
             }
             ListTag::Said(number) => {
                 for word in reader.said.remove(&number).into_iter().flatten() {
-                    // To say it again does no harm where the message lies under its name. One that lay only here may be there
-                    // now, and would be there twice.
+                    // Settling a lease key twice is harmless. Pushing a message that was only in this process twice
+                    // would duplicate it.
                     if sent && matches!(word.place, Place::Here(_)) {
                         tell_of(word.told, Settled::Lost("the connection was lost before the reply".into()), cx);
                     } else {
@@ -385,7 +389,7 @@ impl Consumer {
                 }
             }
             ListTag::Prolonged(number) => drop(reader.prolonging.remove(&number)),
-            // They are done again with the next contact.
+            // These commands are repeated when the broker is ready again.
             ListTag::Due | ListTag::Tells | ListTag::Turn | ListTag::Scan | ListTag::Recovered | ListTag::Older => {}
         }
     }

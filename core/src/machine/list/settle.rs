@@ -1,4 +1,4 @@
-//! What became of messages in hand, until their broker has heard it; and holding them until then.
+//! Settling in-flight messages, and renewing their leases until then.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
@@ -20,35 +20,36 @@ use crate::reply::{Reply, View};
 use crate::script::Script;
 use crate::session::Stop;
 
-/// Messages that one command is about.
+/// The maximum number of messages in one command.
 const EACH: usize = 256;
 
-/// What is to become of a message.
+/// How a message is settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// It is done, and goes.
+    /// Delete the message.
     Done,
-    /// It goes back to the queue, to be taken next.
+    /// Return the message to the front of the queue.
     Back,
-    /// It comes again after a while.
+    /// Deliver the message again after this delay.
     Later(Duration),
-    /// Nobody is to handle it: it lies with others of that kind until somebody looks at them.
+    /// Move the message to the list of rejected messages. Only Flota uses that list: `@imqueue/core` counts no
+    /// deliveries and has no dead letters.
     Rejected,
 }
 
-/// What a broker is to hear of a message.
+/// A verdict that the broker has not confirmed yet.
 #[derive(Debug)]
 pub(super) struct Word {
     pub(super) what: What,
     pub(super) place: Place,
-    /// Who wants to know what came of it.
+    /// Set if the application wants [`Event::Settled`].
     pub(super) told: Option<DeliveryId>,
-    /// It was said before, and no answer came.
+    /// The settlement was sent before and got no reply.
     again: bool,
 }
 
 impl Consumer {
-    /// The application has let go of a message.
+    /// Queues the settlement of a delivery and returns its credit.
     pub(super) fn let_go(&mut self, id: DeliveryId, held: Held, what: What, tell: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(held.reader as usize) else { return };
         reader.held -= 1;
@@ -72,8 +73,11 @@ impl Consumer {
         tell_of(told, result, cx);
     }
 
-    /// What is left with readers whose data set has moved goes to those that read it elsewhere. A message that lies only here
-    /// goes to any broker when its own is gone, or when there is no time to wait for that: the queue is read there, too.
+    /// Moves the state of readers whose store has moved to the reader at the new address. Otherwise the store would
+    /// deliver finished messages again.
+    ///
+    /// A message that is only in this process goes to any ready broker if its own has left or the subscription is
+    /// closing. That is safe, because every consumer reads every broker.
     pub(super) fn unite(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         for from in 0..self.readers.len() {
             let is_left =
@@ -108,13 +112,13 @@ impl Consumer {
         }
     }
 
-    /// Tells brokers what they have not heard yet.
+    /// Sends the queued settlements.
     pub(super) fn speak(&mut self, cx: &mut Cx<'_>) {
         for at in 0..u32::try_from(self.readers.len()).unwrap_or(u32::MAX) {
             let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else {
                 continue;
             };
-            // First of all: a read that hangs must not take anything after its names were looked through.
+            // Kill a hanging read first. It must not move a message to a lease key after that key was released.
             if let (Some(lost), Some(broker)) = (reader.session.take_stale_client(), reader.broker)
                 && lost.is_of(reader.session.identity().run_id())
             {
@@ -129,7 +133,7 @@ impl Consumer {
                     _ => self.say(at, alloc::vec![word], cx),
                 }
             }
-            // Taken last, it goes back first: what is oldest is to be taken next.
+            // Release the newest message first, so that the oldest ends up at the front of the queue.
             back.reverse();
             back.sort_by_key(|word: &Word| core::cmp::Reverse(word.number()));
             for mut words in [done, back, rejected] {
@@ -141,7 +145,7 @@ impl Consumer {
         }
     }
 
-    /// Says the same of several messages in one command.
+    /// Sends settlements that have the same action as one command.
     fn say(&mut self, at: u32, words: Vec<Word>, cx: &mut Cx<'_>) {
         let Some(what) = words.first().map(|word| word.what) else { return };
         let another = if let What::Later(_) = what { Some(self.leases.another_id()) } else { None };
@@ -178,7 +182,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(words) = reader.said.remove(&number) else { return };
         let result = match reply {
-            // It refuses everything for now, and is told again when it does not.
+            // The error is temporary: queue the settlements again.
             Reply::Error(error) if error.class().is_transient() => return reader.words.extend(words),
             Reply::Error(error) => {
                 let (broker, error) = (reader.session.endpoint().clone(), error.text().to_string());
@@ -187,19 +191,19 @@ impl Consumer {
                 cx.event(Event::Warning(warning.into()));
                 Settled::Lost(error)
             }
-            // How many there were; or what a delay says.
+            // The reply is a count, or the status of the delay script.
             reply if took_effect(reply.view()) => Settled::Ok,
             _ => Settled::Fenced,
         };
         let server_ms = reader.session.server_ms(cx.now.mono);
         for word in words {
-            // Nobody may have taken it meanwhile: it was done when it was said first.
+            // The lease is still valid, so no other client took the message. The first attempt must have succeeded.
             let is_done = word.again && word.names().last().is_some_and(|name| name.holds_at(server_ms));
             tell_of(word.told, if is_done { Settled::Ok } else { result.clone() }, cx);
         }
     }
 
-    /// Nobody will hear what came of verdicts there.
+    /// Reports as lost the settlements of this reader that the application waits for.
     pub(super) fn stop_telling(&mut self, at: usize, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let words = reader.words.iter_mut().chain(reader.said.values_mut().flatten());
@@ -209,7 +213,7 @@ impl Consumer {
         }
     }
 
-    /// Gives every message in hand a later name, so that nobody takes it for a dead consumer's.
+    /// Renews the lease of every in-flight message.
     pub(super) fn prolong(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         self.forget_overdue_words(cx);
         for at in 0..u32::try_from(self.readers.len()).unwrap_or(u32::MAX) {
@@ -217,8 +221,8 @@ impl Consumer {
         }
     }
 
-    /// A broker that is away for longer than a message is held gives that to others when it is back: there is nothing to say
-    /// any more.
+    /// Drops the settlements for a departed broker whose leases have expired. If it returns, it delivers these messages
+    /// again.
     fn forget_overdue_words(&mut self, cx: &mut Cx<'_>) {
         for reader in self.readers.iter_mut().filter(|reader| reader.broker.is_none()) {
             let server_ms = reader.session.server_ms(cx.now.mono);
@@ -229,7 +233,7 @@ impl Consumer {
         }
     }
 
-    /// … what lies on one broker.
+    /// Renews the leases on one broker.
     pub(super) fn prolong_at(&mut self, at: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.session.is_ready() && reader.held > 0)
         else {
@@ -239,7 +243,7 @@ impl Consumer {
             return;
         }
         let (server_ms, apart) = (reader.session.server_ms(cx.now.mono), reader.holds_apart());
-        // All names of a message are in one command: its answer says whether it was found under any.
+        // Keep all possible keys of a message in one command, so that the reply shows whether any of them existed.
         let mut commands: Vec<Vec<(DeliveryId, Lease, Lease)>> = Vec::new();
         for (id, held) in hand.iter_mut().filter(|(_, held)| held.sub == self.id && held.reader == at) {
             let Place::There(names) = &mut held.place else { continue };
@@ -263,7 +267,7 @@ impl Consumer {
         }
     }
 
-    /// Which messages have their later names. One that was found under none of its names is somebody else's.
+    /// Handles the reply to a renewal. A message that had none of its keys is fenced: another consumer may have it.
     pub(super) fn on_prolonged(
         &mut self,
         at: u32,
@@ -279,7 +283,7 @@ impl Consumer {
         for ((id, later), kept) in pairs.into_iter().zip(kept) {
             let Some(Place::There(names)) = hand.get_mut(id).map(|held| &mut held.place) else { continue };
             if kept.as_int() == Some(1) {
-                // By its place: the server's clock may have been set back since it had the others.
+                // Search by position, not by deadline: the server's clock may have been set back.
                 let at = names.iter().rposition(|name| *name == later).unwrap_or(0);
                 names.drain(..at);
                 gone.retain(|other| *other != id);
@@ -303,7 +307,7 @@ impl Word {
         Self { what, place, told, again: false }
     }
 
-    /// The same once more: its answer never came.
+    /// Marks a settlement that is sent again because it got no reply.
     pub(super) fn repeated(self) -> Self {
         Self { again: true, ..self }
     }
@@ -320,7 +324,7 @@ impl Word {
     }
 }
 
-/// Whether the answer says that a message was where it was looked for.
+/// Whether the reply shows that a message was found under its lease key.
 fn took_effect(answer: View<'_>) -> bool {
     let word = answer.items().and_then(|mut items| items.next()).and_then(View::as_str);
     answer.as_int().is_some_and(|count| count > 0) || word == Some("ok")

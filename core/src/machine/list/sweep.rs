@@ -1,4 +1,4 @@
-//! What nobody else takes care of: messages that the dead held, and those that wait for their time.
+//! Maintenance of a queue: requeueing the messages of dead consumers, and moving delayed messages that are due.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -21,48 +21,49 @@ use crate::output::{Event, Warning};
 use crate::reply::{Reply, View};
 use crate::script::Script;
 
-/// How often it is looked for messages whose holders are dead.
+/// The interval between scans for expired leases.
 const PERIOD: Duration = Duration::from_secs(10);
-/// So long nobody else does, which is over when it is time again.
+/// The lifetime of the lock that lets one consumer scan for all. It expires before the next scan.
 const TURN: Duration = Duration::from_millis(9_500);
-/// So long after a first look a holder's time must still be over: clients before version 3 name the time when they begin to
-/// wait, and hold a message that comes later for a moment.
+/// A lease must still be expired after this delay. `@imqueue/core` before version 3 sets the deadline when it starts to
+/// wait, so a message that it has just received can look expired.
 const SECOND_LOOK: Duration = Duration::from_secs(1);
-/// The longest that a message is late which others have put aside.
+/// The longest interval between checks for due messages, and so the latest that another client's delayed message is
+/// moved.
 const TICK: Duration = Duration::from_secs(1);
-/// Messages that are moved at a time.
+/// The maximum number of due messages that one command moves.
 const MOST_DUE: i64 = 100;
 
-/// A script that only clients before version 3 have.
+/// The SHA-1 of a script that only `@imqueue/core` before version 3 loads.
 const OLDER: &str = "acb82237509e8a5d49986f3b6847c38a83bd2be9";
 
-/// What is known of a broker besides the queue itself.
+/// The maintenance state of one reader.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// Messages are held apart from the other clients' keys: there are some that would take them away.
+    /// Lease keys get the [`APART`] prefix, because an old client here would requeue valid leases.
     pub(super) apart: bool,
-    /// The server tells which keys expire, or refuses to say whether it does: there is nothing more to ask.
+    /// The server sends expiry notifications or refuses `CONFIG GET`, so the setting is not read again.
     pub(super) has_said: bool,
-    /// It has told that something is due.
+    /// A wake-up key has expired.
     pub(super) is_due: bool,
-    /// Held by others when it was last looked.
+    /// The last scan found leases.
     held: bool,
-    /// Waiting for their time when it was last asked.
+    /// The last check found delayed messages.
     waiting: bool,
-    /// Held for too long when it was last looked, and as far as it was looked this time.
+    /// The expired leases of the previous scan, and those of the current scan so far.
     before: BTreeSet<String>,
     now: BTreeSet<String>,
 }
 
 impl Sweep {
-    /// Whether there are messages besides those in the queue.
+    /// Whether there are leased or delayed messages.
     pub(super) fn knows_of_some(&self) -> bool {
         self.held || self.waiting
     }
 }
 
 impl Consumer {
-    /// Moves what is due to the queue.
+    /// Moves due messages to the queue.
     pub(super) fn move_due(&mut self, at: u32, cx: &mut Cx<'_>) {
         if self.readers.get(at as usize).is_some_and(|reader| reader.session.is_ready()) {
             let keys = [self.spec.list.delayed(), self.spec.list.queue()].map(Key::clone).into();
@@ -71,7 +72,7 @@ impl Consumer {
         }
     }
 
-    /// … where that was told.
+    /// Moves due messages on the brokers where a wake-up key has expired.
     pub(super) fn move_told(&mut self, cx: &mut Cx<'_>) {
         for at in 0..u32::try_from(self.readers.len()).unwrap_or(u32::MAX) {
             let reader = self.readers.get_mut(at as usize);
@@ -89,18 +90,18 @@ impl Consumer {
         cx.stats.moved = cx.stats.moved.saturating_add(u64::try_from(moved).unwrap_or(0));
         if let Some(reader) = self.readers.get_mut(at as usize) {
             reader.sweep.waiting = next >= 0;
-            // Names are good by the server's clock, and that may be set.
+            // Lease deadlines use the server's clock, which may have been adjusted.
             reader.session.set_clock(now_ms, cx.now.mono);
         }
         if next == 0 {
             return self.move_due(at, cx);
         }
-        // Others may put something aside that is due earlier.
+        // Other clients may add a message that is due earlier.
         let next = u64::try_from(next).map_or(TICK, Duration::from_millis).min(TICK);
         self.agenda.plan_only(cx.now.mono + next, Task::Due(at), cx);
     }
 
-    /// Looks for what the dead held.
+    /// Starts a scan for expired leases.
     pub(super) fn sweep(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else { return };
         reader.sweep.now.clear();
@@ -115,14 +116,14 @@ impl Consumer {
         if is_second {
             return self.scan(at, "0", cx);
         }
-        // Every key of the broker is looked at: one consumer of the queue does that for all.
+        // A scan visits every key of the broker, so a lock lets one consumer of the queue do it for all.
         let (turn, period) =
             (format!("{APART}{}:sweep", self.spec.list.queue().as_str()), TURN.as_millis().to_string());
         self.command(at, raw(&["SET", &turn, "", "NX", "PX", &period]), ListTag::Turn, cx);
     }
 
     pub(super) fn on_turn(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        // A refusal says nothing of others: it may be that memory is full.
+        // Only nil means that another consumer has the lock. After an error, such as full memory, scan anyway.
         if matches!(reply, Reply::Nil) {
             return self.agenda.plan_only(cx.now.mono + PERIOD, Task::Sweep(at), cx);
         }
@@ -139,7 +140,7 @@ impl Consumer {
         let mut parts = reply.view().items().into_iter().flatten();
         let (Some(cursor), Some(keys)) = (parts.next().and_then(View::as_str), parts.next().and_then(View::items))
         else {
-            // It refuses to say: everything else works.
+            // The server refuses `SCAN`. Consuming works without it.
             return self.agenda.plan_only(cx.now.mono + PERIOD, Task::Sweep(at), cx);
         };
         let server_ms = reader.session.server_ms(cx.now.mono);
@@ -162,16 +163,17 @@ impl Consumer {
         self.recover(at, dead, cx);
     }
 
-    /// Puts back what was held for too long.
+    /// Requeues the messages of expired leases, to this subscription's queue. `@imqueue/core` derives the queue from
+    /// the first two parts of the lease key, which loses the messages of queues with a colon in their name.
     fn recover(&mut self, at: u32, mut dead: Vec<String>, cx: &mut Cx<'_>) {
         let queue = match self.spec.list.queue().as_str() {
-            // What the other clients make of it.
+            // The name that `@imqueue/core` derives.
             queue if cx.mutant(Mutant::ListNameCut) => {
                 queue.splitn(3, ':').take(2).collect::<Vec<_>>().join(":").into()
             }
             queue => Key::from(queue),
         };
-        // What was to be done last is put back first, so that the oldest is taken next.
+        // Requeue the latest deadline first, so that the oldest message ends up at the front.
         dead.sort_by_key(|key| core::cmp::Reverse(held_until(key, self.spec.list.queue())));
         for dead in dead.chunks(256) {
             let keys = core::iter::once(queue.clone()).chain(dead.iter().map(|key| Key::from(key.as_str()))).collect();
@@ -199,7 +201,7 @@ impl Consumer {
                 self.spec.list.queue().as_str()
             );
             cx.event(Event::Warning(Warning::Risky { broker: reader.session.endpoint().clone(), what }.into()));
-            // What is in hand gets a name that it leaves alone.
+            // Rename the current leases to keys that the old client ignores.
             self.prolong_at(at, hand, cx);
         }
     }

@@ -102,21 +102,21 @@ pub(crate) enum TopicTag {
 pub(crate) enum ListTag {
     Read,
     /// Settlements, by command serial.
-    Said(u32),
+    Settle(u32),
     /// Lease renewals, by command serial.
-    Prolonged(u32),
+    Renew(u32),
     /// Moving due messages.
     Due,
     /// Reading the server's setting for keyspace notifications.
-    Tells,
+    Notifications,
     /// Taking the lock for a scan.
-    Turn,
+    Lock,
     /// A step of a scan for expired leases.
     Scan,
     /// Requeueing the messages of expired leases.
     Recovered,
     /// Checking whether `@imqueue/core` before version 3 has used the broker.
-    Older,
+    OldClient,
 }
 
 /// Identifies a command sent by a request server.
@@ -125,11 +125,11 @@ pub(crate) enum ServeTag {
     /// A read for requests.
     Requests,
     /// Settlements, by command serial.
-    Said(u32),
+    Settle(u32),
     /// Requeueing a dead server's requests.
     Recovered,
     /// Requeueing this server's undelivered requests.
-    Mended,
+    Requeued,
 }
 
 /// Identifies a command sent by the broadcast listeners.
@@ -140,7 +140,7 @@ pub(crate) enum BroadcastTag {
     Begin(u32),
     /// Checking that the last entry read still exists. It uses the read connection, except when it is sent again after
     /// `NOSCRIPT`.
-    Look(u32),
+    Inspect(u32),
     Read,
     /// Unblocking a read, on the command connection.
     Wake,

@@ -180,7 +180,7 @@ fn read_step(route: Route) -> Option<(SubId, Step)> {
         | Route::List(sub, ListTag::Read)
         | Route::Serve(sub, ServeTag::Requests) => (sub, Step::Work),
         Route::Replies => (SubId::CALLER, Step::Work),
-        Route::Broadcast(BroadcastTag::Begin(_) | BroadcastTag::Look(_)) => (SubId::BROADCAST, Step::Prepare),
+        Route::Broadcast(BroadcastTag::Begin(_) | BroadcastTag::Inspect(_)) => (SubId::BROADCAST, Step::Prepare),
         Route::Broadcast(BroadcastTag::Read) => (SubId::BROADCAST, Step::Work),
         _ => return None,
     })

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::place::{Clock, Found, Missed, Place};
+use super::cursor::{Clock, Cursor, Found, Missed};
 use super::seen::{MessageName, Ring, Seen};
 use crate::config::Endpoint;
 use crate::effect::{Cx, is_same_process};
@@ -31,9 +31,9 @@ pub(super) struct Listener {
     /// The channel's stream.
     pub(super) key: Key,
     since: Mono,
-    here: Table<BrokerId, Spot>,
+    here: Table<BrokerId, StoreState>,
     /// The state of departed stores, oldest first. They may return at another address.
-    gone: VecDeque<Spot>,
+    gone: VecDeque<StoreState>,
     /// The brokers that were ready when the listener started and have not yet reported the end of their stream.
     awaited: Vec<BrokerId>,
     is_listening: bool,
@@ -47,10 +47,10 @@ pub(super) struct Listener {
 
 /// A listener's state on one store.
 #[derive(Debug)]
-struct Spot {
+struct StoreState {
     server: Identity,
     stage: Stage,
-    place: Option<Place>,
+    cursor: Option<Cursor>,
     ring: Ring,
     check: Option<Check>,
     /// The serial of the latest inspection. Replies to earlier ones describe an older cursor and are ignored. They can
@@ -65,8 +65,8 @@ pub(super) enum Stage {
     New,
     ExpectBegin,
     /// The cursor must be verified, for example after a reconnect.
-    Unsure,
-    ExpectLook,
+    Unverified,
+    ExpectInspection,
     /// The listener reads new entries.
     Live,
     /// The key is not a stream. It is inspected again later.
@@ -76,7 +76,7 @@ pub(super) enum Stage {
 /// A pending check after a large read, which may have skipped entries that were already trimmed.
 #[derive(Debug)]
 struct Check {
-    before: Place,
+    before: Cursor,
     batch: Arc<Entries>,
     read: Range<usize>,
 }
@@ -103,87 +103,87 @@ impl Listener {
 
     /// Attaches the listener to a ready broker, whose store may be new, unchanged or moved. `is_left` tests whether
     /// another broker is unavailable.
-    pub(super) fn meet(
+    pub(super) fn attach(
         &mut self,
         broker: BrokerId,
         server: &Identity,
         is_left: impl Fn(BrokerId) -> bool,
         cx: &mut Cx<'_>,
     ) {
-        if let Some(spot) = self.here.get_mut(broker) {
-            if spot.server.compare(server) == StoreMatch::Same {
-                spot.server.update_store_id(server);
-                return self.look_at_refused(broker);
+        if let Some(state) = self.here.get_mut(broker) {
+            if state.server.compare(server) == StoreMatch::Same {
+                state.server.update_store_id(server);
+                return self.inspect_refused(broker);
             }
-            let place = spot.place.filter(|place| place.id() > StreamId::MIN);
-            self.part(broker);
-            if let Some(place) = place {
-                let missed = Missed { after: place.id(), before: None, count: None, forgotten: true };
-                self.tell_missed(server.endpoint().clone(), missed, cx);
+            let cursor = state.cursor.filter(|cursor| cursor.id() > StreamId::MIN);
+            self.detach(broker);
+            if let Some(cursor) = cursor {
+                let missed = Missed { after: cursor.id(), before: None, count: None, forgotten: true };
+                self.report_gap(server.endpoint().clone(), missed, cx);
             }
         }
-        let moved = self.here.iter().find(|(other, spot)| is_left(*other) && spot.server.shares_store(server));
+        let moved = self.here.iter().find(|(other, state)| is_left(*other) && state.server.shares_store(server));
         if let Some(other) = moved.map(|(other, _)| other) {
-            self.part(other);
+            self.detach(other);
         }
-        let known = self.gone.iter().position(|spot| spot.server.shares_store(server));
-        let mut spot = known.and_then(|at| self.gone.remove(at)).unwrap_or_else(|| Spot {
+        let known = self.gone.iter().position(|state| state.server.shares_store(server));
+        let mut state = known.and_then(|at| self.gone.remove(at)).unwrap_or_else(|| StoreState {
             server: server.clone(),
             stage: Stage::New,
-            place: None,
+            cursor: None,
             ring: Ring::for_stream_of(u64::from(self.spec.channel.keeps().unwrap_or(LEAST_KEPT))),
             check: None,
             asked: None,
         });
-        spot.server.update_store_id(server);
-        spot.server.set_endpoint(server.endpoint().clone());
-        self.here.insert(broker, spot);
+        state.server.update_store_id(server);
+        state.server.set_endpoint(server.endpoint().clone());
+        self.here.insert(broker, state);
     }
 
     pub(super) fn mark_cloned(&mut self, broker: BrokerId) {
-        if let Some(spot) = self.here.get_mut(broker) {
-            spot.server.mark_cloned();
+        if let Some(state) = self.here.get_mut(broker) {
+            state.server.mark_cloned();
         }
     }
 
     /// Detaches the listener from a broker that has left or has another store.
-    pub(super) fn part(&mut self, broker: BrokerId) {
-        let Some(mut spot) = self.here.remove(broker) else { return };
-        (spot.check, spot.asked) = (None, None);
-        spot.stage = if spot.place.is_some() { Stage::Unsure } else { Stage::New };
-        self.gone.push_back(spot);
+    pub(super) fn detach(&mut self, broker: BrokerId) {
+        let Some(mut state) = self.here.remove(broker) else { return };
+        (state.check, state.asked) = (None, None);
+        state.stage = if state.cursor.is_some() { Stage::Unverified } else { Stage::New };
+        self.gone.push_back(state);
         if self.gone.len() > REMEMBERED
-            && let Some(spot) = self.gone.pop_front()
+            && let Some(state) = self.gone.pop_front()
         {
-            self.seen.forget(spot.ring);
+            self.seen.forget(state.ring);
         }
     }
 
     /// Requires the cursor to be verified before the next read.
-    pub(super) fn doubt(&mut self, broker: BrokerId) {
-        if let Some(spot) = self.here.get_mut(broker)
-            && spot.place.is_some()
-            && spot.stage != Stage::Refused
+    pub(super) fn require_verification(&mut self, broker: BrokerId) {
+        if let Some(state) = self.here.get_mut(broker)
+            && state.cursor.is_some()
+            && state.stage != Stage::Refused
         {
-            spot.stage = Stage::Unsure;
-            (spot.check, spot.asked) = (None, None);
+            state.stage = Stage::Unverified;
+            (state.check, state.asked) = (None, None);
         }
     }
 
     /// Schedules the periodic verification of the cursor, unless a check is already pending.
-    pub(super) fn survey(&mut self, broker: BrokerId) {
-        if self.here.get(broker).is_some_and(|spot| spot.stage == Stage::Live && spot.check.is_none()) {
-            self.doubt(broker);
+    pub(super) fn verify_periodically(&mut self, broker: BrokerId) {
+        if self.here.get(broker).is_some_and(|state| state.stage == Stage::Live && state.check.is_none()) {
+            self.require_verification(broker);
         }
     }
 
     /// Repeats an inspection that got no usable reply.
     pub(super) fn ask_again(&mut self, broker: BrokerId) {
-        let Some(spot) = self.here.get_mut(broker) else { return };
-        spot.asked = None;
-        match spot.stage {
-            Stage::ExpectBegin => spot.stage = Stage::New,
-            Stage::ExpectLook => spot.stage = Stage::Unsure,
+        let Some(state) = self.here.get_mut(broker) else { return };
+        state.asked = None;
+        match state.stage {
+            Stage::ExpectBegin => state.stage = Stage::New,
+            Stage::ExpectInspection => state.stage = Stage::Unverified,
             // The inspection was for a check, which is still pending.
             _ => {}
         }
@@ -201,10 +201,10 @@ impl Listener {
     /// joins later.
     pub(super) fn answered(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.awaited.retain(|awaited| *awaited != broker);
-        self.tell_if_listening(cx);
+        self.report_if_listening(cx);
     }
 
-    pub(super) fn tell_if_listening(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn report_if_listening(&mut self, cx: &mut Cx<'_>) {
         if self.awaited.is_empty() && !core::mem::replace(&mut self.is_listening, true) {
             cx.event(Event::Listening { listener: self.id });
         }
@@ -213,76 +213,76 @@ impl Listener {
     // ---- inspections ----
 
     pub(super) fn stage(&self, broker: BrokerId) -> Option<Stage> {
-        self.here.get(broker).map(|spot| spot.stage)
+        self.here.get(broker).map(|state| state.stage)
     }
 
     /// Whether a check is pending and not sent yet.
     pub(super) fn has_check(&self, broker: BrokerId) -> bool {
-        self.here.get(broker).is_some_and(|spot| spot.check.is_some() && spot.asked.is_none())
+        self.here.get(broker).is_some_and(|state| state.check.is_some() && state.asked.is_none())
     }
 
     /// Whether the listener waits for the inspection with this serial.
-    pub(super) fn awaits(&self, broker: BrokerId, look: u32) -> bool {
-        self.here.get(broker).is_some_and(|spot| spot.asked == Some(look))
+    pub(super) fn awaits(&self, broker: BrokerId, serial: u32) -> bool {
+        self.here.get(broker).is_some_and(|state| state.asked == Some(serial))
     }
 
     /// The id of the last entry read.
     pub(super) fn position(&self, broker: BrokerId) -> Option<StreamId> {
-        self.here.get(broker)?.place.map(|place| place.id())
+        self.here.get(broker)?.cursor.map(|cursor| cursor.id())
     }
 
     /// Records that an inspection is being sent. Returns the ids of the two entries that it must look up.
-    pub(super) fn ask(&mut self, broker: BrokerId, look: u32) -> Option<[StreamId; 2]> {
-        let spot = self.here.get_mut(broker)?;
-        spot.asked = Some(look);
-        match spot.stage {
-            Stage::New => spot.stage = Stage::ExpectBegin,
-            Stage::Unsure => spot.stage = Stage::ExpectLook,
+    pub(super) fn ask(&mut self, broker: BrokerId, serial: u32) -> Option<[StreamId; 2]> {
+        let state = self.here.get_mut(broker)?;
+        state.asked = Some(serial);
+        match state.stage {
+            Stage::New => state.stage = Stage::ExpectBegin,
+            Stage::Unverified => state.stage = Stage::ExpectInspection,
             _ => {}
         }
-        let at = if let Some(check) = &spot.check { check.before } else { spot.place? };
+        let at = if let Some(check) = &state.check { check.before } else { state.cursor? };
         Some([at.id(), at.start_id()])
     }
 
     /// Applies the result of an inspection. `now_ms` is the server's time.
     pub(super) fn on_found(&mut self, broker: BrokerId, found: &Found, now_ms: u64, run: &Arc<str>, cx: &mut Cx<'_>) {
         let was_there = self.awaited.contains(&broker);
-        let Some(spot) = self.here.get_mut(broker) else { return };
-        spot.asked = None;
-        spot.ring.fit(found.len);
+        let Some(state) = self.here.get_mut(broker) else { return };
+        state.asked = None;
+        state.ring.fit(found.len);
         let clock = Clock { now_ms, ago: cx.now.mono.since(self.since) };
-        let missed = match (&mut spot.place, spot.check.take()) {
-            (Some(place), Some(check)) => {
+        let missed = match (&mut state.cursor, state.check.take()) {
+            (Some(cursor), Some(check)) => {
                 let is_earlier = |index: &usize| found.first.is_none_or(|first| check.batch.id(*index) < first);
                 let read = check.read.clone().filter(is_earlier).count() as u64;
-                place.check(&check.before, read, found)
+                cursor.check(&check.before, read, found)
             }
-            (Some(place), None) => {
-                spot.stage = Stage::Live;
+            (Some(cursor), None) => {
+                state.stage = Stage::Live;
                 if cx.mutant(Mutant::ListenerJumps) {
-                    *place = Place::at_end(found);
+                    *cursor = Cursor::at_end(found);
                     None
                 } else if cx.mutant(Mutant::BackUnnoticed) {
                     None
                 } else {
-                    place.resume(found, clock, is_same_process(spot.server.run_id(), run))
+                    cursor.resume(found, clock, is_same_process(state.server.run_id(), run))
                 }
             }
             (None, _) => {
-                spot.stage = Stage::Live;
-                let (place, missed) = if was_there || cx.mutant(Mutant::LaterFromItsEnd) {
-                    (Place::at_end(found), None)
+                state.stage = Stage::Live;
+                let (cursor, missed) = if was_there || cx.mutant(Mutant::LaterFromItsEnd) {
+                    (Cursor::at_end(found), None)
                 } else {
-                    Place::since(found, clock)
+                    Cursor::since(found, clock)
                 };
-                spot.place = Some(place);
+                state.cursor = Some(cursor);
                 missed
             }
         };
-        spot.server.set_run_id(run.clone());
-        let at = spot.server.endpoint().clone();
+        state.server.set_run_id(run.clone());
+        let at = state.server.endpoint().clone();
         if let Some(missed) = missed.filter(|_| !cx.mutant(Mutant::GapUnsaid)) {
-            self.tell_missed(at, missed, cx);
+            self.report_gap(at, missed, cx);
         }
         if self.is_full {
             cx.event(Event::Behind { listener: self.id, messages: self.behind() });
@@ -291,24 +291,24 @@ impl Listener {
     }
 
     /// Inspects again a key that was not a stream.
-    pub(super) fn look_at_refused(&mut self, broker: BrokerId) {
-        if let Some(spot) = self.here.get_mut(broker)
-            && spot.stage == Stage::Refused
+    pub(super) fn inspect_refused(&mut self, broker: BrokerId) {
+        if let Some(state) = self.here.get_mut(broker)
+            && state.stage == Stage::Refused
         {
-            spot.stage = if spot.place.is_some() { Stage::Unsure } else { Stage::New };
+            state.stage = if state.cursor.is_some() { Stage::Unverified } else { Stage::New };
         }
     }
 
     /// Records that the channel's key is not a stream on this broker.
     pub(super) fn on_refused(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        if let Some(spot) = self.here.get_mut(broker) {
-            spot.stage = Stage::Refused;
-            (spot.check, spot.asked) = (None, None);
+        if let Some(state) = self.here.get_mut(broker) {
+            state.stage = Stage::Refused;
+            (state.check, state.asked) = (None, None);
         }
         self.answered(broker, cx);
     }
 
-    fn tell_missed(&self, broker: Endpoint, missed: Missed, cx: &mut Cx<'_>) {
+    fn report_gap(&self, broker: Endpoint, missed: Missed, cx: &mut Cx<'_>) {
         cx.stats.missed = cx.stats.missed.saturating_add(missed.count.unwrap_or(0));
         let gap = Gap {
             listener: self.id,
@@ -325,7 +325,7 @@ impl Listener {
     // ---- reading ----
 
     /// Delivers the entries of a read that follow the cursor. `more` means that the read reached its count.
-    pub(super) fn take_in(
+    pub(super) fn deliver(
         &mut self,
         broker: BrokerId,
         batch: &Arc<Entries>,
@@ -333,9 +333,9 @@ impl Listener {
         more: bool,
         cx: &mut Cx<'_>,
     ) {
-        let Some(spot) = self.here.get_mut(broker).filter(|spot| spot.stage == Stage::Live) else { return };
-        let Some(place) = &mut spot.place else { return };
-        let before = *place;
+        let Some(state) = self.here.get_mut(broker).filter(|state| state.stage == Stage::Live) else { return };
+        let Some(cursor) = &mut state.cursor else { return };
+        let before = *cursor;
         // Another listener of this channel may be further behind.
         let from = brought.clone().find(|index| batch.id(*index) > before.id()).unwrap_or(brought.end);
         let room = room(&self.spec, self.untaken);
@@ -344,13 +344,13 @@ impl Listener {
         let mut next = from;
         while next < brought.end && handed < room {
             let name = MessageName::of(batch.field(next, b"id"));
-            place.pass(batch.id(next), name);
+            cursor.pass(batch.id(next), name);
             let is_new = match name {
                 // The `id` of a foreign entry is data, which different messages may share.
                 MessageName::Id(id) => {
-                    self.seen.note(id, &mut spot.ring) || batch.is_foreign(next) || cx.mutant(Mutant::CopiesHeard)
+                    self.seen.note(id, &mut state.ring) || batch.is_foreign(next) || cx.mutant(Mutant::CopiesHeard)
                 }
-                MessageName::Nameless => true,
+                MessageName::Anonymous => true,
             };
             if is_new {
                 handed += 1;
@@ -364,12 +364,12 @@ impl Listener {
             next += 1;
         }
         if !more && next == brought.end {
-            place.reach_end();
+            cursor.reach_end();
         }
         // No stream is trimmed below `LEAST_KEPT` entries, so a shorter read cannot have skipped any.
         if more || brought.end - from >= LEAST_KEPT as usize {
-            spot.check = Some(Check { before, batch: batch.clone(), read: from..next });
-            spot.asked = None;
+            state.check = Some(Check { before, batch: batch.clone(), read: from..next });
+            state.asked = None;
         }
         self.untaken += handed;
         // Only `taken` clears the flag, because it must also restart the reads that left this listener out.
@@ -390,8 +390,8 @@ impl Listener {
 
     /// Records that a read of the stream returned no entries.
     pub(super) fn found_nothing(&mut self, broker: BrokerId) {
-        if let Some(place) = self.here.get_mut(broker).and_then(|spot| spot.place.as_mut()) {
-            place.reach_end();
+        if let Some(cursor) = self.here.get_mut(broker).and_then(|state| state.cursor.as_mut()) {
+            cursor.reach_end();
         }
     }
 
@@ -404,8 +404,8 @@ impl Listener {
 
     /// The number of messages that are known to be unread on the brokers.
     fn behind(&self) -> u64 {
-        let places = self.here.iter().filter_map(|(_, spot)| spot.place);
-        places.fold(0, |all, place| all.saturating_add(place.behind()))
+        let places = self.here.iter().filter_map(|(_, state)| state.cursor);
+        places.fold(0, |all, cursor| all.saturating_add(cursor.behind()))
     }
 
     #[cfg(any(test, feature = "mutants"))]

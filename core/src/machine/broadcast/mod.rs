@@ -18,8 +18,8 @@
 
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
+mod cursor;
 mod listener;
-mod place;
 mod reader;
 mod seen;
 
@@ -78,13 +78,13 @@ impl Broadcasts {
         let id = self.listeners.insert_with(|id| Listener::new(id, spec, seed, cx.now.mono));
         let Some(listener) = self.listeners.get_mut(id) else { return Ok(id) };
         for (broker, reader) in self.readers.iter() {
-            listener.meet(broker, &reader.server, |_| false, cx);
+            listener.attach(broker, &reader.server, |_| false, cx);
             if reader.ready {
                 listener.await_answer(broker);
             }
             cx.effect(Effect::OpenReader { sub: SubId::BROADCAST, broker, name: self.name.clone() });
         }
-        listener.tell_if_listening(cx);
+        listener.report_if_listening(cx);
         self.mark_all();
         Ok(id)
     }
@@ -105,7 +105,7 @@ impl Broadcasts {
     pub(crate) fn taken(&mut self, id: ListenerId, messages: u32) {
         let resumes = self.listeners.get_mut(id).is_some_and(|listener| listener.taken(messages));
         if resumes {
-            self.readers.iter_mut().for_each(|(_, reader)| reader.news = true);
+            self.readers.iter_mut().for_each(|(_, reader)| reader.needs_new_read = true);
             self.mark_all();
         }
     }
@@ -123,7 +123,7 @@ impl Broadcasts {
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, server: Identity, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else {
             self.readers.insert(broker, Reader::new(broker, server.clone(), cx));
-            return self.meet(broker, &server, cx);
+            return self.attach(broker, &server, cx);
         };
         reader.ready = true;
         let is_other = reader.server.compare(&server) != StoreMatch::Same;
@@ -133,14 +133,14 @@ impl Broadcasts {
             reader.close();
             cx.effect(Effect::CloseReader { sub: SubId::BROADCAST, broker });
         }
-        self.meet(broker, &server, cx);
+        self.attach(broker, &server, cx);
     }
 
-    fn meet(&mut self, broker: BrokerId, server: &Identity, cx: &mut Cx<'_>) {
+    fn attach(&mut self, broker: BrokerId, server: &Identity, cx: &mut Cx<'_>) {
         let readers = &self.readers;
         let is_left = |other: BrokerId| other != broker && readers.get(other).is_none_or(|reader| !reader.ready);
         for (_, listener) in self.listeners.iter_mut() {
-            listener.meet(broker, server, is_left, cx);
+            listener.attach(broker, server, is_left, cx);
         }
         if !self.listeners.is_empty() {
             cx.effect(Effect::OpenReader { sub: SubId::BROADCAST, broker, name: self.name.clone() });
@@ -169,7 +169,7 @@ impl Broadcasts {
             cx.timers.remove(reader.timer);
         }
         for (_, listener) in self.listeners.iter_mut() {
-            listener.part(broker);
+            listener.detach(broker);
             listener.answered(broker, cx);
         }
     }
@@ -182,7 +182,7 @@ impl Broadcasts {
     pub(crate) fn on_reader_ready(&mut self, broker: BrokerId) {
         if let Some(reader) = self.readers.get_mut(broker) {
             reader.connected = true;
-            self.listeners.iter_mut().for_each(|(_, listener)| listener.doubt(broker));
+            self.listeners.iter_mut().for_each(|(_, listener)| listener.require_verification(broker));
             self.mark(broker);
         }
     }
@@ -193,10 +193,10 @@ impl Broadcasts {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, broker: BrokerId, question: BroadcastTag, reply: &Reply, cx: &mut Cx<'_>) {
-        match question {
-            BroadcastTag::Begin(number) => self.on_look(broker, number, true, reply, cx),
-            BroadcastTag::Look(number) => self.on_look(broker, number, false, reply, cx),
+    pub(crate) fn on_answer(&mut self, broker: BrokerId, tag: BroadcastTag, reply: &Reply, cx: &mut Cx<'_>) {
+        match tag {
+            BroadcastTag::Begin(number) => self.on_inspected(broker, number, true, reply, cx),
+            BroadcastTag::Inspect(number) => self.on_inspected(broker, number, false, reply, cx),
             BroadcastTag::Read => self.on_read(broker, reply, cx),
             BroadcastTag::Wake => self.on_woken(broker, reply),
         }
@@ -205,14 +205,14 @@ impl Broadcasts {
 
     /// Repeats a command that will get no reply. The read connection may still be up, because an inspection can use
     /// either connection.
-    pub(crate) fn on_orphan(&mut self, broker: BrokerId, question: BroadcastTag, cx: &mut Cx<'_>) {
+    pub(crate) fn on_orphan(&mut self, broker: BrokerId, tag: BroadcastTag, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
-        match question {
+        match tag {
             BroadcastTag::Read => reader.lose_read(),
             BroadcastTag::Wake => {}
-            BroadcastTag::Begin(number) | BroadcastTag::Look(number) => {
+            BroadcastTag::Begin(number) | BroadcastTag::Inspect(number) => {
                 let asked = reader.asked.remove(&number).unwrap_or_default();
-                self.look_anew(broker, number, asked, cx);
+                self.inspect_again(broker, number, asked, cx);
             }
         }
         self.mark(broker);
@@ -220,11 +220,11 @@ impl Broadcasts {
 
     /// Ends a backoff, or starts the periodic verification of cursors.
     pub(crate) fn on_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        self.listeners.iter_mut().for_each(|(_, listener)| listener.look_at_refused(broker));
+        self.listeners.iter_mut().for_each(|(_, listener)| listener.inspect_refused(broker));
         if let Some(reader) = self.readers.get_mut(broker) {
-            reader.resting = false;
+            reader.backing_off = false;
         }
-        self.survey(broker, cx);
+        self.verify_periodically(broker, cx);
         self.mark(broker);
     }
 

@@ -15,8 +15,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Broadcasts;
+use super::cursor::Found;
 use super::listener::Stage;
-use super::place::Found;
 use crate::command::{Arg, By, Command, Eval, Read};
 use crate::effect::{BroadcastTag, Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, ListenerId, SubId};
@@ -29,10 +29,10 @@ use crate::time::Mono;
 use crate::timers::TimerSlot;
 
 /// The maximum number of streams in one inspection.
-const LOOK: usize = 100;
+const MAX_INSPECTED: usize = 100;
 /// The maximum number of entries in one read, per stream and in total.
-const MOST: u32 = 1_000;
-const MOST_OF_ALL: usize = 1 << 16;
+const MAX_COUNT: u32 = 1_000;
+const MAX_TOTAL: usize = 1 << 16;
 /// The count of the first read, before message sizes are known.
 const FIRST: u32 = 64;
 /// The target size of one read, per stream.
@@ -41,12 +41,12 @@ const BYTES: u64 = 1 << 20;
 /// read.
 const WAKES: u32 = 8;
 /// The backoff after an error reply.
-const REST: Duration = Duration::from_secs(1);
+const BACKOFF: Duration = Duration::from_secs(1);
 /// The delay before a key that was not a stream is inspected again.
 const REFUSED: Duration = Duration::from_secs(30);
 /// The interval of the periodic verification. It finds a stream that was recreated with lower ids after a clock was set
 /// back, and updates the lag of full listeners.
-const SURVEY: Duration = Duration::from_secs(10);
+const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Reader {
@@ -58,14 +58,14 @@ pub(super) struct Reader {
     read: Option<Outstanding>,
     /// The listeners of each outstanding inspection, by serial.
     pub(super) asked: BTreeMap<u32, Vec<ListenerId>>,
-    looks: u32,
+    inspections: u32,
     /// A listener needs to be added to the outstanding read.
-    pub(super) news: bool,
+    pub(super) needs_new_read: bool,
     /// The count of the next read.
     count: u32,
-    surveyed: Mono,
+    verified: Mono,
     pub(super) found_nothing: bool,
-    pub(super) resting: bool,
+    pub(super) backing_off: bool,
     /// An error reply was reported, and no read has succeeded since.
     refused: bool,
     pub(super) timer: TimerSlot,
@@ -90,12 +90,12 @@ impl Reader {
             connected: false,
             read: None,
             asked: BTreeMap::new(),
-            looks: 0,
-            news: false,
+            inspections: 0,
+            needs_new_read: false,
             count: FIRST,
-            surveyed: cx.now.mono,
+            verified: cx.now.mono,
             found_nothing: false,
-            resting: false,
+            backing_off: false,
             refused: false,
             timer: cx.timers.register(Timer::Broadcast(broker)),
             dirty: false,
@@ -118,38 +118,38 @@ impl Reader {
     /// Sets the count of the next read from the number and total size of one stream's entries in the last read.
     fn adapt(&mut self, entries: u32, bytes: u64) {
         let average = bytes / u64::from(entries.max(1)) + 1;
-        let fit = u32::try_from(BYTES / average).unwrap_or(MOST);
-        self.count = fit.min(self.count.saturating_mul(4)).clamp(1, MOST);
+        let fit = u32::try_from(BYTES / average).unwrap_or(MAX_COUNT);
+        self.count = fit.min(self.count.saturating_mul(4)).clamp(1, MAX_COUNT);
     }
 }
 
 impl Broadcasts {
     /// Sends the next commands for one broker.
     pub(super) fn drive(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(broker).filter(|reader| !reader.resting) else { return };
+        let Some(reader) = self.readers.get_mut(broker).filter(|reader| !reader.backing_off) else { return };
         let (ready, connected) = (reader.ready, reader.connected);
         if ready {
             let new = self.listeners_at(broker, Stage::New);
-            self.look(broker, BroadcastTag::Begin, &new, cx);
+            self.inspect(broker, BroadcastTag::Begin, &new, cx);
         }
         if !connected {
             return;
         }
-        let unsure = self.listeners_at(broker, Stage::Unsure);
+        let unsure = self.listeners_at(broker, Stage::Unverified);
         let Some(reader) = self.readers.get_mut(broker) else { return };
         if let Some(read) = &mut reader.read {
-            let wanted = reader.news || !unsure.is_empty();
+            let wanted = reader.needs_new_read || !unsure.is_empty();
             if wanted && ready && !read.waking && read.wakes < WAKES {
                 (read.wakes, read.waking) = (read.wakes + 1, true);
                 cx.effect(Effect::Unblock { sub: SubId::BROADCAST, broker });
             }
             return;
         }
-        self.look(broker, BroadcastTag::Look, &unsure, cx);
+        self.inspect(broker, BroadcastTag::Inspect, &unsure, cx);
         let checked = self.listeners.iter().filter(|(_, listener)| listener.has_check(broker));
         let checked: Vec<ListenerId> = checked.map(|(id, _)| id).collect();
-        self.look(broker, BroadcastTag::Look, &checked, cx);
-        if self.listeners_at(broker, Stage::ExpectLook).is_empty() {
+        self.inspect(broker, BroadcastTag::Inspect, &checked, cx);
+        if self.listeners_at(broker, Stage::ExpectInspection).is_empty() {
             self.read(broker, cx);
         }
     }
@@ -159,11 +159,11 @@ impl Broadcasts {
         all.map(|(id, _)| id).collect()
     }
 
-    fn look(&mut self, broker: BrokerId, question: fn(u32) -> BroadcastTag, of: &[ListenerId], cx: &mut Cx<'_>) {
+    fn inspect(&mut self, broker: BrokerId, tag: fn(u32) -> BroadcastTag, of: &[ListenerId], cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
-        for some in of.chunks(LOOK) {
-            reader.looks = reader.looks.wrapping_add(1);
-            let number = reader.looks;
+        for some in of.chunks(MAX_INSPECTED) {
+            reader.inspections = reader.inspections.wrapping_add(1);
+            let number = reader.inspections;
             let (mut keys, mut args) = (Vec::new(), Vec::new());
             for id in some {
                 let Some(listener) = self.listeners.get_mut(*id) else { continue };
@@ -174,10 +174,10 @@ impl Broadcasts {
                 }
             }
             let command = Command::Eval(Eval { script: Script::Start, keys, args }.into(), By::Sha1);
-            let question = question(number);
-            let route = Route::Broadcast(question);
+            let tag = tag(number);
+            let route = Route::Broadcast(tag);
             reader.asked.insert(number, some.to_vec());
-            cx.effect(if let BroadcastTag::Begin(_) = question {
+            cx.effect(if let BroadcastTag::Begin(_) = tag {
                 Effect::Command { broker, command, route }
             } else {
                 Effect::ReaderCommand { sub: SubId::BROADCAST, broker, command, route }
@@ -185,12 +185,12 @@ impl Broadcasts {
         }
     }
 
-    pub(super) fn on_look(&mut self, broker: BrokerId, number: u32, begins: bool, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(super) fn on_inspected(&mut self, broker: BrokerId, number: u32, begins: bool, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
         let Some(asked) = reader.asked.remove(&number) else { return };
         if let Reply::Error(error) = reply {
-            self.look_anew(broker, number, asked, cx);
-            return self.rest(broker, "finding the end of a channel (EVAL)", error, cx);
+            self.inspect_again(broker, number, asked, cx);
+            return self.back_off(broker, "finding the end of a channel (EVAL)", error, cx);
         }
         let run = reader.server.run_id().clone();
         let mut items = reply.view().items();
@@ -214,23 +214,23 @@ impl Broadcasts {
             }
         }
         if let Some(reader) = self.readers.get_mut(broker) {
-            reader.news |= begins;
+            reader.needs_new_read |= begins;
         }
         if !unanswered.is_empty() {
             cx.stats.misshapen += 1;
-            self.look_anew(broker, number, unanswered, cx);
+            self.inspect_again(broker, number, unanswered, cx);
             self.pause(broker, cx);
         }
         if let Some(text) = refused {
             if let Some(reader) = self.readers.get(broker) {
                 cx.timers.arm_no_later(reader.timer, cx.now.mono + REFUSED);
             }
-            self.tell_refused(broker, "finding the end of a channel (XINFO)", &ErrorReply::new(text), cx);
+            self.report_refusal(broker, "finding the end of a channel (XINFO)", &ErrorReply::new(text), cx);
         }
     }
 
     /// Repeats an inspection that got no usable reply.
-    pub(super) fn look_anew(&mut self, broker: BrokerId, number: u32, asked: Vec<ListenerId>, cx: &mut Cx<'_>) {
+    pub(super) fn inspect_again(&mut self, broker: BrokerId, number: u32, asked: Vec<ListenerId>, cx: &mut Cx<'_>) {
         for id in asked {
             if let Some(listener) = self.listeners.get_mut(id).filter(|listener| listener.awaits(broker, number)) {
                 listener.ask_again(broker);
@@ -247,7 +247,7 @@ impl Broadcasts {
             if listener.is_full {
                 // Without a read, only the timer triggers the periodic verification.
                 if let Some(reader) = self.readers.get(broker) {
-                    let due = (reader.surveyed + SURVEY).max(cx.now.mono + REST);
+                    let due = (reader.verified + VERIFY_INTERVAL).max(cx.now.mono + BACKOFF);
                     cx.timers.arm_no_later(reader.timer, due);
                 }
             } else if let Some(from) = listener.position(broker) {
@@ -258,12 +258,12 @@ impl Broadcasts {
             }
         }
         let Some(reader) = self.readers.get_mut(broker).filter(|_| !streams.is_empty()) else { return };
-        let share = u32::try_from(MOST_OF_ALL / streams.len()).unwrap_or(MOST);
-        let count = reader.count.min(share).min(u32::try_from(room).unwrap_or(MOST)).max(1);
+        let share = u32::try_from(MAX_TOTAL / streams.len()).unwrap_or(MAX_COUNT);
+        let count = reader.count.min(share).min(u32::try_from(room).unwrap_or(MAX_COUNT)).max(1);
         let block_ms = u32::try_from(cx.config.timing.block.as_millis()).unwrap_or(u32::MAX).max(1);
         let from = streams.iter().map(|(key, (from, _))| ((*key).clone(), *from)).collect();
         let streams = streams.into_iter().map(|(key, (_, listeners))| (key.clone(), listeners)).collect();
-        reader.news = false;
+        reader.needs_new_read = false;
         reader.read = Some(Outstanding { streams, count, wakes: 0, waking: false });
         let command = Command::Read(Box::new(Read { count, block_ms, from }));
         let route = Route::Broadcast(BroadcastTag::Read);
@@ -287,8 +287,8 @@ impl Broadcasts {
             Reply::Error(error) if error.class() == ErrorClass::Unblocked => return,
             Reply::Error(error) => {
                 // An inspection shows which key caused the error.
-                self.listeners.iter_mut().for_each(|(_, listener)| listener.doubt(broker));
-                return self.rest(broker, "reading channels (XREAD)", error, cx);
+                self.listeners.iter_mut().for_each(|(_, listener)| listener.require_verification(broker));
+                return self.back_off(broker, "reading channels (XREAD)", error, cx);
             }
             reply => reply.entries(),
         };
@@ -307,24 +307,24 @@ impl Broadcasts {
             }
         } else {
             cx.stats.reads += 1;
-            self.hand_out(broker, &read, entries, cx);
+            self.dispatch(broker, &read, entries, cx);
         }
-        self.survey(broker, cx);
+        self.verify_periodically(broker, cx);
     }
 
     /// Schedules the periodic verification of all cursors, if it is due.
-    pub(super) fn survey(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    pub(super) fn verify_periodically(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(broker) else { return };
-        if cx.now.mono.since(reader.surveyed) < SURVEY {
+        if cx.now.mono.since(reader.verified) < VERIFY_INTERVAL {
             return;
         }
-        reader.surveyed = cx.now.mono;
+        reader.verified = cx.now.mono;
         for (_, listener) in self.listeners.iter_mut() {
-            listener.survey(broker);
+            listener.verify_periodically(broker);
         }
     }
 
-    fn hand_out(&mut self, broker: BrokerId, read: &Outstanding, entries: Entries, cx: &mut Cx<'_>) {
+    fn dispatch(&mut self, broker: BrokerId, read: &Outstanding, entries: Entries, cx: &mut Cx<'_>) {
         let batch = Arc::new(entries);
         let (mut start, mut largest, mut asked) = (0, (0, 0), read.streams.iter());
         while start < batch.len() {
@@ -336,7 +336,7 @@ impl Broadcasts {
             let more = end - start >= read.count as usize;
             for id in listeners.into_iter().flatten() {
                 if let Some(listener) = self.listeners.get_mut(*id) {
-                    listener.take_in(broker, &batch, start..end, more, cx);
+                    listener.deliver(broker, &batch, start..end, more, cx);
                 }
             }
             let bytes: u64 = (start..end).map(|index| u64::from(batch.size(index))).sum();
@@ -349,23 +349,23 @@ impl Broadcasts {
     }
 
     /// Backs off after an error reply, and reports the first error of a series.
-    fn rest(&mut self, broker: BrokerId, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
+    fn back_off(&mut self, broker: BrokerId, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         self.pause(broker, cx);
         if let Some(reader) = self.readers.get_mut(broker)
             && !core::mem::replace(&mut reader.refused, true)
         {
-            self.tell_refused(broker, what, error, cx);
+            self.report_refusal(broker, what, error, cx);
         }
     }
 
     fn pause(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(broker) {
-            reader.resting = true;
-            cx.timers.arm(reader.timer, cx.now.mono + REST);
+            reader.backing_off = true;
+            cx.timers.arm(reader.timer, cx.now.mono + BACKOFF);
         }
     }
 
-    fn tell_refused(&self, broker: BrokerId, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
+    fn report_refusal(&self, broker: BrokerId, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get(broker) {
             let warning =
                 Warning::Refused { broker: reader.server.endpoint().clone(), what, error: error.text().to_string() };

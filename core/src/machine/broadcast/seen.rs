@@ -19,18 +19,18 @@ pub(super) enum MessageName {
     /// The message id.
     Id(MessageId),
     /// The entry has no id, because another program wrote it. Such entries cannot be told apart.
-    Nameless,
+    Anonymous,
 }
 
 impl MessageName {
     /// Parses the `id` field of an entry.
     pub(super) fn of(field: Option<&[u8]>) -> Self {
         let id = field.and_then(|id| MessageId::parse(core::str::from_utf8(id).ok()?));
-        id.map_or(Self::Nameless, Self::Id)
+        id.map_or(Self::Anonymous, Self::Id)
     }
 
     /// Parses a value from `scripts/start.lua`, which is empty if the entry does not exist.
-    pub(super) fn told(text: &[u8]) -> Option<Self> {
+    pub(super) fn from_script(text: &[u8]) -> Option<Self> {
         (!text.is_empty()).then(|| Self::of(Some(text)))
     }
 }

@@ -11,38 +11,38 @@ use crate::timers::TimerSlot;
 impl Caller {
     /// Compares each broker's count of open calls with the calls themselves.
     pub(crate) fn audit(&self) -> Result<(), String> {
-        self.desks().try_for_each(|(broker, desk)| {
-            same("calls", format_args!("under way at {broker:?}"), desk.calls as usize, self.calls_at(broker))
+        self.sessions().try_for_each(|(broker, session)| {
+            same("calls", format_args!("under way at {broker:?}"), session.calls as usize, self.calls_at(broker))
         })
     }
 
     /// Every broker that the caller refers to.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        self.desks().map(|(broker, _)| broker)
+        self.sessions().map(|(broker, _)| broker)
     }
 }
 
 impl Servers {
     /// Compares the credit counters with the in-flight requests and outstanding reads.
     pub(crate) fn audit(&self) -> Result<(), String> {
-        let (subs, hand) = (&self.subs, self.subs.deliveries());
+        let (subs, deliveries) = (&self.subs, self.subs.deliveries());
         subs.audit()?;
         for (id, server) in subs.iter() {
-            let held = hand.iter().filter(|(_, held)| held.sub == id).count();
+            let held = deliveries.iter().filter(|(_, held)| held.sub == id).count();
             same("credit", format_args!("{id:?} in hand"), server.credit.held() as usize, held)?;
-            let reserved: u32 = server.posts.iter().map(|post| post.reserved()).sum();
+            let reserved: u32 = server.sessions.iter().map(|state| state.reserved()).sum();
             same("credit", format_args!("{id:?} reserved"), server.credit.reserved() as usize, reserved as usize)?;
             let most = server.spec.in_flight as usize;
             within("credit", format_args!("{id:?} in hand and reserved"), held + reserved as usize, most)?;
         }
-        let orphans = hand.iter().filter(|(_, held)| !subs.contains(held.sub)).count();
+        let orphans = deliveries.iter().filter(|(_, held)| !subs.contains(held.sub)).count();
         same("credit", "requests in hand of services that nobody serves", 0, orphans)
     }
 
     /// Every broker that the servers refer to.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        let posts = self.subs.iter().flat_map(|(_, server)| server.posts.iter().map(|post| post.broker));
-        self.subs.contacts().into_iter().map(|(broker, _)| broker).chain(posts)
+        let sessions = self.subs.iter().flat_map(|(_, server)| server.sessions.iter().map(|state| state.broker));
+        self.subs.contacts().into_iter().map(|(broker, _)| broker).chain(sessions)
     }
 
     pub(crate) fn owns_timer(&self, sub: SubId, slot: TimerSlot) -> bool {

@@ -14,7 +14,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::desk::{Desk, Placed};
+use super::caller_session::{CallerSession, Placed};
 use crate::call::envelope::{self, Envelope};
 use crate::call::{Answer, Ask, CHANNEL, CallError, Content, Failed, REQUEST_TTL, minute};
 use crate::command::{Arg, By, Command, Eval};
@@ -33,11 +33,11 @@ use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
 
 /// The backoff before replies are read again after an error reply.
-const REST: Duration = Duration::from_secs(1);
+const BACKOFF: Duration = Duration::from_secs(1);
 /// Time for the first read connection to a broker to open before calls prefer other brokers.
 const CONNECT: Duration = Duration::from_millis(500);
 /// How many stale ids the waiting queue may hold, beyond twice the number of calls, before it is compacted.
-const TIDY: usize = 64;
+const COMPACT_SLACK: usize = 64;
 
 /// All open calls of this process.
 #[derive(Debug)]
@@ -49,11 +49,11 @@ pub(crate) struct Caller {
     bytes: u64,
     deadlines: BTreeSet<(Mono, CallId)>,
     timer: TimerSlot,
-    desks: Table<BrokerId, Desk>,
+    sessions: Table<BrokerId, CallerSession>,
     /// Brokers with requests that are not sent yet.
     placed: Vec<BrokerId>,
     /// Requests that were sent and are not confirmed as stored, by command serial.
-    asked: BTreeMap<u32, Vec<CallId>>,
+    unconfirmed: BTreeMap<u32, Vec<CallId>>,
     commands: u32,
     /// Brokers that may need a read for replies, and whether replies may already be waiting there.
     dirty: Vec<(BrokerId, bool)>,
@@ -83,9 +83,9 @@ impl Caller {
             bytes: 0,
             deadlines: BTreeSet::new(),
             timer: timers.register(Timer::Calls),
-            desks: Table::default(),
+            sessions: Table::default(),
             placed: Vec::new(),
-            asked: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
             commands: 0,
             dirty: Vec::new(),
             names: Rng::new(seed, Purpose::Channels),
@@ -116,7 +116,7 @@ impl Caller {
         self.deadlines.insert((deadline, id));
         cx.timers.arm_no_later(self.timer, deadline);
         // Finished calls pile up behind one that waits long, so remove them periodically.
-        if self.waiting.len() > 2 * self.calls.len() + TIDY {
+        if self.waiting.len() > 2 * self.calls.len() + COMPACT_SLACK {
             self.waiting.retain(|id| self.calls.get(*id).is_some_and(|call| call.broker.is_none()));
         }
         self.waiting.push_back(id);
@@ -137,15 +137,17 @@ impl Caller {
 
     /// Whether replies cannot be read from a broker, so that a call placed there would probably time out.
     pub(crate) fn is_unreadable(&self, broker: BrokerId, now: Mono) -> bool {
-        self.desks.get(broker).is_some_and(|desk| desk.rests_until.is_some() || (!desk.lane && desk.connect_by <= now))
+        self.sessions
+            .get(broker)
+            .is_some_and(|session| session.backoff_until.is_some() || (!session.read_up && session.connect_by <= now))
     }
 
     /// Assigns the first waiting call to a broker. [`send`](Self::send) sends its request in a batch.
     pub(crate) fn place(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(id) = self.waiting.pop_front() else { return };
-        let (Some(call), Some(desk)) = (self.calls.get_mut(id), self.desks.get_mut(broker)) else { return };
-        if !core::mem::replace(&mut desk.opened, true) {
-            desk.connect_by = cx.now.mono + CONNECT;
+        let (Some(call), Some(session)) = (self.calls.get_mut(id), self.sessions.get_mut(broker)) else { return };
+        if !core::mem::replace(&mut session.opened, true) {
+            session.connect_by = cx.now.mono + CONNECT;
             cx.effect(Effect::OpenReader { sub: SubId::CALLER, broker, name: self.connection.clone() });
         }
         let name = envelope::id_text(id.index(), id.generation());
@@ -155,21 +157,21 @@ impl Caller {
         };
         let request = if call.ask.own_channel {
             let channel = channel(&mut self.names);
-            desk.add_channel(channel.clone(), id);
+            session.add_channel(channel.clone(), id);
             let request = request(&channel);
             call.channel = Some(channel);
             request
         } else {
-            request(&desk.inbox)
+            request(&session.inbox)
         };
         call.broker = Some(broker);
-        desk.calls += 1;
-        if desk.placed.is_empty() {
+        session.calls += 1;
+        if session.placed.is_empty() {
             self.placed.push(broker);
         }
         let list = call.ask.service.requests(minute(cx.now.wall));
-        desk.placed.push(Placed { call: id, list, request });
-        if desk.has_enough() {
+        session.placed.push(Placed { call: id, list, request });
+        if session.has_enough() {
             self.send_from(broker, cx);
         }
     }
@@ -183,16 +185,16 @@ impl Caller {
     }
 
     fn send_from(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        let Some(desk) = self.desks.get_mut(broker) else { return };
-        let mut placed = core::mem::take(&mut desk.placed);
+        let Some(session) = self.sessions.get_mut(broker) else { return };
+        let mut placed = core::mem::take(&mut session.placed);
         // With no other call open, send the requests and the read for their replies in one write. A write costs the
         // server as much as the commands in it.
-        let goes_ahead = desk.calls as usize == placed.len() && desk.is_free();
+        let goes_ahead = session.calls as usize == placed.len() && session.is_free();
         while let Some(list) = placed.first().map(|first| first.list.clone()) {
             let (these, others) = placed.into_iter().partition(|placed| placed.list == list);
             placed = others;
             self.commands = self.commands.wrapping_add(1);
-            self.asked.insert(self.commands, these.iter().map(|placed: &Placed| placed.call).collect());
+            self.unconfirmed.insert(self.commands, these.iter().map(|placed: &Placed| placed.call).collect());
             let (command, route) = (put(list, these, REQUEST_TTL), Route::Ask(self.commands));
             cx.effect(if goes_ahead {
                 Effect::ReaderCommand { sub: SubId::CALLER, broker, command, route }
@@ -205,16 +207,16 @@ impl Caller {
 
     /// Handles the broker's reply to a batch of requests.
     pub(crate) fn on_stored(&mut self, command: u32, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
-        let asked = self.asked.remove(&command);
+        let unconfirmed = self.unconfirmed.remove(&command);
         if let Reply::Error(error) = reply {
-            asked.into_iter().flatten().for_each(|id| self.on_refused(id, broker, error, cx));
+            unconfirmed.into_iter().flatten().for_each(|id| self.on_refused(id, broker, error, cx));
         }
     }
 
     fn on_refused(&mut self, id: CallId, broker: BrokerId, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(call) = self.calls.get_mut(id).filter(|call| call.broker == Some(broker)) else { return };
         let class = error.class();
-        let at = self.desks.get(broker).map(|desk| desk.at.clone());
+        let at = self.sessions.get(broker).map(|session| session.at.clone());
         let refused = at.map(|broker| Box::new(Refused { broker, error: ErrorReply::clone(error) }));
         if class == ErrorClass::Oom {
             cx.effect(Effect::Memory(broker, true));
@@ -229,12 +231,12 @@ impl Caller {
 
     /// Handles a batch of requests that will get no reply. `sent` says whether it was written to the socket.
     pub(crate) fn on_orphan(&mut self, command: u32, broker: BrokerId, sent: bool, cx: &mut Cx<'_>) {
-        for id in self.asked.remove(&command).into_iter().flatten() {
+        for id in self.unconfirmed.remove(&command).into_iter().flatten() {
             if self.calls.get(id).is_none_or(|call| call.broker != Some(broker)) {
                 continue;
             }
             if sent {
-                self.doubt(id, cx);
+                self.fail_ambiguous(id, cx);
             } else {
                 self.place_again(id);
             }
@@ -243,29 +245,29 @@ impl Caller {
 
     /// Handles the result of a read for replies.
     pub(crate) fn on_replies(&mut self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(desk) = self.desks.get_mut(broker) else { return };
-        let took = desk.end_read();
+        let Some(session) = self.sessions.get_mut(broker) else { return };
+        let took = session.end_read();
         let items = || reply.view().items().into_iter().flatten();
         let (mut found, mut longest) = (false, 0);
         if let Reply::Error(error) = reply
             && error.class() != ErrorClass::Unblocked
         {
             // Back off: an immediate retry would fail in the same way.
-            let until = cx.now.mono + REST;
-            desk.rests_until = Some(until);
+            let until = cx.now.mono + BACKOFF;
+            session.backoff_until = Some(until);
             cx.timers.arm_no_later(self.timer, until);
-            let (broker, error) = (desk.at.clone(), error.text().into());
+            let (broker, error) = (session.at.clone(), error.text().into());
             let what = "reading replies";
             return cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
         // `BLPOP` returns the name of the list before the reply.
-        let channel = if took { None } else { items().next().and_then(|list| desk.caller_at(list.as_bytes()?)) };
+        let channel = if took { None } else { items().next().and_then(|list| session.caller_at(list.as_bytes()?)) };
         for bytes in items().skip(usize::from(!took)).filter_map(|item| item.as_bytes()) {
             (found, longest) = (true, longest.max(bytes.len()));
             self.on_reply(channel, broker, bytes, cx);
         }
-        if let Some(desk) = self.desks.get_mut(broker).filter(|_| found) {
-            desk.note_longest(longest);
+        if let Some(session) = self.sessions.get_mut(broker).filter(|_| found) {
+            session.note_longest(longest);
         }
         self.dirty.push((broker, found));
     }
@@ -283,7 +285,7 @@ impl Caller {
         };
         let Some(reply) = reply else {
             // The call has its own reply list, and no other reply will arrive there.
-            let at = self.desks.get(broker).map(|desk| desk.at.clone());
+            let at = self.sessions.get(broker).map(|session| session.at.clone());
             return at.into_iter().for_each(|at| self.finish(call, Err(CallError::Unreadable(at)), cx));
         };
         let server = reply.server_id.unwrap_or_default();
@@ -300,8 +302,8 @@ impl Caller {
 
     /// Handles a read that will get no reply. A lost connection is reported separately.
     pub(crate) fn on_unread(&mut self, broker: BrokerId) {
-        if let Some(desk) = self.desks.get_mut(broker) {
-            desk.lose_read();
+        if let Some(session) = self.sessions.get_mut(broker) {
+            session.lose_read();
             self.dirty.push((broker, false));
         }
     }
@@ -309,15 +311,15 @@ impl Caller {
     // ---- broker events ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, at: Endpoint) {
-        match self.desks.get_mut(broker) {
-            Some(desk) => desk.at = at,
-            None => drop(self.desks.insert(broker, Desk::new(at, channel(&mut self.names)))),
+        match self.sessions.get_mut(broker) {
+            Some(session) => session.at = at,
+            None => drop(self.sessions.insert(broker, CallerSession::new(at, channel(&mut self.names)))),
         }
     }
 
     pub(crate) fn on_reader_ready(&mut self, broker: BrokerId) {
-        if let Some(desk) = self.desks.get_mut(broker) {
-            desk.lane = true;
+        if let Some(session) = self.sessions.get_mut(broker) {
+            session.read_up = true;
             self.dirty.push((broker, false));
         }
     }
@@ -325,41 +327,41 @@ impl Caller {
     /// Handles the loss of the read connection, which may have taken replies with it. Later calls get a new inbox,
     /// because the server may not have noticed the loss and would deliver the next reply to the dead connection.
     pub(crate) fn on_reader_lost(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        if let Some(desk) = self.desks.get_mut(broker) {
-            desk.lane = false;
-            desk.connect_by = cx.now.mono;
-            desk.inbox = channel(&mut self.names);
+        if let Some(session) = self.sessions.get_mut(broker) {
+            session.read_up = false;
+            session.connect_by = cx.now.mono;
+            session.inbox = channel(&mut self.names);
             self.on_broker_unready(broker, cx);
         }
     }
 
     /// Fails all calls on this broker immediately.
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        if self.desks.get(broker).is_none_or(|desk| desk.calls == 0) {
+        if self.sessions.get(broker).is_none_or(|session| session.calls == 0) {
             return;
         }
         let there = |(id, call): (CallId, &Call)| (call.broker == Some(broker)).then_some(id);
         let there: Vec<CallId> = self.calls.iter().filter_map(there).collect();
-        there.into_iter().for_each(|id| self.doubt(id, cx));
+        there.into_iter().for_each(|id| self.fail_ambiguous(id, cx));
     }
 
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.on_broker_unready(broker, cx);
-        self.desks.remove(broker);
+        self.sessions.remove(broker);
     }
 
     /// Whether no call waits for a reply from the broker.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
-        self.desks.get(broker).is_none_or(|desk| desk.calls == 0)
+        self.sessions.get(broker).is_none_or(|session| session.calls == 0)
     }
 
     // ---- timers ----
 
     pub(crate) fn on_timer(&mut self, cx: &mut Cx<'_>) {
-        for (broker, desk) in self.desks.iter_mut() {
-            match desk.rests_until {
+        for (broker, session) in self.sessions.iter_mut() {
+            match session.backoff_until {
                 Some(until) if until <= cx.now.mono => {
-                    desk.rests_until = None;
+                    session.backoff_until = None;
                     self.dirty.push((broker, false));
                 }
                 Some(until) => {
@@ -377,7 +379,7 @@ impl Caller {
             self.deadlines.pop_first();
             let Some(call) = self.calls.get_mut(id) else { continue };
             let error = match (call.broker, call.refused.take()) {
-                (Some(broker), _) => self.desks.get(broker).map(|desk| CallError::Timeout(desk.at.clone())),
+                (Some(broker), _) => self.sessions.get(broker).map(|session| CallError::Timeout(session.at.clone())),
                 (None, refused) => refused.map(CallError::Refused),
             };
             self.finish(id, Err(error.unwrap_or(CallError::NotSent(NotSent::NoBroker))), cx);
@@ -393,8 +395,8 @@ impl Caller {
     /// Starts reads for replies on the brokers that have open calls.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some((broker, more)) = self.dirty.pop() {
-            if let Some(desk) = self.desks.get_mut(broker) {
-                desk.listen(broker, more, cx);
+            if let Some(session) = self.sessions.get_mut(broker) {
+                session.listen(broker, more, cx);
             }
         }
     }
@@ -418,26 +420,26 @@ impl Caller {
     /// Fails all open calls at the end of the grace period.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         let open: Vec<CallId> = self.calls.keys().collect();
-        open.into_iter().for_each(|id| self.doubt(id, cx));
+        open.into_iter().for_each(|id| self.fail_ambiguous(id, cx));
     }
 
     // ---- helpers ----
 
     fn place_again(&mut self, id: CallId) {
-        self.take_from_desk(id);
+        self.unassign(id);
         self.waiting.push_front(id);
     }
 
     /// Fails a call as ambiguous, or as not sent if it has no broker.
-    fn doubt(&mut self, id: CallId, cx: &mut Cx<'_>) {
+    fn fail_ambiguous(&mut self, id: CallId, cx: &mut Cx<'_>) {
         let broker = self.calls.get(id).and_then(|call| call.broker);
-        let at = broker.and_then(|broker| self.desks.get(broker)).map(|desk| desk.at.clone());
+        let at = broker.and_then(|broker| self.sessions.get(broker)).map(|session| session.at.clone());
         let error = at.map_or(CallError::NotSent(NotSent::Stopping), CallError::Ambiguous);
         self.finish(id, Err(error), cx);
     }
 
     fn finish(&mut self, id: CallId, result: Result<Answer, CallError>, cx: &mut Cx<'_>) {
-        self.take_from_desk(id);
+        self.unassign(id);
         let Some(call) = self.calls.remove(id) else { return };
         self.bytes -= call.ask.content.body.len() as u64;
         self.deadlines.remove(&(call.deadline, id));
@@ -446,18 +448,18 @@ impl Caller {
     }
 
     /// Removes a call from its broker's session.
-    fn take_from_desk(&mut self, id: CallId) {
+    fn unassign(&mut self, id: CallId) {
         let Some(call) = self.calls.get_mut(id) else { return };
         let (broker, channel) = (call.broker.take(), call.channel.take());
-        if let Some(desk) = broker.and_then(|broker| self.desks.get_mut(broker)) {
-            desk.calls -= 1;
-            channel.iter().for_each(|channel| desk.remove_channel(channel));
+        if let Some(session) = broker.and_then(|broker| self.sessions.get_mut(broker)) {
+            session.calls -= 1;
+            channel.iter().for_each(|channel| session.remove_channel(channel));
         }
     }
 
     #[cfg(any(test, feature = "mutants"))]
-    pub(super) fn desks(&self) -> impl Iterator<Item = (BrokerId, &Desk)> {
-        self.desks.iter()
+    pub(super) fn sessions(&self) -> impl Iterator<Item = (BrokerId, &CallerSession)> {
+        self.sessions.iter()
     }
 
     #[cfg(any(test, feature = "mutants"))]

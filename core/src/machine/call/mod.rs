@@ -3,6 +3,6 @@
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 pub(crate) mod caller;
-mod desk;
-mod post;
+mod caller_session;
 pub(crate) mod server;
+mod server_session;

@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::post::{Post, What, Word};
+use super::server_session::{Action, ServerSession, Settlement};
 use crate::call::{Serve, envelope};
 use crate::effect::{Client, Cx, Effect, ServeTag, Timer};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId};
@@ -37,7 +37,7 @@ pub(crate) struct Servers {
 pub(super) struct Server {
     pub(super) id: SubId,
     pub(super) spec: Serve,
-    pub(super) posts: Vec<Post>,
+    pub(super) sessions: Vec<ServerSession>,
     pub(super) credit: Credit,
     /// The total size of the in-flight requests.
     pub(super) held_bytes: usize,
@@ -45,14 +45,14 @@ pub(super) struct Server {
     pub(super) agenda: Agenda<Task>,
     pub(super) stop: Option<Stop>,
     /// The time of the last warning about an invalid request.
-    complained: Option<Mono>,
+    warned: Option<Mono>,
 }
 
 /// A scheduled task of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
     /// Poll this broker again, after a backoff or while there is no credit.
-    Look(BrokerId),
+    Poll(BrokerId),
     /// Advance the shutdown to its next phase.
     Stop,
 }
@@ -73,7 +73,7 @@ pub(super) struct Held {
 }
 
 /// The shortest interval between warnings about one service's invalid requests.
-const COMPLAINTS: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Servers {
     /// This machine's part of the subscription and delivery id space.
@@ -102,8 +102,8 @@ impl Servers {
         if server.stop.is_none() {
             server.stop = Some(Stop::Draining);
             server.agenda.plan(cx.now.mono + grace, Task::Stop, cx);
-            for post in server.posts.iter().filter(|post| post.is_reading()) {
-                cx.effect(Effect::Unblock { sub, broker: post.broker });
+            for state in server.sessions.iter().filter(|state| state.is_reading()) {
+                cx.effect(Effect::Unblock { sub, broker: state.broker });
             }
         }
         self.subs.mark(sub);
@@ -123,11 +123,11 @@ impl Servers {
     /// Starts the handler timeout of a delivery.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
-        let (server, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
-        let held = hand.get_mut(delivery).ok_or(Stale)?;
+        let (server, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = deliveries.get_mut(delivery).ok_or(Stale)?;
         if !core::mem::replace(&mut held.started, true) {
             let until = cx.now.mono + server.spec.handler_timeout;
-            server.agenda.start(until, delivery, server.credit.held(), |delivery| hand.contains(delivery), cx);
+            server.agenda.start(until, delivery, server.credit.held(), |delivery| deliveries.contains(delivery), cx);
         }
         Ok(())
     }
@@ -136,12 +136,12 @@ impl Servers {
         &mut self,
         id: DeliveryId,
         verdict: &Verdict,
-        tell: bool,
+        confirm: bool,
         cx: &mut Cx<'_>,
     ) -> Result<(), Stale> {
         let sub = self.subs.sub_of(id).ok_or(Stale)?;
-        let (server, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
-        let held = hand.remove(id).ok_or(Stale)?;
+        let (server, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = deliveries.remove(id).ok_or(Stale)?;
         let empty = "".into();
         let most = cx.config.limits.body_bytes;
         let too_large = match verdict {
@@ -157,12 +157,12 @@ impl Servers {
             Verdict::Retry { reason, .. } | Verdict::Reject { reason } => Some(Err(&**reason)),
             Verdict::Release { .. } => None,
         };
-        let what = result.map_or(What::Back, |result| {
+        let what = result.map_or(Action::Release, |result| {
             let took = cx.now.mono.since(held.since);
             let reply = envelope::reply(cx.now.wall, &self.me, took, held.id.as_deref(), result);
-            What::Answer(held.reply_to.clone(), reply)
+            Action::Answer(held.reply_to.clone(), reply)
         });
-        server.let_go(held, what, tell.then_some(id), cx);
+        server.queue_settlement(held, what, confirm.then_some(id), cx);
         self.subs.mark(sub);
         Ok(())
     }
@@ -202,8 +202,8 @@ impl Servers {
     /// Starts or resumes reading a service's requests from a broker.
     fn contact(&mut self, sub: SubId, broker: BrokerId, contact: &Contact, cx: &mut Cx<'_>) {
         let Some(server) = self.subs.get_mut(sub) else { return };
-        if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
-            return post.on_ready(contact);
+        if let Some(state) = server.sessions.iter_mut().find(|state| state.broker == broker) {
+            return state.on_ready(contact);
         }
         self.holders += 1;
         let name: Arc<str> = format!("{}.{}", self.me, self.holders).into();
@@ -212,12 +212,12 @@ impl Servers {
             broker,
             name: format!("flota.{name}:{}", server.spec.service.name()).into(),
         });
-        server.posts.push(Post::new(broker, contact, &name, &server.spec.service));
+        server.sessions.push(ServerSession::new(broker, contact, &name, &server.spec.service));
     }
 
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
         self.subs.remove_contact(broker);
-        self.posts_of(broker).for_each(|post| post.session.on_unready(now));
+        self.sessions_of(broker).for_each(|state| state.session.on_unready(now));
         self.subs.mark_all();
     }
 
@@ -225,10 +225,10 @@ impl Servers {
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.subs.remove_contact(broker);
         for (_, server) in self.subs.iter_mut() {
-            if let Some(at) = server.posts.iter().position(|post| post.broker == broker) {
-                let post = server.posts.remove(at);
-                server.credit.unreserve(post.reserved());
-                post.stop_telling(cx);
+            if let Some(at) = server.sessions.iter().position(|state| state.broker == broker) {
+                let state = server.sessions.remove(at);
+                server.credit.unreserve(state.reserved());
+                state.fail_confirmations(cx);
             }
         }
         self.subs.mark_all();
@@ -236,59 +236,64 @@ impl Servers {
 
     /// Whether no service knows of requests that are left on the broker.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
-        let mut posts = self.subs.iter().flat_map(|(_, server)| &server.posts).filter(|post| post.broker == broker);
-        posts.all(Post::is_drained) && self.subs.deliveries().iter().all(|(_, held)| held.broker != broker)
+        let mut sessions =
+            self.subs.iter().flat_map(|(_, server)| &server.sessions).filter(|state| state.broker == broker);
+        sessions.all(ServerSession::is_drained) && self.subs.deliveries().iter().all(|(_, held)| held.broker != broker)
     }
 
     pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
-        if let Some(post) = self.post(sub, broker) {
-            post.session.on_read_ready();
+        if let Some(state) = self.state(sub, broker) {
+            state.session.on_read_ready();
             self.subs.mark(sub);
         }
     }
 
     pub(crate) fn on_reader_lost(&mut self, sub: SubId, broker: BrokerId, client: Option<Client>) {
-        if let Some(post) = self.post(sub, broker) {
-            post.session.on_read_lost(client);
+        if let Some(state) = self.state(sub, broker) {
+            state.session.on_read_lost(client);
             self.subs.mark(sub);
         }
     }
 
-    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some((server, hand)) = self.subs.split_mut(sub) else { return };
-        let Some(at) = server.posts.iter().position(|post| post.broker == broker) else { return };
-        match asked {
-            ServeTag::Requests => server.on_requests(at, reply, hand, cx),
-            ServeTag::Said(number) => server.on_said(at, number, reply, cx),
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, tag: ServeTag, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some((server, deliveries)) = self.subs.split_mut(sub) else { return };
+        let Some(at) = server.sessions.iter().position(|state| state.broker == broker) else { return };
+        match tag {
+            ServeTag::Requests => server.on_requests(at, reply, deliveries, cx),
+            ServeTag::Settle(number) => server.on_settled(at, number, reply, cx),
             ServeTag::Recovered => server.on_recovered(at),
-            ServeTag::Mended => server.on_mended(at, reply, cx),
+            ServeTag::Requeued => server.on_requeued(at, reply, cx),
         }
         self.subs.mark(sub);
     }
 
     /// Handles a command that will get no reply. `sent` says whether it was written to the socket.
-    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, asked: ServeTag, sent: bool) {
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, tag: ServeTag, sent: bool) {
         let Some(server) = self.subs.get_mut(sub) else { return };
-        if let Some(post) = server.posts.iter_mut().find(|post| post.broker == broker) {
-            server.credit.unreserve(post.on_orphan(asked, sent));
+        if let Some(state) = server.sessions.iter_mut().find(|state| state.broker == broker) {
+            server.credit.unreserve(state.on_orphan(tag, sent));
         }
         self.subs.mark(sub);
     }
 
     pub(crate) fn on_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some((server, hand)) = self.subs.split_mut(sub) else { return };
-        while let Some(delivery) = server.agenda.next_overdue(cx.now.mono, |of| hand.contains(of)) {
+        let Some((server, deliveries)) = self.subs.split_mut(sub) else { return };
+        while let Some(delivery) = server.agenda.next_overdue(cx.now.mono, |of| deliveries.contains(of)) {
             cx.event(Event::Overdue { sub, delivery });
         }
         while let Some(task) = server.agenda.next_due(cx.now.mono) {
             match task {
-                Task::Look(broker) => {
-                    server.posts.iter_mut().filter(|post| post.broker == broker).for_each(|post| post.resting = false);
+                Task::Poll(broker) => {
+                    server
+                        .sessions
+                        .iter_mut()
+                        .filter(|state| state.broker == broker)
+                        .for_each(|state| state.backing_off = false);
                 }
                 Task::Stop if server.stop == Some(Stop::Draining) => {
                     server.stop = Some(Stop::Closing);
                     server.agenda.plan(cx.now.mono + FLUSH_TIMEOUT, Task::Stop, cx);
-                    server.give_back(hand, cx);
+                    server.release_all(deliveries, cx);
                 }
                 // Unsent settlements are dropped. Other servers requeue the held list.
                 Task::Stop => return self.remove(sub, cx),
@@ -307,10 +312,10 @@ impl Servers {
     /// Sends queued settlements and new reads.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
-            let Some((server, hand)) = self.subs.split_mut(sub) else { continue };
-            server.speak(hand, cx);
+            let Some((server, deliveries)) = self.subs.split_mut(sub) else { continue };
+            server.send_settlements(deliveries, cx);
             server.window.iter_mut().for_each(|window| window.update(cx.now.mono));
-            server.ask(cx);
+            server.send_reads(cx);
             if server.has_stopped() {
                 self.remove(sub, cx);
             }
@@ -339,22 +344,22 @@ impl Servers {
     fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(server) = self.subs.remove_with_deliveries(sub) else { return };
         cx.timers.remove(server.agenda.timer());
-        for post in server.posts {
-            self.subs.note_unconfirmed(post.unconfirmed(), server.spec.service.name(), post.session.endpoint(), cx);
-            cx.effect(Effect::CloseReader { sub, broker: post.broker });
-            post.stop_telling(cx);
+        for state in server.sessions {
+            self.subs.note_unconfirmed(state.unconfirmed(), server.spec.service.name(), state.session.endpoint(), cx);
+            cx.effect(Effect::CloseReader { sub, broker: state.broker });
+            state.fail_confirmations(cx);
         }
         cx.event(Event::Unsubscribed { sub });
     }
 
     // ---- lookups ----
 
-    fn post(&mut self, sub: SubId, broker: BrokerId) -> Option<&mut Post> {
-        self.subs.get_mut(sub)?.posts.iter_mut().find(|post| post.broker == broker)
+    fn state(&mut self, sub: SubId, broker: BrokerId) -> Option<&mut ServerSession> {
+        self.subs.get_mut(sub)?.sessions.iter_mut().find(|state| state.broker == broker)
     }
 
-    fn posts_of(&mut self, broker: BrokerId) -> impl Iterator<Item = &mut Post> {
-        self.subs.iter_mut().flat_map(|(_, server)| &mut server.posts).filter(move |post| post.broker == broker)
+    fn sessions_of(&mut self, broker: BrokerId) -> impl Iterator<Item = &mut ServerSession> {
+        self.subs.iter_mut().flat_map(|(_, server)| &mut server.sessions).filter(move |state| state.broker == broker)
     }
 }
 
@@ -363,46 +368,46 @@ impl Server {
         Self {
             id,
             spec,
-            posts: Vec::new(),
+            sessions: Vec::new(),
             credit: Credit::default(),
             held_bytes: 0,
             window: None,
             agenda: Agenda::new(cx.timers.register(Timer::Serve(id))),
             stop: None,
-            complained: None,
+            warned: None,
         }
     }
 
     /// Queues the settlement of a request and returns its credit.
-    fn let_go(&mut self, held: Held, what: What, told: Option<DeliveryId>, cx: &mut Cx<'_>) {
+    fn queue_settlement(&mut self, held: Held, what: Action, confirm: Option<DeliveryId>, cx: &mut Cx<'_>) {
         self.credit.on_settled();
         self.held_bytes -= held.request.len();
         if let Some(window) = &mut self.window {
             window.on_settled(held.request.len() as u64, cx.now.mono);
         }
-        *(if what == What::Back { &mut cx.stats.released } else { &mut cx.stats.answered }) += 1;
-        match self.posts.iter_mut().find(|post| post.broker == held.broker) {
-            Some(post) => post.words.push(Word { what, request: held.request, told }),
-            None => tell(told, Settled::Lost("the broker left the fleet".into()), cx),
+        *(if what == Action::Release { &mut cx.stats.released } else { &mut cx.stats.answered }) += 1;
+        match self.sessions.iter_mut().find(|state| state.broker == held.broker) {
+            Some(state) => state.settlements.push(Settlement { action: what, request: held.request, confirm }),
+            None => confirm_settlement(confirm, Settled::Lost("the broker left the fleet".into()), cx),
         }
     }
 
     /// Releases the in-flight requests at the end of the grace period.
-    fn give_back(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        for held in deliveries_of(hand, self.id).into_iter().filter_map(|id| hand.remove(id)) {
-            self.let_go(held, What::Back, None, cx);
+    fn release_all(&mut self, deliveries: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+        for held in deliveries_of(deliveries, self.id).into_iter().filter_map(|id| deliveries.remove(id)) {
+            self.queue_settlement(held, Action::Release, None, cx);
         }
     }
 
     /// Whether the service is stopping and every reachable broker has confirmed its settlements.
     fn has_stopped(&self) -> bool {
-        self.stop.is_some() && self.credit.held() == 0 && self.posts.iter().all(Post::has_left)
+        self.stop.is_some() && self.credit.held() == 0 && self.sessions.iter().all(ServerSession::has_left)
     }
 
     /// Warns about an invalid request, at a limited rate.
-    pub(super) fn complain(&mut self, what: String, cx: &mut Cx<'_>) {
-        if self.complained.is_none_or(|at| cx.now.mono.since(at) >= COMPLAINTS) {
-            self.complained = Some(cx.now.mono);
+    pub(super) fn warn(&mut self, what: String, cx: &mut Cx<'_>) {
+        if self.warned.is_none_or(|at| cx.now.mono.since(at) >= WARNING_INTERVAL) {
+            self.warned = Some(cx.now.mono);
             let service = self.spec.service.name().into();
             cx.event(Event::Warning(Warning::Request { service, what }.into()));
         }
@@ -422,7 +427,7 @@ impl Held {
 }
 
 /// Reports the result of a settlement, if the application asked for it.
-pub(super) fn tell(delivery: Option<DeliveryId>, result: Settled, cx: &mut Cx<'_>) {
+pub(super) fn confirm_settlement(delivery: Option<DeliveryId>, result: Settled, cx: &mut Cx<'_>) {
     if let Some(delivery) = delivery {
         cx.event(Event::Settled { delivery, result });
     }

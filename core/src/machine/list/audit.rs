@@ -10,12 +10,12 @@ use crate::timers::TimerSlot;
 impl Lists {
     /// Compares the credit counters with the in-flight messages and outstanding reads.
     pub(crate) fn audit(&self) -> Result<(), String> {
-        let (subs, hand) = (&self.subs, self.subs.deliveries());
+        let (subs, deliveries) = (&self.subs, self.subs.deliveries());
         subs.audit()?;
         for (id, consumer) in subs.iter() {
             let mut all = 0;
             for (reader, at) in consumer.readers.iter().zip(0u32..) {
-                let here = hand.iter().filter(|(_, held)| held.sub == id && held.reader == at).count();
+                let here = deliveries.iter().filter(|(_, held)| held.sub == id && held.reader == at).count();
                 same("credit", format_args!("{id:?} in hand from reader {at}"), reader.held as usize, here)?;
                 all += here;
             }
@@ -26,7 +26,7 @@ impl Lists {
             let most = consumer.spec.in_flight as usize;
             within("credit", format_args!("{id:?} in hand and reserved"), all + reserved as usize, most)?;
         }
-        let orphans = hand.iter().filter(|(_, held)| !subs.contains(held.sub)).count();
+        let orphans = deliveries.iter().filter(|(_, held)| !subs.contains(held.sub)).count();
         same("credit", format_args!("messages in hand of lists that nobody consumes"), 0, orphans)
     }
 

@@ -7,10 +7,10 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::bell::Bells;
-use super::lease::{Leases, Names, PROLONG};
+use super::lease::{Leases, Names, RENEW_INTERVAL};
+use super::notifications::Notifications;
 use super::reader::Reader;
-use super::settle::What;
+use super::settle::Action;
 use crate::effect::{Client, Cx, Effect, ListTag, Route, Timer};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId};
 use crate::list::ListSub;
@@ -26,7 +26,7 @@ use crate::time::Mono;
 pub(crate) struct Lists {
     pub(super) subs: Subscriptions<Consumer, Held>,
     tags: Rng,
-    pub(super) bells: Bells,
+    pub(super) notifications: Notifications,
 }
 
 /// One subscription.
@@ -52,7 +52,7 @@ pub(super) enum Task {
     /// Look for the messages of dead consumers.
     Sweep(u32),
     /// Renew the leases of in-flight messages.
-    Prolong,
+    Renew,
     /// Advance the shutdown to its next phase.
     Stop,
 }
@@ -62,7 +62,7 @@ pub(super) enum Task {
 pub(super) struct Held {
     pub(super) sub: SubId,
     pub(super) reader: u32,
-    pub(super) place: Place,
+    pub(super) location: Location,
     pub(super) bytes: u64,
     /// A handler has started on the message.
     started: bool,
@@ -70,13 +70,13 @@ pub(super) struct Held {
 
 /// Where an in-flight message is stored.
 #[derive(Clone, Debug)]
-pub(super) enum Place {
+pub(super) enum Location {
     /// On its broker, under one of these lease keys. This is the default, so that a consumer crash loses nothing.
-    There(Names),
+    Leased(Names),
     /// Only in this process (`at_most_once`).
-    Here(Bytes),
+    Local(Bytes),
     /// The lease was lost, and another consumer may have the message.
-    Gone,
+    Lost,
 }
 
 impl Lists {
@@ -85,7 +85,11 @@ impl Lists {
 
     /// `name` identifies this process in connection names.
     pub(crate) fn new(seed: Seed, name: &str) -> Self {
-        Self { subs: Subscriptions::part(Self::PART), tags: Rng::new(seed, Purpose::ListTags), bells: Bells::new(name) }
+        Self {
+            subs: Subscriptions::part(Self::PART),
+            tags: Rng::new(seed, Purpose::ListTags),
+            notifications: Notifications::new(name),
+        }
     }
 
     pub(crate) fn subscribe(&mut self, spec: ListSub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<ListSub>> {
@@ -95,10 +99,10 @@ impl Lists {
         let leases = Leases::new(self.tags.next_u64());
         let id = self.subs.insert_with(|id| Consumer::new(id, spec, leases, cx));
         let contacts = self.subs.contacts();
-        if let Some((consumer, hand)) = self.subs.split_mut(id) {
-            consumer.agenda.plan(cx.now.mono + PROLONG, Task::Prolong, cx);
+        if let Some((consumer, deliveries)) = self.subs.split_mut(id) {
+            consumer.agenda.plan(cx.now.mono + RENEW_INTERVAL, Task::Renew, cx);
             for (broker, contact) in contacts {
-                consumer.on_broker_ready(broker, &contact, hand, cx);
+                consumer.on_broker_ready(broker, &contact, deliveries, cx);
             }
         }
         self.subs.mark(id);
@@ -107,11 +111,11 @@ impl Lists {
 
     /// Ends a subscription. Running handlers may finish within `grace`; then their messages are released.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
-        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
         if consumer.stop.is_none() {
             consumer.stop = Some(Stop::Draining);
             if grace.is_zero() {
-                consumer.close(hand, cx);
+                consumer.close(deliveries, cx);
             } else {
                 consumer.agenda.plan(cx.now.mono + grace, Task::Stop, cx);
             }
@@ -136,11 +140,17 @@ impl Lists {
     /// Starts the handler timeout of a delivery.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
-        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
-        let held = hand.get_mut(delivery).ok_or(Stale)?;
+        let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = deliveries.get_mut(delivery).ok_or(Stale)?;
         if !core::mem::replace(&mut held.started, true) {
             let until = cx.now.mono + consumer.spec.handler_timeout;
-            consumer.agenda.start(until, delivery, consumer.credit.held(), |delivery| hand.contains(delivery), cx);
+            consumer.agenda.start(
+                until,
+                delivery,
+                consumer.credit.held(),
+                |delivery| deliveries.contains(delivery),
+                cx,
+            );
         }
         Ok(())
     }
@@ -149,19 +159,19 @@ impl Lists {
         &mut self,
         id: DeliveryId,
         verdict: Verdict,
-        tell: bool,
+        confirm: bool,
         cx: &mut Cx<'_>,
     ) -> Result<(), Stale> {
         let sub = self.subs.sub_of(id).ok_or(Stale)?;
-        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
-        let held = hand.remove(id).ok_or(Stale)?;
+        let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = deliveries.remove(id).ok_or(Stale)?;
         let what = match verdict {
-            Verdict::Done | Verdict::Answer(_) => What::Done,
-            Verdict::Retry { after, .. } => What::Later(after.unwrap_or(consumer.spec.retry_after)),
-            Verdict::Reject { .. } => What::Rejected,
-            Verdict::Release { .. } => What::Back,
+            Verdict::Done | Verdict::Answer(_) => Action::Done,
+            Verdict::Retry { after, .. } => Action::Retry(after.unwrap_or(consumer.spec.retry_after)),
+            Verdict::Reject { .. } => Action::Rejected,
+            Verdict::Release { .. } => Action::Release,
         };
-        consumer.let_go(id, held, what, tell, cx);
+        consumer.queue_settlement(id, held, what, confirm, cx);
         self.subs.mark(sub);
         Ok(())
     }
@@ -191,9 +201,9 @@ impl Lists {
     // ---- broker events ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
-        let (consumers, hand) = self.subs.split_all_mut();
+        let (consumers, deliveries) = self.subs.split_all_mut();
         for consumer in consumers {
-            consumer.on_broker_ready(broker, &contact, hand, cx);
+            consumer.on_broker_ready(broker, &contact, deliveries, cx);
         }
         self.subs.add_contact(broker, contact);
         self.subs.mark_all();
@@ -222,7 +232,7 @@ impl Lists {
 
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.on_broker_unready(broker, cx.now.mono);
-        self.bells.forget(broker);
+        self.notifications.forget(broker);
         for (_, consumer) in self.subs.iter_mut() {
             if let Some(at) = consumer.readers.iter().position(|reader| reader.broker == Some(broker)) {
                 consumer.detach(at, cx);
@@ -250,37 +260,41 @@ impl Lists {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: ListTag, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, tag: ListTag, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
         let Some(at) = consumer.reader_index(broker) else { return };
-        match answer {
-            ListTag::Read => consumer.on_read(at, reply, hand, cx),
-            ListTag::Said(number) => consumer.on_said(at, number, reply, cx),
-            ListTag::Prolonged(number) => consumer.on_prolonged(at, number, reply, hand, cx),
+        match tag {
+            ListTag::Read => consumer.on_read(at, reply, deliveries, cx),
+            ListTag::Settle(number) => consumer.on_settled(at, number, reply, cx),
+            ListTag::Renew(number) => consumer.on_renewed(at, number, reply, deliveries, cx),
             ListTag::Due => consumer.on_due(at, reply, cx),
-            ListTag::Tells => {
-                let has_said = self.bells.on_tells(broker, reply, cx);
-                consumer.readers.get_mut(at as usize).into_iter().for_each(|reader| reader.sweep.has_said = has_said);
+            ListTag::Notifications => {
+                let is_setting_known = self.notifications.on_setting(broker, reply, cx);
+                consumer
+                    .readers
+                    .get_mut(at as usize)
+                    .into_iter()
+                    .for_each(|reader| reader.sweep.is_setting_known = is_setting_known);
             }
-            ListTag::Turn => consumer.on_turn(at, reply, cx),
+            ListTag::Lock => consumer.on_lock(at, reply, cx),
             ListTag::Scan => consumer.on_scanned(at, reply, cx),
             ListTag::Recovered => consumer.on_recovered(at, reply, cx),
-            ListTag::Older => consumer.on_older(at, reply, hand, cx),
+            ListTag::OldClient => consumer.on_old_client(at, reply, deliveries, cx),
         }
         self.subs.mark(sub);
     }
 
     /// Handles a command that will get no reply. `sent` says whether it was written to the socket.
-    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: ListTag, sent: bool, cx: &mut Cx<'_>) {
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, tag: ListTag, sent: bool, cx: &mut Cx<'_>) {
         let Some(consumer) = self.subs.get_mut(sub) else { return };
         let Some(at) = consumer.reader_index(broker) else { return };
-        consumer.on_orphan(at, answer, sent, cx);
+        consumer.on_orphan(at, tag, sent, cx);
         self.subs.mark(sub);
     }
 
     pub(crate) fn on_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
-        while let Some(delivery) = consumer.agenda.next_overdue(cx.now.mono, |of| hand.contains(of)) {
+        let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
+        while let Some(delivery) = consumer.agenda.next_overdue(cx.now.mono, |of| deliveries.contains(of)) {
             cx.event(Event::Overdue { sub, delivery });
         }
         while let Some(task) = consumer.agenda.next_due(cx.now.mono) {
@@ -288,13 +302,13 @@ impl Lists {
                 Task::Due(reader) => consumer.move_due(reader, cx),
                 Task::Resume(reader) => consumer.resume(reader),
                 Task::Sweep(reader) => consumer.sweep(reader, cx),
-                Task::Prolong => {
+                Task::Renew => {
                     // Move leases to their store's new address first: they could not be renewed at the old one.
-                    consumer.unite(hand, cx);
-                    consumer.prolong(hand, cx);
-                    consumer.agenda.plan(cx.now.mono + PROLONG, Task::Prolong, cx);
+                    consumer.follow_moved_stores(deliveries, cx);
+                    consumer.renew(deliveries, cx);
+                    consumer.agenda.plan(cx.now.mono + RENEW_INTERVAL, Task::Renew, cx);
                 }
-                Task::Stop if consumer.stop == Some(Stop::Draining) => consumer.close(hand, cx),
+                Task::Stop if consumer.stop == Some(Stop::Draining) => consumer.close(deliveries, cx),
                 // Unsent settlements are dropped. Other consumers requeue these messages when their leases expire.
                 Task::Stop => return self.remove(sub, cx),
             }
@@ -312,12 +326,12 @@ impl Lists {
     /// Sends queued settlements and new reads.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
-            let Some((consumer, hand)) = self.subs.split_mut(sub) else { continue };
-            consumer.unite(hand, cx);
-            consumer.move_told(cx);
-            consumer.speak(cx);
+            let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { continue };
+            consumer.follow_moved_stores(deliveries, cx);
+            consumer.move_notified(cx);
+            consumer.send_settlements(cx);
             consumer.window.iter_mut().for_each(|window| window.update(cx.now.mono));
-            consumer.ask(cx);
+            consumer.send_reads(cx);
             if consumer.has_stopped() {
                 self.remove(sub, cx);
             }
@@ -345,7 +359,7 @@ impl Lists {
 
     fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(mut consumer) = self.subs.remove_with_deliveries(sub) else { return };
-        (0..consumer.readers.len()).for_each(|at| consumer.stop_telling(at, cx));
+        (0..consumer.readers.len()).for_each(|at| consumer.fail_confirmations(at, cx));
         for reader in &consumer.readers {
             self.subs.note_unconfirmed(reader.unconfirmed(), consumer.spec.list.name(), reader.session.endpoint(), cx);
         }
@@ -354,7 +368,7 @@ impl Lists {
             cx.effect(Effect::CloseReader { sub, broker });
         }
         if self.subs.is_empty() {
-            self.bells.close(cx);
+            self.notifications.close(cx);
         }
         cx.event(Event::Unsubscribed { sub });
     }
@@ -390,12 +404,12 @@ impl Consumer {
     }
 
     /// Ends the grace period and releases the in-flight messages.
-    fn close(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    fn close(&mut self, deliveries: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         self.stop = Some(Stop::Closing);
         self.agenda.plan(cx.now.mono + FLUSH_TIMEOUT, Task::Stop, cx);
-        for id in deliveries_of(hand, self.id) {
-            if let Some(held) = hand.remove(id) {
-                self.let_go(id, held, What::Back, false, cx);
+        for id in deliveries_of(deliveries, self.id) {
+            if let Some(held) = deliveries.remove(id) {
+                self.queue_settlement(id, held, Action::Release, false, cx);
             }
         }
     }
@@ -405,9 +419,9 @@ impl Consumer {
         self.stop.is_some() && self.credit.held() == 0 && self.readers.iter().all(Reader::is_done)
     }
 
-    pub(super) fn command(&self, at: u32, command: crate::command::Command, answer: ListTag, cx: &mut Cx<'_>) {
+    pub(super) fn command(&self, at: u32, command: crate::command::Command, tag: ListTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
-            cx.effect(Effect::Command { broker, command, route: Route::List(self.id, answer) });
+            cx.effect(Effect::Command { broker, command, route: Route::List(self.id, tag) });
         }
     }
 }
@@ -419,7 +433,7 @@ impl InFlight for Held {
 }
 
 impl Held {
-    pub(super) fn new(sub: SubId, reader: u32, place: Place, bytes: u64) -> Self {
-        Self { sub, reader, place, bytes, started: false }
+    pub(super) fn new(sub: SubId, reader: u32, location: Location, bytes: u64) -> Self {
+        Self { sub, reader, location, bytes, started: false }
     }
 }

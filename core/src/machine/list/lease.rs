@@ -18,7 +18,7 @@ use crate::list::{APART, ListSub};
 /// ahead.
 pub(super) const LEASE: Duration = Duration::from_secs(90);
 /// The interval between renewals.
-pub(super) const PROLONG: Duration = Duration::from_secs(30);
+pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One lease key of an in-flight message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +77,7 @@ impl Lease {
     }
 
     /// The same lease with a later deadline.
-    pub(super) fn prolonged(self, server_ms: i64, apart: bool) -> Self {
+    pub(super) fn renewed(self, server_ms: i64, apart: bool) -> Self {
         Self { until_ms: deadline(server_ms), apart, ..self }
     }
 }
@@ -105,7 +105,7 @@ mod tests {
             let lease = leases.next(1_000, apart);
             let key = leases.key(lease, &sub);
             assert_eq!(held_until(key.as_str(), sub.list.queue()), Some(91_000), "{key:?}");
-            let later = leases.key(lease.prolonged(31_000, apart), &sub);
+            let later = leases.key(lease.renewed(31_000, apart), &sub);
             assert_eq!(held_until(later.as_str(), sub.list.queue()), Some(121_000));
             assert_eq!(key.as_str().rsplit_once(':').unwrap().0, later.as_str().rsplit_once(':').unwrap().0);
         }

@@ -5,9 +5,9 @@
 
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
-mod bell;
 pub(crate) mod consumer;
 mod lease;
+mod notifications;
 mod reader;
 mod settle;
 mod sweep;

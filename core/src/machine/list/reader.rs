@@ -11,9 +11,9 @@ use core::time::Duration;
 
 use smallvec::smallvec;
 
-use super::consumer::{Consumer, Held, Place, Task};
+use super::consumer::{Consumer, Held, Location, Task};
 use super::lease::Lease;
-use super::settle::{What, Word, tell_of};
+use super::settle::{Action, Settlement, confirm_settlement};
 use super::sweep::Sweep;
 use crate::command::list::OnList;
 use crate::command::{Arg, By, Command, Eval};
@@ -28,12 +28,12 @@ use crate::session::{Contact, Session, StoreMatch};
 use crate::time::Mono;
 
 /// The maximum number of messages in one reply, and its approximate maximum size.
-const MOST: u32 = 256;
-const MOST_BYTES: i64 = 1 << 20;
+const MAX_BATCH: u32 = 256;
+const MAX_BYTES: i64 = 1 << 20;
 
 /// The backoff after an error reply. It is shorter for full memory, which may be freed soon.
-const REST_FULL: Duration = Duration::from_millis(500);
-const REST: Duration = Duration::from_secs(5);
+const BACKOFF_OOM: Duration = Duration::from_millis(500);
+const BACKOFF: Duration = Duration::from_secs(5);
 
 /// A subscription's state on one broker. It outlives the broker while settlements for its store are queued.
 #[derive(Debug)]
@@ -42,20 +42,20 @@ pub(super) struct Reader {
     pub(super) broker: Option<BrokerId>,
     pub(super) session: Session,
     /// Reads are paused after an error reply.
-    pub(super) resting: bool,
+    pub(super) backing_off: bool,
     /// The last read returned messages, or there has been no read yet.
     pub(super) found: bool,
     pub(super) read: Option<Read>,
     /// The number of in-flight messages.
     pub(super) held: u32,
     /// Settlements that are not sent yet.
-    pub(super) words: VecDeque<Word>,
+    pub(super) settlements: VecDeque<Settlement>,
     /// Settlements that were sent and await a reply, by command serial. Replies can be out of order, because a script
     /// is sent again after `NOSCRIPT`.
-    pub(super) said: BTreeMap<u32, Vec<Word>>,
+    pub(super) unconfirmed: BTreeMap<u32, Vec<Settlement>>,
     pub(super) commands: u32,
     /// Lease renewals that await a reply, by command serial.
-    pub(super) prolonging: BTreeMap<u32, Vec<(DeliveryId, Lease)>>,
+    pub(super) renewing: BTreeMap<u32, Vec<(DeliveryId, Lease)>>,
     pub(super) sweep: Sweep,
 }
 
@@ -74,14 +74,14 @@ impl Reader {
         Self {
             broker: None,
             session: Session::new(contact),
-            resting: false,
+            backing_off: false,
             found: true,
             read: None,
             held: 0,
-            words: VecDeque::new(),
-            said: BTreeMap::new(),
+            settlements: VecDeque::new(),
+            unconfirmed: BTreeMap::new(),
             commands: 0,
-            prolonging: BTreeMap::new(),
+            renewing: BTreeMap::new(),
             sweep: Sweep::default(),
         }
     }
@@ -99,35 +99,41 @@ impl Reader {
 
     /// Whether the slot can be reused.
     fn is_vacant(&self) -> bool {
-        self.broker.is_none() && self.held == 0 && self.words.is_empty()
+        self.broker.is_none() && self.held == 0 && self.settlements.is_empty()
     }
 
     /// Settlements other than releases that the broker has not confirmed.
     pub(super) fn unconfirmed(&self) -> usize {
-        self.words.iter().chain(self.said.values().flatten()).filter(|word| word.what != What::Back).count()
+        self.settlements
+            .iter()
+            .chain(self.unconfirmed.values().flatten())
+            .filter(|settlement| settlement.action != Action::Release)
+            .count()
     }
 
     fn may_read(&self) -> bool {
-        self.session.is_ready() && self.session.is_read_ready() && self.read.is_none() && !self.resting
+        self.session.is_ready() && self.session.is_read_ready() && self.read.is_none() && !self.backing_off
     }
 
     /// Whether no messages were left on the broker at the last contact.
     pub(super) fn is_drained(&self) -> bool {
-        self.held == 0 && !self.found && self.owes_nothing() && !self.sweep.knows_of_some()
+        self.held == 0 && !self.found && self.is_flushed() && !self.sweep.has_messages()
     }
 
     /// Whether a stopping subscription has nothing more to send to this broker or receive from it.
     pub(super) fn is_done(&self) -> bool {
-        self.owes_nothing() && self.read.is_none()
+        self.is_flushed() && self.read.is_none()
     }
 
     /// Whether no settlement needs to reach the broker. Lease expiry replaces a release on an unavailable broker, and
     /// any settlement on one that has left. It cannot replace the settlement of a message that is only in this process.
-    fn owes_nothing(&self) -> bool {
-        let is_moot = |word: &Word| word.what == What::Back || self.broker.is_none();
-        let is_there = |word: &Word| matches!(word.place, Place::There(_));
-        let is_found = |word: &Word| !self.session.is_ready() && word.told.is_none() && is_there(word) && is_moot(word);
-        self.words.iter().all(is_found) && self.said.is_empty()
+    fn is_flushed(&self) -> bool {
+        let is_moot = |settlement: &Settlement| settlement.action == Action::Release || self.broker.is_none();
+        let is_there = |settlement: &Settlement| matches!(settlement.location, Location::Leased(_));
+        let is_found = |settlement: &Settlement| {
+            !self.session.is_ready() && settlement.confirm.is_none() && is_there(settlement) && is_moot(settlement)
+        };
+        self.settlements.iter().all(is_found) && self.unconfirmed.is_empty()
     }
 }
 
@@ -137,7 +143,7 @@ impl Consumer {
         &mut self,
         broker: BrokerId,
         contact: &Contact,
-        hand: &mut Slab<DeliveryId, Held>,
+        deliveries: &mut Slab<DeliveryId, Held>,
         cx: &mut Cx<'_>,
     ) {
         let mut known = self.readers.iter().position(|reader| reader.broker == Some(broker));
@@ -161,7 +167,7 @@ impl Consumer {
         reader.session.set_stale_client(lost_client);
         reader.session.on_ready(contact);
         reader.found = true;
-        reader.resting = false;
+        reader.backing_off = false;
         if known.is_none() {
             reader.broker = Some(broker);
             cx.effect(Effect::OpenReader { sub: self.id, broker, name: self.spec.connection() });
@@ -181,9 +187,9 @@ impl Consumer {
                 cx.effect(Effect::CloseReader { sub: self.id, broker: before });
             }
         }
-        self.unite(hand, cx);
+        self.follow_moved_stores(deliveries, cx);
         let at = u32::try_from(at).unwrap_or(u32::MAX);
-        self.prolong_at(at, hand, cx);
+        self.renew_at(at, deliveries, cx);
         self.move_due(at, cx);
         self.sweep(at, cx);
     }
@@ -193,11 +199,11 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.broker = None;
         reader.session.on_detach(cx.now.mono);
-        let said = reader.said.keys().map(|number| ListTag::Said(*number));
-        let prolonging = reader.prolonging.keys().map(|number| ListTag::Prolonged(*number));
-        let open: Vec<ListTag> = said.chain(prolonging).chain([ListTag::Read]).collect();
+        let unconfirmed = reader.unconfirmed.keys().map(|number| ListTag::Settle(*number));
+        let renewing = reader.renewing.keys().map(|number| ListTag::Renew(*number));
+        let open: Vec<ListTag> = unconfirmed.chain(renewing).chain([ListTag::Read]).collect();
         let at = u32::try_from(at).unwrap_or(u32::MAX);
-        open.into_iter().for_each(|answer| self.on_orphan(at, answer, true, cx));
+        open.into_iter().for_each(|tag| self.on_orphan(at, tag, true, cx));
     }
 
     /// Creates a reader in a vacant or new slot, and returns its index.
@@ -205,24 +211,24 @@ impl Consumer {
         let at = self.readers.iter().position(Reader::is_vacant).unwrap_or(self.readers.len());
         let reader = Reader::new(contact);
         match self.readers.get_mut(at) {
-            Some(place) => *place = reader,
+            Some(location) => *location = reader,
             None => self.readers.push(reader),
         }
         at
     }
 
     /// The available credit.
-    fn free(&self) -> u32 {
+    fn available(&self) -> u32 {
         let limit = self.window.as_ref().map_or(u32::MAX, |window| window.limit(0));
         self.credit.available(limit.min(self.spec.in_flight))
     }
 
     /// Sends a read to every broker that has none outstanding, if credit is available.
-    pub(super) fn ask(&mut self, cx: &mut Cx<'_>) {
-        if self.stop.is_some() || self.free() == 0 {
+    pub(super) fn send_reads(&mut self, cx: &mut Cx<'_>) {
+        if self.stop.is_some() || self.available() == 0 {
             return;
         }
-        let mut hungry = self.readers.iter().filter(|reader| reader.may_read() && reader.found).count();
+        let mut with_backlog = self.readers.iter().filter(|reader| reader.may_read() && reader.found).count();
         let (from, count) = (self.credit.next_broker(), self.readers.len());
         for at in (0..count).map(|n| (from + n) % count) {
             let Some(reader) = self.readers.get(at).filter(|reader| reader.may_read()) else { continue };
@@ -230,13 +236,13 @@ impl Consumer {
                 self.wait_for_one(at, cx);
                 continue;
             }
-            let free = self.free();
-            if free > 0 {
-                let share = free / u32::try_from(hungry).unwrap_or(u32::MAX).max(1);
-                self.take_many(at, share.clamp(1, MOST), cx);
+            let available = self.available();
+            if available > 0 {
+                let share = available / u32::try_from(with_backlog).unwrap_or(u32::MAX).max(1);
+                self.take_many(at, share.clamp(1, MAX_BATCH), cx);
                 self.credit.rotate_past(at);
             }
-            hungry -= 1;
+            with_backlog -= 1;
         }
     }
 
@@ -246,7 +252,7 @@ impl Consumer {
         let keys = core::iter::once(self.spec.list.queue().clone()).chain(held).collect();
         // Use a script even without leases, to limit the size of the reply. `RPOP` counts messages, not bytes, and with
         // `at_most_once` a reply that is too large to receive would lose its messages.
-        let eval = Eval { script: Script::ListTake, keys, args: alloc::vec![Arg::Int(MOST_BYTES), most.into()] };
+        let eval = Eval { script: Script::ListTake, keys, args: alloc::vec![Arg::Int(MAX_BYTES), most.into()] };
         let command = Command::Eval(eval.into(), By::Sha1);
         self.credit.reserve(most);
         self.read(at, command, Read { leases, waits: false, reserved: most }, cx);
@@ -279,7 +285,7 @@ impl Consumer {
     }
 
     /// Handles the reply to a read.
-    pub(super) fn on_read(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn on_read(&mut self, at: u32, reply: &Reply, deliveries: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(read) = reader.read.take() else { return };
         self.credit.unreserve(read.reserved);
@@ -290,32 +296,32 @@ impl Consumer {
         let batch = Entries::of_values(reply, usize::from(read.waits && read.leases.is_empty()));
         reader.found = !batch.is_empty();
         *(if batch.is_empty() { &mut cx.stats.empty_reads } else { &mut cx.stats.reads }) += 1;
-        self.hand_out(at, &Arc::new(batch), &read, hand, cx);
+        self.deliver(at, &Arc::new(batch), &read, deliveries, cx);
     }
 
-    fn hand_out(
+    fn deliver(
         &mut self,
         at: u32,
         batch: &Arc<Entries>,
         read: &Read,
-        hand: &mut Slab<DeliveryId, Held>,
+        deliveries: &mut Slab<DeliveryId, Held>,
         cx: &mut Cx<'_>,
     ) {
         for index in 0..batch.len() {
             // Reserved credit holds even if the prefetch window has shrunk since.
-            let fits = index < read.reserved as usize || self.free() > 0;
+            let fits = index < read.reserved as usize || self.available() > 0;
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
             let Some(broker) = reader.broker else { return };
-            let place = match read.leases.get(index) {
-                Some(lease) => Place::There(smallvec![*lease]),
-                None => Place::Here(batch.field_slice(index, b"").unwrap_or_default()),
+            let location = match read.leases.get(index) {
+                Some(lease) => Location::Leased(smallvec![*lease]),
+                None => Location::Local(batch.field_slice(index, b"").unwrap_or_default()),
             };
             if self.stop.is_some() || !fits {
-                reader.words.push_back(Word::new(What::Back, place, None));
+                reader.settlements.push_back(Settlement::new(Action::Release, location, None));
                 continue;
             }
             if cx.mutant(Mutant::ListDoneAtDelivery) {
-                reader.words.push_back(Word::new(What::Done, place.clone(), None));
+                reader.settlements.push_back(Settlement::new(Action::Done, location.clone(), None));
             }
             reader.held += 1;
             self.credit.on_delivered();
@@ -323,7 +329,7 @@ impl Consumer {
             if let Some(window) = &mut self.window {
                 window.on_fetched(bytes, cx.now.mono);
             }
-            let delivery = hand.insert(Held::new(self.id, at, place, bytes));
+            let delivery = deliveries.insert(Held::new(self.id, at, location, bytes));
             cx.stats.delivered += 1;
             cx.event(Event::Delivery(Delivery {
                 delivery,
@@ -343,7 +349,7 @@ impl Consumer {
     fn on_read_refused(&mut self, at: u32, error: &ErrorReply, cx: &mut Cx<'_>) {
         let is_full = error.class() == ErrorClass::Oom;
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        reader.resting = true;
+        reader.backing_off = true;
         // A full server refuses a blocking move but runs the script, so use the script next.
         reader.found = true;
         if !is_full {
@@ -355,42 +361,51 @@ impl Consumer {
             };
             cx.event(Event::Warning(warning.into()));
         }
-        self.agenda.plan_only(cx.now.mono + if is_full { REST_FULL } else { REST }, Task::Resume(at), cx);
+        self.agenda.plan_only(cx.now.mono + if is_full { BACKOFF_OOM } else { BACKOFF }, Task::Resume(at), cx);
     }
 
     pub(super) fn resume(&mut self, at: u32) {
         if let Some(reader) = self.readers.get_mut(at as usize) {
-            reader.resting = false;
+            reader.backing_off = false;
         }
     }
 
     /// Handles a command that will get no reply. `sent` says whether it was written to the socket.
-    pub(super) fn on_orphan(&mut self, at: u32, answer: ListTag, sent: bool, cx: &mut Cx<'_>) {
+    pub(super) fn on_orphan(&mut self, at: u32, tag: ListTag, sent: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        match answer {
+        match tag {
             ListTag::Read => {
                 let Some(read) = reader.read.take() else { return };
                 self.credit.unreserve(read.reserved);
                 reader.found |= !read.waits;
                 // The read may have moved messages to these keys. They were never delivered, so release them.
                 let taken = read.leases.into_iter().filter(|_| sent);
-                let back = |lease| Word::new(What::Back, Place::There(smallvec![lease]), None);
-                reader.words.extend(taken.map(back));
+                let back = |lease| Settlement::new(Action::Release, Location::Leased(smallvec![lease]), None);
+                reader.settlements.extend(taken.map(back));
             }
-            ListTag::Said(number) => {
-                for word in reader.said.remove(&number).into_iter().flatten() {
+            ListTag::Settle(number) => {
+                for settlement in reader.unconfirmed.remove(&number).into_iter().flatten() {
                     // Settling a lease key twice is harmless. Pushing a message that was only in this process twice
                     // would duplicate it.
-                    if sent && matches!(word.place, Place::Here(_)) {
-                        tell_of(word.told, Settled::Lost("the connection was lost before the reply".into()), cx);
+                    if sent && matches!(settlement.location, Location::Local(_)) {
+                        confirm_settlement(
+                            settlement.confirm,
+                            Settled::Lost("the connection was lost before the reply".into()),
+                            cx,
+                        );
                     } else {
-                        reader.words.push_back(word.repeated());
+                        reader.settlements.push_back(settlement.repeated());
                     }
                 }
             }
-            ListTag::Prolonged(number) => drop(reader.prolonging.remove(&number)),
+            ListTag::Renew(number) => drop(reader.renewing.remove(&number)),
             // These commands are repeated when the broker is ready again.
-            ListTag::Due | ListTag::Tells | ListTag::Turn | ListTag::Scan | ListTag::Recovered | ListTag::Older => {}
+            ListTag::Due
+            | ListTag::Notifications
+            | ListTag::Lock
+            | ListTag::Scan
+            | ListTag::Recovered
+            | ListTag::OldClient => {}
         }
     }
 }

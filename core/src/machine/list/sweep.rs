@@ -8,9 +8,9 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::bell::SETTING;
 use super::consumer::{Consumer, Held, Task};
 use super::lease::held_until;
+use super::notifications::SETTING;
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, ListTag};
 use crate::id::{DeliveryId, Slab};
@@ -24,18 +24,18 @@ use crate::script::Script;
 /// The interval between scans for expired leases.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The lifetime of the lock that lets one consumer scan for all. It expires before the next scan.
-const TURN: Duration = Duration::from_millis(9_500);
+const LOCK_TTL: Duration = Duration::from_millis(9_500);
 /// A lease must still be expired after this delay. `@imqueue/core` before version 3 sets the deadline when it starts to
 /// wait, so a message that it has just received can look expired.
-const SECOND_LOOK: Duration = Duration::from_secs(1);
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
 /// The longest interval between checks for due messages, and so the latest that another client's delayed message is
 /// moved.
 const TICK: Duration = Duration::from_secs(1);
 /// The maximum number of due messages that one command moves.
-const MOST_DUE: i64 = 100;
+const MAX_DUE: i64 = 100;
 
 /// The SHA-1 of a script that only `@imqueue/core` before version 3 loads.
-const OLDER: &str = "acb82237509e8a5d49986f3b6847c38a83bd2be9";
+const OLD_CLIENT_SCRIPT: &str = "acb82237509e8a5d49986f3b6847c38a83bd2be9";
 
 /// The maintenance state of one reader.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(super) struct Sweep {
     /// Lease keys get the [`APART`] prefix, because an old client here would requeue valid leases.
     pub(super) apart: bool,
     /// The server sends expiry notifications or refuses `CONFIG GET`, so the setting is not read again.
-    pub(super) has_said: bool,
+    pub(super) is_setting_known: bool,
     /// A wake-up key has expired.
     pub(super) is_due: bool,
     /// The last scan found leases.
@@ -57,7 +57,7 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// Whether there are leased or delayed messages.
-    pub(super) fn knows_of_some(&self) -> bool {
+    pub(super) fn has_messages(&self) -> bool {
         self.held || self.waiting
     }
 }
@@ -67,13 +67,13 @@ impl Consumer {
     pub(super) fn move_due(&mut self, at: u32, cx: &mut Cx<'_>) {
         if self.readers.get(at as usize).is_some_and(|reader| reader.session.is_ready()) {
             let keys = [self.spec.list.delayed(), self.spec.list.queue()].map(Key::clone).into();
-            let eval = Eval { script: Script::ListDue, keys, args: alloc::vec![Arg::Int(MOST_DUE)] };
+            let eval = Eval { script: Script::ListDue, keys, args: alloc::vec![Arg::Int(MAX_DUE)] };
             self.command(at, Command::Eval(eval.into(), By::Sha1), ListTag::Due, cx);
         }
     }
 
     /// Moves due messages on the brokers where a wake-up key has expired.
-    pub(super) fn move_told(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn move_notified(&mut self, cx: &mut Cx<'_>) {
         for at in 0..u32::try_from(self.readers.len()).unwrap_or(u32::MAX) {
             let reader = self.readers.get_mut(at as usize);
             if reader.is_some_and(|reader| core::mem::take(&mut reader.sweep.is_due)) {
@@ -106,23 +106,24 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else { return };
         reader.sweep.now.clear();
         reader.sweep.held = false;
-        let (apart, asks, is_second) = (reader.sweep.apart, !reader.sweep.has_said, !reader.sweep.before.is_empty());
+        let (apart, asks, is_second) =
+            (reader.sweep.apart, !reader.sweep.is_setting_known, !reader.sweep.before.is_empty());
         if !apart {
-            self.command(at, raw(&["SCRIPT", "EXISTS", OLDER]), ListTag::Older, cx);
+            self.command(at, raw(&["SCRIPT", "EXISTS", OLD_CLIENT_SCRIPT]), ListTag::OldClient, cx);
         }
         if asks {
-            self.command(at, raw(&["CONFIG", "GET", SETTING]), ListTag::Tells, cx);
+            self.command(at, raw(&["CONFIG", "GET", SETTING]), ListTag::Notifications, cx);
         }
         if is_second {
             return self.scan(at, "0", cx);
         }
         // A scan visits every key of the broker, so a lock lets one consumer of the queue do it for all.
-        let (turn, period) =
-            (format!("{APART}{}:sweep", self.spec.list.queue().as_str()), TURN.as_millis().to_string());
-        self.command(at, raw(&["SET", &turn, "", "NX", "PX", &period]), ListTag::Turn, cx);
+        let (lock, period) =
+            (format!("{APART}{}:sweep", self.spec.list.queue().as_str()), LOCK_TTL.as_millis().to_string());
+        self.command(at, raw(&["SET", &lock, "", "NX", "PX", &period]), ListTag::Lock, cx);
     }
 
-    pub(super) fn on_turn(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(super) fn on_lock(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         // Only nil means that another consumer has the lock. After an error, such as full memory, scan anyway.
         if matches!(reply, Reply::Nil) {
             return self.agenda.plan_only(cx.now.mono + PERIOD, Task::Sweep(at), cx);
@@ -157,7 +158,7 @@ impl Consumer {
         let now = core::mem::take(&mut reader.sweep.now);
         let (dead, late): (Vec<String>, Vec<String>) =
             now.into_iter().partition(|key| reader.sweep.before.contains(key) && !cx.mutant(Mutant::ListSweepNever));
-        let next = if late.is_empty() { PERIOD } else { SECOND_LOOK };
+        let next = if late.is_empty() { PERIOD } else { RECHECK_DELAY };
         reader.sweep.before = late.into_iter().collect();
         self.agenda.plan_only(cx.now.mono + next, Task::Sweep(at), cx);
         self.recover(at, dead, cx);
@@ -190,7 +191,13 @@ impl Consumer {
         }
     }
 
-    pub(super) fn on_older(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn on_old_client(
+        &mut self,
+        at: u32,
+        reply: &Reply,
+        deliveries: &mut Slab<DeliveryId, Held>,
+        cx: &mut Cx<'_>,
+    ) {
         let is_there = reply.view().items().and_then(|mut items| items.next()).and_then(View::as_int) == Some(1);
         let Some(reader) = self.readers.get_mut(at as usize).filter(|_| is_there) else { return };
         if !core::mem::replace(&mut reader.sweep.apart, true) {
@@ -202,11 +209,11 @@ impl Consumer {
             );
             cx.event(Event::Warning(Warning::Risky { broker: reader.session.endpoint().clone(), what }.into()));
             // Rename the current leases to keys that the old client ignores.
-            self.prolong_at(at, hand, cx);
+            self.renew_at(at, deliveries, cx);
         }
     }
 }
 
 pub(super) fn raw(words: &[&str]) -> Command {
-    Command::Raw(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+    Command::Raw(words.iter().map(|settlement| Bytes::copy_from_slice(settlement.as_bytes())).collect())
 }

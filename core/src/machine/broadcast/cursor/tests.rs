@@ -29,22 +29,22 @@ fn nothing() -> Found {
 }
 
 /// A place at the end of entries 1 to 5, from which it went on to 7.
-fn at_seven(added: Option<u64>) -> Place {
-    let mut place = Place::at_end(&stream(1, 5, added));
+fn at_seven(added: Option<u64>) -> Cursor {
+    let mut cursor = Cursor::at_end(&stream(1, 5, added));
     for n in 6..8 {
-        place.pass(id(n.into()), MessageName::Id(MessageId([n; 16])));
+        cursor.pass(id(n.into()), MessageName::Id(MessageId([n; 16])));
     }
-    place
+    cursor
 }
 
 #[test]
 fn what_is_still_there_is_gone_on_from() {
     for added in [Some(5), None] {
-        let mut place = at_seven(added);
+        let mut cursor = at_seven(added);
         let found = Found { at: named(7), start: named(5), ..stream(1, 9, added.map(|_| 9)) };
-        assert_eq!(place.resume(&found, NOW, true), None);
-        assert_eq!(place.id(), id(7));
-        assert_eq!(place.behind(), if added.is_some() { 2 } else { 1 });
+        assert_eq!(cursor.resume(&found, NOW, true), None);
+        assert_eq!(cursor.id(), id(7));
+        assert_eq!(cursor.behind(), if added.is_some() { 2 } else { 1 });
     }
 }
 
@@ -59,37 +59,37 @@ fn what_was_trimmed_before_it_was_read_is_counted_where_the_server_counts() {
 #[test]
 fn a_server_that_forgot_everything_is_read_from_its_beginning() {
     for same_process in [true, false] {
-        let mut place = at_seven(Some(5));
-        let missed = place.resume(&nothing(), NOW, same_process).expect("a gap");
+        let mut cursor = at_seven(Some(5));
+        let missed = cursor.resume(&nothing(), NOW, same_process).expect("a gap");
         assert!(missed.forgotten);
-        assert_eq!(place.id(), StreamId::MIN);
+        assert_eq!(cursor.id(), StreamId::MIN);
         // Its clock may be behind.
-        assert_eq!(place.resume(&stream(2, 3, Some(2)), NOW, same_process), None);
-        assert_eq!(place.id(), StreamId::MIN);
+        assert_eq!(cursor.resume(&stream(2, 3, Some(2)), NOW, same_process), None);
+        assert_eq!(cursor.id(), StreamId::MIN);
     }
 }
 
 #[test]
 fn after_older_data_came_back_everything_since_the_start_is_read_again() {
     // The entry 7 holds another message now.
-    let mut place = at_seven(Some(5));
+    let mut cursor = at_seven(Some(5));
     let found = Found { at: named(77), start: named(5), ..stream(1, 7, Some(7)) };
-    assert!(place.resume(&found, NOW, false).is_some_and(|missed| missed.forgotten));
-    assert_eq!(place.id(), id(5));
+    assert!(cursor.resume(&found, NOW, false).is_some_and(|missed| missed.forgotten));
+    assert_eq!(cursor.id(), id(5));
     // It went back beyond the start: what is there is older.
-    let mut place = at_seven(Some(5));
-    assert!(place.resume(&stream(1, 4, Some(4)), NOW, false).is_some());
-    assert_eq!(place.id(), id(4));
+    let mut cursor = at_seven(Some(5));
+    assert!(cursor.resume(&stream(1, 4, Some(4)), NOW, false).is_some());
+    assert_eq!(cursor.id(), id(4));
     // … unless its clock is behind: then it may have been added since.
-    let mut place = at_seven(Some(5));
+    let mut cursor = at_seven(Some(5));
     let behind = Clock { now_ms: 4, ..NOW };
-    assert!(place.resume(&stream(1, 4, Some(4)), behind, false).is_some());
-    assert_eq!(place.id(), StreamId::MIN);
+    assert!(cursor.resume(&stream(1, 4, Some(4)), behind, false).is_some());
+    assert_eq!(cursor.id(), StreamId::MIN);
     // Even the start is another message.
-    let mut place = at_seven(Some(5));
+    let mut cursor = at_seven(Some(5));
     let found = Found { at: None, start: named(55), ..stream(1, 6, Some(6)) };
-    assert!(place.resume(&found, NOW, false).is_some());
-    assert_eq!(place.id(), StreamId::MIN);
+    assert!(cursor.resume(&found, NOW, false).is_some());
+    assert_eq!(cursor.id(), StreamId::MIN);
 }
 
 #[test]
@@ -99,15 +99,15 @@ fn a_broker_that_is_met_later_is_read_from_the_start_by_its_clock() {
     let found = |first, last, added| Found { last: entry(last), first: Some(id(first)), added, len: 2, ..nothing() };
     // 3,600 s ago, less the drift of the clocks and a second.
     let from = 10_000_000 - 3_600_000 - 721 - 1_000;
-    let (place, missed) = Place::since(&found(1_000, 9_000_000, Some(2)), clock);
-    assert_eq!((place.id(), missed), (StreamId { ms: from - 1, seq: u64::MAX }, None));
+    let (cursor, missed) = Cursor::since(&found(1_000, 9_000_000, Some(2)), clock);
+    assert_eq!((cursor.id(), missed), (StreamId { ms: from - 1, seq: u64::MAX }, None));
     // Everything is older.
-    let (place, missed) = Place::since(&found(1_000, from - 1, Some(2)), clock);
-    assert_eq!((place.id(), missed), (id(from - 1), None));
+    let (cursor, missed) = Cursor::since(&found(1_000, from - 1, Some(2)), clock);
+    assert_eq!((cursor.id(), missed), (id(from - 1), None));
     // What is there is newer, and something has been removed.
-    let (_, missed) = Place::since(&found(8_000_000, 9_000_000, Some(3)), clock);
+    let (_, missed) = Cursor::since(&found(8_000_000, 9_000_000, Some(3)), clock);
     assert!(missed.is_some_and(|missed| missed.count.is_none()));
-    let (_, missed) = Place::since(&found(8_000_000, 9_000_000, Some(2)), clock);
+    let (_, missed) = Cursor::since(&found(8_000_000, 9_000_000, Some(2)), clock);
     assert_eq!(missed, None);
 }
 
@@ -115,9 +115,9 @@ fn a_broker_that_is_met_later_is_read_from_the_start_by_its_clock() {
 fn a_check_counts_what_was_gone_before_a_read_and_not_what_it_brought() {
     let before = at_seven(Some(5));
     let read = |last: u8, from: u8| {
-        let mut place = before;
-        (from..=last).for_each(|n| place.pass(id(n.into()), MessageName::Id(MessageId([n; 16]))));
-        place
+        let mut cursor = before;
+        (from..=last).for_each(|n| cursor.pass(id(n.into()), MessageName::Id(MessageId([n; 16]))));
+        cursor
     };
     // 8 and 9 were gone when 10 to 20 were read; by now 12 is the first.
     let found = stream(12, 30, Some(30));
@@ -133,10 +133,10 @@ fn a_check_counts_what_was_gone_before_a_read_and_not_what_it_brought() {
 #[test]
 fn what_an_operator_removed_is_found_by_its_count() {
     // Of 8 to 12 only the last was left when the place was read on from.
-    let mut place = at_seven(Some(5));
-    place.pass(id(12), MessageName::Id(MessageId([12; 16])));
+    let mut cursor = at_seven(Some(5));
+    cursor.pass(id(12), MessageName::Id(MessageId([12; 16])));
     let found = Found { at: named(12), start: None, ..stream(12, 12, Some(12)) };
     let missed = Missed { after: id(5), before: Some(id(12)), count: Some(4), forgotten: false };
-    assert_eq!(place.resume(&found, NOW, true), Some(missed));
-    assert_eq!(place.resume(&found, NOW, true), None);
+    assert_eq!(cursor.resume(&found, NOW, true), Some(missed));
+    assert_eq!(cursor.resume(&found, NOW, true), None);
 }

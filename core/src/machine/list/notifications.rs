@@ -24,25 +24,25 @@ pub(super) const SETTING: &str = "notify-keyspace-events";
 
 /// The connections that are subscribed to key expiry.
 #[derive(Debug)]
-pub(super) struct Bells {
+pub(super) struct Notifications {
     name: Arc<str>,
     open: BTreeSet<BrokerId>,
 }
 
-impl Bells {
+impl Notifications {
     pub(super) fn new(name: &str) -> Self {
         Self { name: alloc::format!("flota.{name}:expired").into(), open: BTreeSet::new() }
     }
 
     /// Handles the reply to `CONFIG GET`. Returns `false` if the setting should be read again later: services that use
     /// `@imqueue/core` enable it when they start.
-    pub(super) fn on_tells(&mut self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn on_setting(&mut self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) -> bool {
         let set = reply.view().items().and_then(|mut pair| pair.nth(1)?.as_str()).unwrap_or_default();
-        let tells = set.contains('E') && set.contains(['x', 'A']);
-        if tells && self.open.insert(broker) {
+        let is_enabled = set.contains('E') && set.contains(['x', 'A']);
+        if is_enabled && self.open.insert(broker) {
             cx.effect(Effect::OpenReader { sub: SubId::BELLS, broker, name: self.name.clone() });
         }
-        tells || matches!(reply, Reply::Error(_))
+        is_enabled || matches!(reply, Reply::Error(_))
     }
 
     pub(super) fn forget(&mut self, broker: BrokerId) {

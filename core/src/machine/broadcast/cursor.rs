@@ -45,7 +45,7 @@ impl Found {
         let added = u64::try_from(items.next()?.as_int()?).ok().or((last == StreamId::MIN).then_some(0));
         let len = u64::try_from(items.next()?.as_int()?).ok()?;
         let first = StreamId::parse(items.next()?.as_bytes()?);
-        let mut name = || MessageName::told(items.next()?.as_bytes()?);
+        let mut name = || MessageName::from_script(items.next()?.as_bytes()?);
         let (at, start, entry) = (name(), name(), name());
         Some(Self { last: Mark { id: last, entry }, added, len, first, at, start })
     }
@@ -88,7 +88,7 @@ pub(super) struct Missed {
 
 /// A listener's cursor in one store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Cursor {
     /// Messages up to here were published before the listener started.
     start: Mark,
     at: Mark,
@@ -100,7 +100,7 @@ pub(super) struct Place {
     behind: u64,
 }
 
-impl Place {
+impl Cursor {
     /// A cursor at the end of the stream, for a broker that was ready when the listener started.
     pub(super) fn at_end(found: &Found) -> Self {
         Self { start: found.last, at: found.last, ordinal: found.added, sure: found.last.id, behind: 0 }

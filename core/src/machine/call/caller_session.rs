@@ -20,10 +20,10 @@ use crate::time::Mono;
 
 /// The initial and maximum number of replies in one read, and its approximate maximum size.
 const FIRST: usize = 16;
-const MOST: usize = 256;
-const MOST_BYTES: usize = 4 << 20;
+const MAX_BATCH: usize = 256;
+const MAX_BYTES: usize = 4 << 20;
 /// The maximum number of requests in one command.
-const TOGETHER: usize = 64;
+const MAX_REQUESTS: usize = 64;
 /// A request of this size is sent without waiting for others.
 const LARGE: usize = 16 << 10;
 /// The longest blocking read while there are channels. A channel that is added just as a read starts is not read until
@@ -32,12 +32,12 @@ const BLOCK_WITH_CHANNELS: Duration = Duration::from_millis(250);
 
 /// A caller's state on one broker.
 #[derive(Debug)]
-pub(super) struct Desk {
+pub(super) struct CallerSession {
     pub(super) at: Endpoint,
     /// The read connection was requested.
     pub(super) opened: bool,
     /// The read connection is up.
-    pub(super) lane: bool,
+    pub(super) read_up: bool,
     /// The first connection attempt counts as failed from this time.
     pub(super) connect_by: Mono,
     pub(super) inbox: Key,
@@ -48,7 +48,7 @@ pub(super) struct Desk {
     pub(super) placed: Vec<Placed>,
     read: Option<Read>,
     /// The end of the backoff after a read was refused.
-    pub(super) rests_until: Option<Mono>,
+    pub(super) backoff_until: Option<Mono>,
     /// A decaying maximum of recent reply sizes, which limits the size of the next read.
     longest: usize,
 }
@@ -66,38 +66,38 @@ enum Read {
     /// A blocking read on the inbox and all channels.
     Waits,
     /// A blocking read that lacks a channel added since it started.
-    WaitsForFew,
+    WaitsIncomplete,
     /// A non-blocking read of several replies from the inbox.
     Takes,
 }
 
-impl Desk {
+impl CallerSession {
     pub(super) fn new(at: Endpoint, inbox: Key) -> Self {
         Self {
             at,
             opened: false,
-            lane: false,
+            read_up: false,
             connect_by: Mono::NEVER,
             inbox,
             channels: BTreeMap::new(),
             calls: 0,
             placed: Vec::new(),
             read: None,
-            rests_until: None,
-            longest: MOST_BYTES / FIRST,
+            backoff_until: None,
+            longest: MAX_BYTES / FIRST,
         }
     }
 
     /// Whether the unsent requests fill a command.
     pub(super) fn has_enough(&self) -> bool {
         let is_large = |placed: &Placed| placed.request.len() >= LARGE;
-        self.placed.len() >= TOGETHER || self.placed.last().is_some_and(is_large)
+        self.placed.len() >= MAX_REQUESTS || self.placed.last().is_some_and(is_large)
     }
 
     pub(super) fn add_channel(&mut self, channel: Key, call: CallId) {
         self.channels.insert(channel, call);
         if self.read == Some(Read::Waits) {
-            self.read = Some(Read::WaitsForFew);
+            self.read = Some(Read::WaitsIncomplete);
         }
     }
 
@@ -112,7 +112,7 @@ impl Desk {
 
     /// Whether the read connection is up and has no outstanding read.
     pub(super) fn is_free(&self) -> bool {
-        self.lane && self.read.is_none()
+        self.read_up && self.read.is_none()
     }
 
     /// Ends the outstanding read. Returns whether it was a non-blocking one.
@@ -123,7 +123,7 @@ impl Desk {
     /// Ends a read that got no reply. The reply may have been too large to receive, so the next read is smaller.
     pub(super) fn lose_read(&mut self) {
         if self.end_read() {
-            self.longest = self.longest.saturating_mul(4).min(MOST_BYTES);
+            self.longest = self.longest.saturating_mul(4).min(MAX_BYTES);
         }
     }
 
@@ -134,11 +134,11 @@ impl Desk {
 
     /// Starts a read for replies if there are open calls. `more` means that replies may already be waiting.
     pub(super) fn listen(&mut self, broker: BrokerId, more: bool, cx: &mut Cx<'_>) {
-        if self.calls == 0 || !self.lane || self.rests_until.is_some() {
+        if self.calls == 0 || !self.read_up || self.backoff_until.is_some() {
             return;
         }
         let sub = SubId::CALLER;
-        if self.read == Some(Read::WaitsForFew) {
+        if self.read == Some(Read::WaitsIncomplete) {
             // Unblock the read, so that the next one includes all channels.
             self.read = Some(Read::Waits);
             return cx.effect(Effect::Unblock { sub, broker });
@@ -147,7 +147,7 @@ impl Desk {
             return;
         }
         let command = if more {
-            let most = (MOST_BYTES / self.longest.max(1)).clamp(1, MOST);
+            let most = (MAX_BYTES / self.longest.max(1)).clamp(1, MAX_BATCH);
             OnList::LeftMany(self.inbox.clone(), u32::try_from(most).unwrap_or(u32::MAX))
         } else {
             let longest = if self.channels.is_empty() { Duration::MAX } else { BLOCK_WITH_CHANNELS };

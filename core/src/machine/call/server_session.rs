@@ -22,7 +22,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::server::{Held, Server, Task, tell};
+use super::server::{Held, Server, Task, confirm_settlement};
 use crate::call::envelope::Envelope;
 use crate::call::{CHANNEL, REPLY_TTL, REQUEST_TTL, Service, minute};
 use crate::command::list::OnList;
@@ -39,51 +39,51 @@ use crate::session::{Contact, Session};
 use crate::time::{Mono, Wall};
 
 /// The maximum number of requests in one read.
-const MOST: u32 = 256;
+const MAX_BATCH: u32 = 256;
 /// The approximate maximum size of one read or one batch of replies.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 /// The maximum number of settlements in one command.
-const EACH: usize = 64;
+const MAX_SETTLEMENTS: usize = 64;
 /// The maximum size of all in-flight requests. A broker requeues them in one step if this server dies.
-const IN_HAND: usize = 16 << 20;
+const MAX_HELD_BYTES: usize = 16 << 20;
 /// The interval between polls.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(250);
 /// The interval between polls while there is no credit. They only record the heartbeat.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
+const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Other servers requeue this server's requests after so long without a heartbeat. The default call timeout is twice as
 /// long.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
 /// Older requests of a dead server are dropped, so that a request that crashes its servers does not circulate for ever.
 /// This allows a minute of clock skew and 30 s for the request.
-const PATIENCE: Duration = Duration::from_secs(90);
+const MAX_REQUEST_AGE: Duration = Duration::from_secs(90);
 /// The backoff after an error reply. It is shorter for full memory, which may be freed soon.
-const REST_FULL: Duration = Duration::from_millis(500);
-const REST: Duration = Duration::from_secs(5);
+const BACKOFF_OOM: Duration = Duration::from_millis(500);
+const BACKOFF: Duration = Duration::from_secs(5);
 /// A larger clock skew causes a warning. From one minute on, requests are not found.
 const SKEW_MS: i64 = 30_000;
 
 /// A served service's state on one broker.
 #[derive(Debug)]
-pub(super) struct Post {
+pub(super) struct ServerSession {
     pub(super) broker: BrokerId,
     pub(super) session: Session,
     /// The name of this server's held list and heartbeat.
     name: Arc<str>,
     held: Key,
     /// Reads are paused after an error reply.
-    pub(super) resting: bool,
+    pub(super) backing_off: bool,
     /// More requests are probably waiting, or there has been no poll yet.
     found: bool,
     /// The time of the last heartbeat.
-    looked: Option<Mono>,
+    last_heartbeat: Option<Mono>,
     /// The last poll found several requests.
     busy: bool,
     read: Option<Read>,
     lost: Lost,
-    pub(super) words: Vec<Word>,
+    pub(super) settlements: Vec<Settlement>,
     /// Settlements that were sent and await a reply, by command serial. Replies can be out of order, because a script
     /// is sent again after `NOSCRIPT`.
-    said: BTreeMap<u32, Vec<Word>>,
+    unconfirmed: BTreeMap<u32, Vec<Settlement>>,
     commands: u32,
     left: bool,
 }
@@ -103,30 +103,30 @@ enum Lost {
     Nothing,
     Perhaps,
     /// Those requests are being requeued.
-    Mending,
+    Requeueing,
 }
 
 /// A verdict that the broker has not confirmed yet.
 #[derive(Debug)]
-pub(super) struct Word {
-    pub(super) what: What,
+pub(super) struct Settlement {
+    pub(super) action: Action,
     pub(super) request: Bytes,
     /// Set if the application wants [`Event::Settled`].
-    pub(super) told: Option<DeliveryId>,
+    pub(super) confirm: Option<DeliveryId>,
 }
 
 /// How a request is settled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum Action {
     /// Push this reply to this list.
     Answer(Key, Bytes),
     /// Requeue the request for another server.
-    Back,
+    Release,
     /// Delete a request that cannot be answered.
     Drop,
 }
 
-impl Post {
+impl ServerSession {
     pub(super) fn new(broker: BrokerId, contact: &Contact, name: &Arc<str>, service: &Service) -> Self {
         let mut session = Session::new(contact);
         session.on_ready(contact);
@@ -135,14 +135,14 @@ impl Post {
             session,
             name: name.clone(),
             held: service.held(name),
-            resting: false,
+            backing_off: false,
             found: true,
-            looked: None,
+            last_heartbeat: None,
             busy: false,
             read: None,
             lost: Lost::Nothing,
-            words: Vec::new(),
-            said: BTreeMap::new(),
+            settlements: Vec::new(),
+            unconfirmed: BTreeMap::new(),
             commands: 0,
             left: false,
         }
@@ -150,13 +150,13 @@ impl Post {
 
     pub(super) fn on_ready(&mut self, contact: &Contact) {
         self.session.on_ready(contact);
-        self.resting = false;
+        self.backing_off = false;
         self.found = true;
     }
 
     /// Handles a command that will get no reply. Returns the credit that it had reserved.
-    pub(super) fn on_orphan(&mut self, asked: ServeTag, sent: bool) -> u32 {
-        match asked {
+    pub(super) fn on_orphan(&mut self, tag: ServeTag, sent: bool) -> u32 {
+        match tag {
             ServeTag::Requests => {
                 let reserved = self.reserved();
                 self.read = None;
@@ -166,8 +166,8 @@ impl Post {
                 return reserved;
             }
             // Repeating a settlement is harmless: the caller takes the first reply.
-            ServeTag::Said(number) => self.words.extend(self.said.remove(&number).into_iter().flatten()),
-            ServeTag::Mended => self.lost = Lost::Perhaps,
+            ServeTag::Settle(number) => self.settlements.extend(self.unconfirmed.remove(&number).into_iter().flatten()),
+            ServeTag::Requeued => self.lost = Lost::Perhaps,
             // Other servers will notice the dead server too.
             ServeTag::Recovered => {}
         }
@@ -184,26 +184,26 @@ impl Post {
 
     /// Whether no requests were left on the broker at the last poll.
     pub(super) fn is_drained(&self) -> bool {
-        !self.found && self.owes_nothing()
+        !self.found && self.is_flushed()
     }
 
     /// Whether a stopping server has nothing more to send to this broker. If the broker is unavailable, other servers
     /// will requeue the held list.
     pub(super) fn has_left(&self) -> bool {
-        let is_told = self.lost == Lost::Nothing && (self.left || self.looked.is_none());
-        !self.session.is_ready() || (self.read.is_none() && self.owes_nothing() && is_told)
+        let is_told = self.lost == Lost::Nothing && (self.left || self.last_heartbeat.is_none());
+        !self.session.is_ready() || (self.read.is_none() && self.is_flushed() && is_told)
     }
 
-    fn owes_nothing(&self) -> bool {
-        self.words.is_empty() && self.said.is_empty()
+    fn is_flushed(&self) -> bool {
+        self.settlements.is_empty() && self.unconfirmed.is_empty()
     }
 
     /// The number of replies that the broker has not confirmed.
     pub(super) fn unconfirmed(&self) -> usize {
-        self.words
+        self.settlements
             .iter()
-            .chain(self.said.values().flatten())
-            .filter(|word| matches!(word.what, What::Answer(..)))
+            .chain(self.unconfirmed.values().flatten())
+            .filter(|settlement| matches!(settlement.action, Action::Answer(..)))
             .count()
     }
 
@@ -211,14 +211,14 @@ impl Post {
         self.session.is_ready()
             && self.session.is_read_ready()
             && self.read.is_none()
-            && !self.resting
+            && !self.backing_off
             && self.lost == Lost::Nothing
     }
 
     /// Reports as lost the settlements that the application waits for.
-    pub(super) fn stop_telling(self, cx: &mut Cx<'_>) {
-        for word in self.words.into_iter().chain(self.said.into_values().flatten()) {
-            tell(word.told, Settled::Lost("the broker left the fleet".into()), cx);
+    pub(super) fn fail_confirmations(self, cx: &mut Cx<'_>) {
+        for settlement in self.settlements.into_iter().chain(self.unconfirmed.into_values().flatten()) {
+            confirm_settlement(settlement.confirm, Settled::Lost("the broker left the fleet".into()), cx);
         }
     }
 
@@ -229,7 +229,7 @@ impl Post {
     /// The command that requeues a server's held list, except the requests in `kept`.
     fn recover(&self, why: &'static str, who: &str, kept: Vec<Arg>, service: &Service, now: Wall) -> Command {
         let keys = alloc::vec![service.holders(), service.held(who), service.requests(minute(now))];
-        let mut args = alloc::vec![Arg::Word(why), Arg::Text(who.into()), ms(PATIENCE), ms(REQUEST_TTL)];
+        let mut args = alloc::vec![Arg::Word(why), Arg::Text(who.into()), ms(MAX_REQUEST_AGE), ms(REQUEST_TTL)];
         args.extend(kept);
         Command::Eval(Eval { script: Script::CallRecover, keys, args }.into(), By::Sha1)
     }
@@ -243,12 +243,12 @@ fn ms(duration: Duration) -> Arg {
 
 impl Server {
     /// The available credit.
-    fn free(&self) -> u32 {
-        self.free_within(self.window.as_ref().map_or(u32::MAX, |window| window.limit(0)))
+    fn available(&self) -> u32 {
+        self.available_within(self.window.as_ref().map_or(u32::MAX, |window| window.limit(0)))
     }
 
-    fn free_within(&self, limit: u32) -> u32 {
-        if self.stop.is_some() || self.held_bytes >= IN_HAND {
+    fn available_within(&self, limit: u32) -> u32 {
+        if self.stop.is_some() || self.held_bytes >= MAX_HELD_BYTES {
             return 0;
         }
         self.credit.available(limit.min(self.spec.in_flight))
@@ -256,47 +256,50 @@ impl Server {
 
     /// Sends a read to every broker that has none outstanding. A stopping server keeps sending heartbeats while it has
     /// requests in flight, so that other servers do not take them.
-    pub(super) fn ask(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn send_reads(&mut self, cx: &mut Cx<'_>) {
         if self.stop.is_some() && (self.credit.held() == 0 || cx.mutant(Mutant::SilentWhileStopping)) {
             return;
         }
-        let mut hungry = self.posts.iter().filter(|post| post.may_read() && post.found).count();
-        let (from, count) = (self.credit.next_broker(), self.posts.len());
+        let mut with_backlog = self.sessions.iter().filter(|state| state.may_read() && state.found).count();
+        let (from, count) = (self.credit.next_broker(), self.sessions.len());
         for at in (0..count).map(|n| (from + n) % count) {
-            let free = self.free();
-            let Some(post) = self.posts.get(at).filter(|post| post.may_read()) else { continue };
-            if cx.mutant(Mutant::HeldForGood) && free > 0 {
+            let available = self.available();
+            let Some(state) = self.sessions.get(at).filter(|state| state.may_read()) else { continue };
+            if cx.mutant(Mutant::HeldForGood) && available > 0 {
                 self.wait(at, cx);
                 continue;
             }
-            let due = post.looked.map(|looked| looked + if free == 0 { SIGN_OF_LIFE } else { LOOK });
-            if due.is_none_or(|due| due <= cx.now.mono) || (post.found && free > 0) {
-                let share = free / u32::try_from(hungry).unwrap_or(u32::MAX).max(1);
-                self.take(at, share.clamp(u32::from(free > 0), MOST), cx);
+            let due = state
+                .last_heartbeat
+                .map(|last_heartbeat| last_heartbeat + if available == 0 { HEARTBEAT } else { POLL });
+            if due.is_none_or(|due| due <= cx.now.mono) || (state.found && available > 0) {
+                let share = available / u32::try_from(with_backlog).unwrap_or(u32::MAX).max(1);
+                self.take(at, share.clamp(u32::from(available > 0), MAX_BATCH), cx);
                 self.credit.rotate_past(at);
-            } else if free > 0 {
+            } else if available > 0 {
                 self.wait(at, cx);
             } else if let Some(due) = due {
-                let task = Task::Look(post.broker);
+                let task = Task::Poll(state.broker);
                 self.agenda.plan_only(due, task, cx);
             }
-            hungry = hungry.saturating_sub(usize::from(self.posts.get(at).is_some_and(|post| post.found)));
+            with_backlog =
+                with_backlog.saturating_sub(usize::from(self.sessions.get(at).is_some_and(|state| state.found)));
         }
     }
 
     /// Polls for up to `most` requests, with a heartbeat if one is due.
     fn take(&mut self, at: usize, most: u32, cx: &mut Cx<'_>) {
-        let Some(post) = self.posts.get_mut(at) else { return };
-        let looks = post.looked.is_none_or(|looked| looked + LOOK <= cx.now.mono);
-        let me = if looks { post.name.clone() } else { "".into() };
-        if looks {
-            post.looked = Some(cx.now.mono);
+        let Some(state) = self.sessions.get_mut(at) else { return };
+        let is_heartbeat_due = state.last_heartbeat.is_none_or(|last_heartbeat| last_heartbeat + POLL <= cx.now.mono);
+        let me = if is_heartbeat_due { state.name.clone() } else { "".into() };
+        if is_heartbeat_due {
+            state.last_heartbeat = Some(cx.now.mono);
         }
         let service = &self.spec.service;
         let now = minute(cx.now.wall);
         let minutes = if cx.mutant(Mutant::OneMinuteServed) { now..=now } else { now - 2..=now + 1 };
-        let keys = [post.held.clone(), service.holders()].into_iter().chain(minutes.map(|of| service.requests(of)));
-        let args = alloc::vec![Arg::Text(me), most.into(), ms(DEAD_AFTER), ms(REQUEST_TTL), size(MOST_BYTES)];
+        let keys = [state.held.clone(), service.holders()].into_iter().chain(minutes.map(|of| service.requests(of)));
+        let args = alloc::vec![Arg::Text(me), most.into(), ms(DEAD_AFTER), ms(REQUEST_TTL), size(MAX_BYTES)];
         let eval = Eval { script: Script::CallTake, keys: keys.collect(), args };
         self.credit.reserve(most);
         self.read(at, Command::Eval(eval.into(), By::Sha1), Read::Takes(most), cx);
@@ -304,28 +307,34 @@ impl Server {
 
     /// Waits for one request of this minute, until the next poll is due.
     fn wait(&mut self, at: usize, cx: &mut Cx<'_>) {
-        let Some(post) = self.posts.get(at) else { return };
+        let Some(state) = self.sessions.get(at) else { return };
         let rest_of_minute = 60_000 - cx.now.wall.0.rem_euclid(60_000);
-        let block_ms = rest_of_minute.min(i64::try_from(LOOK.as_millis()).unwrap_or(i64::MAX));
+        let block_ms = rest_of_minute.min(i64::try_from(POLL.as_millis()).unwrap_or(i64::MAX));
         let command = OnList::TakeLeft {
             from: self.spec.service.requests(minute(cx.now.wall)),
-            to: post.held.clone(),
+            to: state.held.clone(),
             block_ms: u32::try_from(block_ms).unwrap_or(1),
         };
         self.read(at, Command::List(command), Read::Waits, cx);
     }
 
     fn read(&mut self, at: usize, command: Command, read: Read, cx: &mut Cx<'_>) {
-        let Some(post) = self.posts.get_mut(at) else { return };
-        post.read = Some(read);
+        let Some(state) = self.sessions.get_mut(at) else { return };
+        state.read = Some(read);
         let route = Route::Serve(self.id, ServeTag::Requests);
-        cx.effect(Effect::ReaderCommand { sub: self.id, broker: post.broker, command, route });
+        cx.effect(Effect::ReaderCommand { sub: self.id, broker: state.broker, command, route });
     }
 
     /// Handles the reply to a read.
-    pub(super) fn on_requests(&mut self, at: usize, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(post) = self.posts.get_mut(at) else { return };
-        let Some(read) = post.read.take() else { return };
+    pub(super) fn on_requests(
+        &mut self,
+        at: usize,
+        reply: &Reply,
+        deliveries: &mut Slab<DeliveryId, Held>,
+        cx: &mut Cx<'_>,
+    ) {
+        let Some(state) = self.sessions.get_mut(at) else { return };
+        let Some(read) = state.read.take() else { return };
         self.credit.unreserve(if let Read::Takes(most) = read { most } else { 0 });
         if let Reply::Error(error) = reply {
             return self.on_refused(at, error, cx);
@@ -341,44 +350,51 @@ impl Server {
             // The first item of a poll's reply is the name of a dead server, or empty.
             let dead = requests.remove(0);
             if let Some(dead) = core::str::from_utf8(&dead).ok().filter(|dead| !dead.is_empty()) {
-                let command = post.recover("dead", dead, Vec::new(), &self.spec.service, cx.now.wall);
-                post.send(command, Route::Serve(self.id, ServeTag::Recovered), cx);
+                let command = state.recover("dead", dead, Vec::new(), &self.spec.service, cx.now.wall);
+                state.send(command, Route::Serve(self.id, ServeTag::Recovered), cx);
             }
         }
         // A poll costs the broker as much as a call, so a blocking read is normally followed by another one, and the
         // reply to the settlement says whether more requests wait. Under load, when the last poll found several, poll
         // again.
-        post.found = !requests.is_empty() && (read != Read::Waits || post.found || post.busy);
+        state.found = !requests.is_empty() && (read != Read::Waits || state.found || state.busy);
         if read != Read::Waits {
-            post.busy = requests.len() > 1;
+            state.busy = requests.len() > 1;
         }
         *(if requests.is_empty() { &mut cx.stats.empty_reads } else { &mut cx.stats.reads }) += 1;
         for request in requests {
-            self.hand_out(at, request, read == Read::Waits, hand, cx);
+            self.deliver(at, request, read == Read::Waits, deliveries, cx);
         }
     }
 
     /// Delivers one request. `fresh` means that a blocking read returned it, so the caller has just sent it.
-    fn hand_out(&mut self, at: usize, request: Bytes, fresh: bool, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    fn deliver(
+        &mut self,
+        at: usize,
+        request: Bytes,
+        fresh: bool,
+        deliveries: &mut Slab<DeliveryId, Held>,
+        cx: &mut Cx<'_>,
+    ) {
         // Reserved credit holds even if the prefetch window has shrunk since.
-        let free = if fresh { self.free() } else { self.free_within(u32::MAX) };
-        let Some(post) = self.posts.get_mut(at) else { return };
-        if self.stop.is_some() || free == 0 {
-            return post.words.push(Word { what: What::Back, request, told: None });
+        let available = if fresh { self.available() } else { self.available_within(u32::MAX) };
+        let Some(state) = self.sessions.get_mut(at) else { return };
+        if self.stop.is_some() || available == 0 {
+            return state.settlements.push(Settlement { action: Action::Release, request, confirm: None });
         }
-        let broker = post.broker;
+        let broker = state.broker;
         let envelope = Envelope::open(&request).unwrap_or_default();
         let answerable = |to: &alloc::string::String| to.starts_with(CHANNEL) && to.len() > CHANNEL.len();
         let (Some(reply_to), Some(body)) = (envelope.reply_to.filter(answerable), envelope.body) else {
-            post.words.push(Word { what: What::Drop, request: request.clone(), told: None });
+            state.settlements.push(Settlement { action: Action::Drop, request: request.clone(), confirm: None });
             let shown = request.get(..request.len().min(100)).unwrap_or_default().escape_ascii();
-            return self.complain(format!("dropped a request without a valid reply_to list or body: {shown}"), cx);
+            return self.warn(format!("dropped a request without a valid reply_to list or body: {shown}"), cx);
         };
         let date = envelope.date.unwrap_or_default();
         let ahead_ms = date.0.saturating_sub(cx.now.wall.0);
         if fresh && envelope.date.is_some() && ahead_ms.saturating_abs() > SKEW_MS {
             let seconds = ahead_ms / 1_000;
-            self.complain(
+            self.warn(
                 format!("a caller's clock differs from this server's by {seconds} s; requests are lost beyond 60 s"),
                 cx,
             );
@@ -394,7 +410,7 @@ impl Server {
         }
         cx.stats.delivered += 1;
         cx.event(Event::Delivery(Delivery {
-            delivery: hand.insert(held),
+            delivery: deliveries.insert(held),
             sub: self.id,
             broker,
             partition: 0,
@@ -409,26 +425,26 @@ impl Server {
 
     fn on_refused(&mut self, at: usize, error: &ErrorReply, cx: &mut Cx<'_>) {
         let class = error.class();
-        let Some(post) = self.posts.get_mut(at) else { return };
+        let Some(state) = self.sessions.get_mut(at) else { return };
         // A full server refuses a blocking move but runs the script, so use the script next.
-        post.found = true;
+        state.found = true;
         if class == ErrorClass::Unblocked {
             return;
         }
-        post.resting = true;
-        let broker = post.broker;
+        state.backing_off = true;
+        let broker = state.broker;
         if class != ErrorClass::Oom {
-            let (broker, error) = (post.session.endpoint().clone(), error.text().into());
+            let (broker, error) = (state.session.endpoint().clone(), error.text().into());
             let what = "reading requests";
             cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
-        let rest = if class == ErrorClass::Oom { REST_FULL } else { REST };
-        self.agenda.plan_only(cx.now.mono + rest, Task::Look(broker), cx);
+        let rest = if class == ErrorClass::Oom { BACKOFF_OOM } else { BACKOFF };
+        self.agenda.plan_only(cx.now.mono + rest, Task::Poll(broker), cx);
     }
 
     pub(super) fn on_recovered(&mut self, at: usize) {
-        if let Some(post) = self.posts.get_mut(at) {
-            post.found = true;
+        if let Some(state) = self.sessions.get_mut(at) {
+            state.found = true;
         }
     }
 }
@@ -437,77 +453,77 @@ impl Server {
 
 impl Server {
     /// Sends the queued settlements.
-    pub(super) fn speak(&mut self, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        for post in self.posts.iter_mut().filter(|post| post.session.is_ready()) {
-            let mut words = core::mem::take(&mut post.words);
-            while !words.is_empty() {
-                let rest = words.split_off(at_once(&words));
-                let said = core::mem::replace(&mut words, rest);
-                post.commands = post.commands.wrapping_add(1);
-                let command = answer(&post.held, &said, &self.spec.service, cx.now.wall);
-                let (broker, route) = (post.broker, Route::Serve(self.id, ServeTag::Said(post.commands)));
+    pub(super) fn send_settlements(&mut self, deliveries: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+        for state in self.sessions.iter_mut().filter(|state| state.session.is_ready()) {
+            let mut settlements = core::mem::take(&mut state.settlements);
+            while !settlements.is_empty() {
+                let rest = settlements.split_off(batch_len(&settlements));
+                let unconfirmed = core::mem::replace(&mut settlements, rest);
+                state.commands = state.commands.wrapping_add(1);
+                let command = answer(&state.held, &unconfirmed, &self.spec.service, cx.now.wall);
+                let (broker, route) = (state.broker, Route::Serve(self.id, ServeTag::Settle(state.commands)));
                 // Send the settlements and the next read in one write. A write costs the server as much as the commands
                 // in it.
-                cx.effect(if post.may_read() && self.stop.is_none() {
+                cx.effect(if state.may_read() && self.stop.is_none() {
                     Effect::ReaderCommand { sub: self.id, broker, command, route }
                 } else {
                     Effect::Command { broker, command, route }
                 });
-                post.said.insert(post.commands, said);
+                state.unconfirmed.insert(state.commands, unconfirmed);
             }
             // Kill a hanging read first. It must not move a request to the held list after that list was requeued.
             if let Some(lost) =
-                post.session.take_stale_client().filter(|lost| lost.is_of(post.session.identity().run_id()))
+                state.session.take_stale_client().filter(|lost| lost.is_of(state.session.identity().run_id()))
             {
-                post.send(Command::Kill(lost.id), Route::Discard, cx);
+                state.send(Command::Kill(lost.id), Route::Discard, cx);
             }
-            let is_leaving = self.stop.is_some() && self.credit.held() == 0 && !post.left && post.owes_nothing();
-            let leaves = is_leaving && post.read.is_none() && post.looked.is_some();
-            if post.lost == Lost::Perhaps || (leaves && post.lost == Lost::Nothing) {
-                post.lost = Lost::Mending;
-                post.left = leaves;
-                let ours = hand.iter().filter(|(_, held)| held.sub == self.id && held.broker == post.broker);
-                let said = post.said.values().flatten().map(|word| short(&word.request));
-                let kept = ours.map(|(_, held)| short(&held.request)).chain(said).collect();
+            let is_leaving = self.stop.is_some() && self.credit.held() == 0 && !state.left && state.is_flushed();
+            let leaves = is_leaving && state.read.is_none() && state.last_heartbeat.is_some();
+            if state.lost == Lost::Perhaps || (leaves && state.lost == Lost::Nothing) {
+                state.lost = Lost::Requeueing;
+                state.left = leaves;
+                let ours = deliveries.iter().filter(|(_, held)| held.sub == self.id && held.broker == state.broker);
+                let unconfirmed = state.unconfirmed.values().flatten().map(|settlement| short(&settlement.request));
+                let kept = ours.map(|(_, held)| short(&held.request)).chain(unconfirmed).collect();
                 let why = if leaves { "left" } else { "lost" };
-                let command = post.recover(why, &post.name, kept, &self.spec.service, cx.now.wall);
-                post.send(command, Route::Serve(self.id, ServeTag::Mended), cx);
+                let command = state.recover(why, &state.name, kept, &self.spec.service, cx.now.wall);
+                state.send(command, Route::Serve(self.id, ServeTag::Requeued), cx);
             }
         }
     }
 
-    pub(super) fn on_said(&mut self, at: usize, number: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(post) = self.posts.get_mut(at) else { return };
-        let Some(words) = post.said.remove(&number) else { return };
+    pub(super) fn on_settled(&mut self, at: usize, number: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(state) = self.sessions.get_mut(at) else { return };
+        let Some(settlements) = state.unconfirmed.remove(&number) else { return };
         let result = match reply {
             // The error is temporary: queue the settlements again.
-            Reply::Error(error) if error.class().is_transient() => return post.words.extend(words),
+            Reply::Error(error) if error.class().is_transient() => return state.settlements.extend(settlements),
             Reply::Error(error) => {
-                let (broker, error) = (post.session.endpoint().clone(), error.text().to_string());
+                let (broker, error) = (state.session.endpoint().clone(), error.text().to_string());
                 let what = "sending replies";
                 cx.event(Event::Warning(Warning::Refused { broker, what, error: error.clone() }.into()));
                 Settled::Lost(error)
             }
             reply => {
-                post.found |= reply.view().as_int().is_some_and(|more| more > 0);
+                state.found |= reply.view().as_int().is_some_and(|more| more > 0);
                 Settled::Ok
             }
         };
-        words.into_iter().for_each(|word| tell(word.told, result.clone(), cx));
+        settlements.into_iter().for_each(|settlement| confirm_settlement(settlement.confirm, result.clone(), cx));
     }
 
     /// Handles the reply to requeueing this server's undelivered requests.
-    pub(super) fn on_mended(&mut self, at: usize, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(post) = self.posts.get_mut(at) else { return };
-        post.found = true;
+    pub(super) fn on_requeued(&mut self, at: usize, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(state) = self.sessions.get_mut(at) else { return };
+        state.found = true;
         // The error is temporary: try again.
         if matches!(reply, Reply::Error(error) if error.class().is_transient()) {
-            (post.lost, post.left) = (Lost::Perhaps, false);
+            (state.lost, state.left) = (Lost::Perhaps, false);
             return;
         }
-        post.lost = Lost::Nothing;
+        state.lost = Lost::Nothing;
         if let Reply::Error(error) = reply {
-            let (broker, error) = (post.session.endpoint().clone(), error.text().into());
+            let (broker, error) = (state.session.endpoint().clone(), error.text().into());
             let what = "requeueing requests after a lost read";
             cx.event(Event::Warning(Warning::Refused { broker, what, error }.into()));
         }
@@ -515,15 +531,16 @@ impl Server {
 }
 
 /// How many of these settlements fit in one command. At least one does.
-fn at_once(words: &[Word]) -> usize {
-    let bytes =
-        |word: &Word| word.request.len() + if let What::Answer(_, reply) = &word.what { reply.len() } else { 0 };
-    let mut sum = 0;
-    let fits = |word: &&Word| {
-        sum += bytes(word);
-        sum <= MOST_BYTES
+fn batch_len(settlements: &[Settlement]) -> usize {
+    let bytes = |settlement: &Settlement| {
+        settlement.request.len() + if let Action::Answer(_, reply) = &settlement.action { reply.len() } else { 0 }
     };
-    words.iter().take(EACH).take_while(fits).count().max(1)
+    let mut sum = 0;
+    let fits = |settlement: &&Settlement| {
+        sum += bytes(settlement);
+        sum <= MAX_BYTES
+    };
+    settlements.iter().take(MAX_SETTLEMENTS).take_while(fits).count().max(1)
 }
 
 /// Identifies a request in the held list: a short one by its bytes, a long one by its length, head and tail.
@@ -542,17 +559,17 @@ fn size(bytes: usize) -> Arg {
 }
 
 /// The command that settles requests.
-fn answer(held: &Key, words: &[Word], service: &Service, now: Wall) -> Command {
+fn answer(held: &Key, settlements: &[Settlement], service: &Service, now: Wall) -> Command {
     let mut keys = alloc::vec![held.clone(), service.requests(minute(now))];
     let mut args = alloc::vec![ms(REPLY_TTL), ms(REQUEST_TTL)];
-    for word in words {
-        let (what, to, reply) = match &word.what {
-            What::Answer(to, reply) => ("answer", to.clone(), reply.clone()),
-            What::Back => ("back", held.clone(), Bytes::new()),
-            What::Drop => ("drop", held.clone(), Bytes::new()),
+    for settlement in settlements {
+        let (what, to, reply) = match &settlement.action {
+            Action::Answer(to, reply) => ("answer", to.clone(), reply.clone()),
+            Action::Release => ("back", held.clone(), Bytes::new()),
+            Action::Drop => ("drop", held.clone(), Bytes::new()),
         };
         keys.push(to);
-        args.extend([Arg::Word(what), Arg::Bytes(word.request.clone()), Arg::Bytes(reply)]);
+        args.extend([Arg::Word(what), Arg::Bytes(settlement.request.clone()), Arg::Bytes(reply)]);
     }
     Command::Eval(Eval { script: Script::CallAnswer, keys, args }.into(), By::Sha1)
 }

@@ -29,14 +29,14 @@ impl Servers {
         subs.audit()?;
         for (id, server) in subs.iter() {
             let held = deliveries.iter().filter(|(_, held)| held.sub == id).count();
-            same("credit", format_args!("{id:?} in hand"), server.credit.held() as usize, held)?;
+            same("credit", format_args!("{id:?} in flight"), server.credit.held() as usize, held)?;
             let reserved: u32 = server.sessions.iter().map(|state| state.reserved()).sum();
             same("credit", format_args!("{id:?} reserved"), server.credit.reserved() as usize, reserved as usize)?;
             let most = server.spec.in_flight as usize;
-            within("credit", format_args!("{id:?} in hand and reserved"), held + reserved as usize, most)?;
+            within("credit", format_args!("{id:?} in flight and reserved"), held + reserved as usize, most)?;
         }
         let orphans = deliveries.iter().filter(|(_, held)| !subs.contains(held.sub)).count();
-        same("credit", "requests in hand of services that nobody serves", 0, orphans)
+        same("credit", "requests in flight of ended services", 0, orphans)
     }
 
     /// Every broker that the servers refer to.

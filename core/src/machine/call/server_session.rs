@@ -190,8 +190,8 @@ impl ServerSession {
     /// Whether a stopping server has nothing more to send to this broker. If the broker is unavailable, other servers
     /// will requeue the held list.
     pub(super) fn has_left(&self) -> bool {
-        let is_told = self.lost == Lost::Nothing && (self.left || self.last_heartbeat.is_none());
-        !self.session.is_ready() || (self.read.is_none() && self.is_flushed() && is_told)
+        let is_clean = self.lost == Lost::Nothing && (self.left || self.last_heartbeat.is_none());
+        !self.session.is_ready() || (self.read.is_none() && self.is_flushed() && is_clean)
     }
 
     fn is_flushed(&self) -> bool {

@@ -16,18 +16,18 @@ impl Lists {
             let mut all = 0;
             for (reader, at) in consumer.readers.iter().zip(0u32..) {
                 let here = deliveries.iter().filter(|(_, held)| held.sub == id && held.reader == at).count();
-                same("credit", format_args!("{id:?} in hand from reader {at}"), reader.held as usize, here)?;
+                same("credit", format_args!("{id:?} in flight from reader {at}"), reader.held as usize, here)?;
                 all += here;
             }
-            same("credit", format_args!("{id:?} in hand"), consumer.credit.held() as usize, all)?;
+            same("credit", format_args!("{id:?} in flight"), consumer.credit.held() as usize, all)?;
             let reserved = consumer.readers.iter().filter_map(|reader| reader.read.as_ref()).map(|read| read.reserved);
             let reserved: u32 = reserved.sum();
             same("credit", format_args!("{id:?} reserved"), consumer.credit.reserved() as usize, reserved as usize)?;
             let most = consumer.spec.in_flight as usize;
-            within("credit", format_args!("{id:?} in hand and reserved"), all + reserved as usize, most)?;
+            within("credit", format_args!("{id:?} in flight and reserved"), all + reserved as usize, most)?;
         }
         let orphans = deliveries.iter().filter(|(_, held)| !subs.contains(held.sub)).count();
-        same("credit", format_args!("messages in hand of lists that nobody consumes"), 0, orphans)
+        same("credit", format_args!("messages in flight of ended subscriptions"), 0, orphans)
     }
 
     /// Every broker that this machine refers to.

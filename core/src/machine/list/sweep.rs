@@ -215,5 +215,5 @@ impl Consumer {
 }
 
 pub(super) fn raw(words: &[&str]) -> Command {
-    Command::Raw(words.iter().map(|settlement| Bytes::copy_from_slice(settlement.as_bytes())).collect())
+    Command::Raw(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
 }

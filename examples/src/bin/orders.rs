@@ -1,10 +1,10 @@
 //! A complete service: it takes orders from a topic, reserves stock and charges the customer.
 //!
 //! It shows configuration from the environment, typed jobs, shared state, a call to another service, retries, dead letters,
-//! logging and a clean shutdown. To try it, start brokers with `flota dev`, then run:
+//! logging and a clean shutdown. To try it, start `flota dev` in another terminal, or set `FLOTA_BROKERS` to the address
+//! of a Redis server. Then run:
 //!
 //! ```sh
-//! export FLOTA_BROKERS=...    # the addresses that `flota dev` prints
 //! flota serve payments --exec 'echo "{\"approved\":true}"' &    # stands in for the payment service
 //! cargo run -p flota-examples --bin orders &
 //!
@@ -119,7 +119,7 @@ async fn main() -> anyhow::Result<()> {
 /// - An error that contains a [`Reject`] dead-letters it immediately.
 /// - Any other error, a panic or a timeout retries it.
 ///
-/// Flota logs each failure, so the handler only has to return it.
+/// Flota logs failures and summarises repeated ones, so the handler only has to return the error.
 async fn handle(app: Arc<App>, order: Order) -> anyhow::Result<()> {
     info!(item = order.item, quantity = order.quantity, "order received");
     let cents = app.inventory.lock().await.reserve(&order).context("reserving stock")?;

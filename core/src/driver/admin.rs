@@ -80,79 +80,79 @@ pub struct Admin {
 }
 
 impl Client {
-    /// Topics and dead letters, for operators.
+    /// Returns a handle for inspecting and managing topics, consumer groups, dead letters and brokers.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin { client: self.clone(), coverage: Arc::new(Mutex::new(Coverage::default())), allows_partial: false }
     }
 }
 
-/// One topic over all brokers.
+/// The state of a topic, summed over the available brokers. Returned by [`Admin::topics`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicReport {
     /// The topic's name.
     pub topic: String,
-    /// Messages stored, handled or not.
+    /// The number of stored messages, processed or not.
     pub length: u64,
-    /// Delivered and not settled, summed over the groups.
+    /// The number of messages delivered but not yet settled, summed over the groups.
     pub pending: u64,
-    /// Not yet delivered, summed over the groups. See [`Coverage::lag_is_lower_bound`].
+    /// The number of messages not yet delivered, summed over the groups. See [`Coverage::lag_is_lower_bound`].
     pub lag: u64,
-    /// Dead letters.
+    /// The number of dead letters.
     pub dead: u64,
-    /// Scheduled messages whose time has not come.
+    /// The number of scheduled messages that are not yet due.
     pub scheduled: u64,
-    /// The same broker by broker, in the order of the fleet.
+    /// The topic's state on each broker, in fleet order.
     pub brokers: Vec<TopicOnBroker>,
 }
 
-/// One topic on one broker.
+/// The state of a topic on one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicOnBroker {
-    /// The broker.
+    /// The broker's address.
     pub address: Endpoint,
-    /// Its dead letters.
+    /// The number of dead letters.
     pub dead: u64,
-    /// Its scheduled messages whose time has not come.
+    /// The number of scheduled messages that are not yet due.
     pub scheduled: u64,
-    /// Whether it is being emptied for good.
+    /// Whether the broker is [draining](Admin::drain).
     pub draining: bool,
-    /// The partitions it has, by number.
+    /// The topic's partitions on this broker, sorted by number.
     pub partitions: Vec<PartitionReport>,
 }
 
-/// One partition on one broker.
+/// The state of a partition on one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionReport {
-    /// Its number.
+    /// The partition number.
     pub partition: u32,
-    /// Messages stored, handled or not.
+    /// The number of stored messages, processed or not.
     pub length: u64,
-    /// Its groups, as the server lists them.
+    /// The partition's consumer groups, in the order of `XINFO GROUPS`.
     pub groups: Vec<GroupReport>,
 }
 
-/// One group on one partition.
+/// The state of a consumer group in one partition on one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
     /// The group's name.
     pub group: String,
-    /// Delivered and not settled, retries included.
+    /// The number of messages delivered but not yet settled, including retries.
     pub pending: u64,
-    /// Retries whose time has not come.
+    /// The number of retries that are not yet due.
     pub retrying: u64,
-    /// Not yet delivered, retries included. A lower bound if [`Coverage::lag_is_capped`].
+    /// The number of messages not yet delivered, including due retries. A lower bound if [`Coverage::lag_is_capped`].
     pub lag: u64,
-    /// The member that owns the partition, where partitions have owners.
+    /// The consumer that holds the partition's lease, if the group uses leases.
     pub owner: Option<String>,
-    /// The age of its oldest message that is pending or not yet delivered, in milliseconds by the broker's clock; none
-    /// when there is no such message.
+    /// The age of the group's oldest pending or undelivered message, in milliseconds by the broker's clock. `None` if
+    /// there is no such message.
     pub oldest_ms: Option<u64>,
 }
 
 impl Admin {
-    /// Length, groups, pending and lag of a topic, or of every topic there is, sorted by name. A topic that no broker
-    /// knows is not among them.
+    /// Returns the length, groups, pending count and lag of one topic, or of all topics for `None`, sorted by name. A
+    /// topic that exists on no broker is omitted.
     ///
     /// # Errors
     ///
@@ -193,7 +193,7 @@ impl Admin {
         let keys = broker.keys(&key::partition_pattern(topic), "stream").await?;
         let mut found: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
         for (name, partition) in keys.iter().filter_map(|key| key::parse_partition(key)) {
-            // The pattern of one topic may match others' keys only when a name had a wildcard, which none has.
+            // Topic names cannot contain wildcards, so one topic's pattern never matches another topic's keys.
             found.entry(name.into()).or_default().insert(partition);
         }
         for name in broker.topics_with_scheduled(topic).await? {
@@ -230,7 +230,7 @@ fn check(topic: &str) -> Result<(), Error> {
     if is_name(topic) { Ok(()) } else { Err(Error::Name(BadName(topic.into()))) }
 }
 
-/// One broker to ask.
+/// One broker, with the commands that admin calls run on it.
 #[derive(Clone, Debug)]
 struct Broker {
     admin: Admin,
@@ -238,7 +238,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// Runs a command whose answer must have that shape.
+    /// Runs a command and parses its reply. Fails if `parse` returns `None`.
     async fn read<T>(&self, command: Command, parse: impl FnOnce(&Reply) -> Option<T>) -> Result<T, Error> {
         let reply = self.admin.client.command(self.info.id, command).await?;
         parse(&reply).ok_or_else(|| self.unexpected())
@@ -258,7 +258,7 @@ impl Broker {
         Error::Op(OpError::Unanswered(self.info.address.clone()))
     }
 
-    /// The keys of a type whose names match.
+    /// The keys of type `kind` that match `pattern`.
     async fn keys(&self, pattern: &str, kind: &str) -> Result<BTreeSet<String>, Error> {
         Ok(self.scan(pattern, kind).await?.0)
     }
@@ -278,7 +278,7 @@ impl Broker {
         }
     }
 
-    /// A key of another type has no messages: one that somebody made must not hide all topics.
+    /// `XLEN`. A key of the wrong type counts as empty, so that one stray key does not fail the whole topic listing.
     async fn length(&self, stream: &Key) -> Result<u64, Error> {
         match self.read(words(["XLEN", stream.as_str()]), parse::number).await {
             Err(Error::Op(OpError::Refused(why))) if why.error.class() == ErrorClass::WrongType => Ok(0),

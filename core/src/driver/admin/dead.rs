@@ -1,4 +1,4 @@
-//! Dead letters: what no handler could handle. Looked at, sent back, or dropped.
+//! Listing, replaying and deleting dead letters.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
@@ -17,55 +17,55 @@ use crate::name::is_name;
 use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
 
-/// One message that is not delivered any more.
+/// A message that a consumer group rejected or failed to process, stored in the topic's dead-letter stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// The message id, by which it is replayed and dropped. An entry without one has its own entry id here.
+    /// The message id, as accepted by [`Letters::ids`]. If the message has no id, this is its entry id.
     pub id: String,
-    /// Its entry among the dead letters of that broker.
+    /// The entry id in the broker's dead-letter stream.
     pub entry: StreamId,
-    /// The broker it lies on.
+    /// The broker that stores the dead letter.
     pub broker: Endpoint,
-    /// The partition it was in.
+    /// The partition that the message came from.
     pub partition: u32,
-    /// The group that could not handle it.
+    /// The group that dead-lettered the message.
     pub group: String,
     /// The body, as [`Job::body`](crate::driver::Job::body) returns it.
     pub body: Bytes,
-    /// The key it was sent with.
+    /// The message key, if any.
     pub key: Option<Bytes>,
-    /// Names and values of its headers, in the order they were sent. Those whose name is not UTF-8 are left out.
+    /// The header names and values, in the order sent. Headers whose name is not UTF-8 are omitted.
     pub headers: Vec<(String, Bytes)>,
-    /// Why, in the words of its last handler.
+    /// Why the message was dead-lettered: usually the error of its last handler.
     pub reason: String,
-    /// How often its last entry was delivered to that group: a retry makes a new entry.
+    /// The delivery count of the message's last stream entry. A retry creates a new entry, with a new count.
     pub deliveries: u32,
-    /// How often the message was delivered to that group, earlier entries of it included; since its last replay.
+    /// The number of deliveries to the group, including retries, since the message was sent or last replayed.
     pub attempts: u32,
-    /// When it was sent, in milliseconds since 1970 by the broker's clock.
+    /// When the message was first stored, in Unix milliseconds by the broker's clock.
     pub first_ms: u64,
-    /// When it was given up, by the same clock.
+    /// When the message was dead-lettered, in Unix milliseconds by the broker's clock.
     pub dead_ms: u64,
 }
 
-/// What came of replaying or dropping dead letters, so far or in the end.
+/// The progress or final result of replaying or deleting dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
-    /// Sent back to their groups, or deleted.
+    /// The number of dead letters replayed or deleted.
     pub done: u64,
-    /// Taken by somebody else meanwhile.
+    /// The number of selected dead letters that another client removed first.
     pub gone: u64,
-    /// How many dead letters were looked at, meant or not …
+    /// The number of dead letters examined, whether or not they matched the filter.
     pub seen: u64,
-    /// … of how many there were at the beginning.
+    /// The total number of dead letters when the operation began.
     pub of: u64,
-    /// Ids that no dead letter has: known at the end.
+    /// The requested ids that matched no dead letter. Filled in by the last step.
     pub unknown: Vec<String>,
 }
 
 impl Admin {
-    /// Dead letters of a topic, broker by broker, oldest first. All of them lie in memory at once: see
-    /// [`dead_letter_pages`](Self::dead_letter_pages).
+    /// Returns the topic's dead letters that match `letters`, broker by broker and oldest first. This loads all of them
+    /// into memory; [`dead_letter_pages`](Self::dead_letter_pages) does not.
     ///
     /// # Errors
     ///
@@ -79,21 +79,23 @@ impl Admin {
         Ok(found)
     }
 
-    /// The same, page by page.
+    /// Reads the topic's dead letters that match `letters`, one page at a time.
     ///
     /// # Errors
     ///
-    /// When the name is none.
+    /// When the name is invalid.
     pub fn dead_letter_pages(&self, topic: &str, letters: Letters) -> Result<DeadLetterPages, Error> {
         Ok(DeadLetterPages(Search::new(self, topic, letters, Access::Read)?))
     }
 
-    /// Sends dead letters back to the partition they were in and to the group that had given them up, and to no other,
-    /// with a count of attempts that starts anew. Each is taken from the dead letters in the same step: of two replays at
-    /// once, one brings it back, and one that is interrupted can be run again. A message that several groups have given
-    /// up is as many dead letters.
+    /// Redelivers the dead letters that match `letters`, and resets their attempt counts.
     ///
-    /// An entry with more than 3,950 fields is copied and deleted in two steps, so an interruption can duplicate it.
+    /// Each message goes to the retry stream of its original partition and group, so groups that already processed it
+    /// do not receive it again. A message that several groups dead-lettered has one dead letter per group.
+    ///
+    /// Each dead letter is moved atomically, so concurrent replays do not duplicate it and an interrupted replay can be
+    /// repeated. The exception is an entry with more than 3,950 fields: it is copied and deleted in two steps, so an
+    /// interruption can duplicate it.
     ///
     /// # Errors
     ///
@@ -103,7 +105,8 @@ impl Admin {
         self.replaying(topic, letters).await?.finish().await
     }
 
-    /// The same, step by step, for who wants it slower or says how far it has come.
+    /// Like [`replay`](Self::replay), but returns a [`Sweep`], so that the caller can limit the rate or report
+    /// progress.
     ///
     /// # Errors
     ///
@@ -112,7 +115,7 @@ impl Admin {
         Sweep::begin(self, topic, letters, Action::Replay).await
     }
 
-    /// Deletes dead letters for good.
+    /// Permanently deletes the dead letters that match `letters`.
     ///
     /// # Errors
     ///
@@ -122,7 +125,7 @@ impl Admin {
         self.dropping(topic, letters).await?.finish().await
     }
 
-    /// The same, step by step.
+    /// Like [`drop`](Self::drop), but returns a [`Sweep`], so that the caller can limit the rate or report progress.
     ///
     /// # Errors
     ///
@@ -132,7 +135,7 @@ impl Admin {
     }
 }
 
-/// Dead letters page by page: made by [`Admin::dead_letter_pages`].
+/// A paged listing of dead letters. Created by [`Admin::dead_letter_pages`].
 #[derive(Debug)]
 pub struct DeadLetterPages(Search);
 
@@ -150,20 +153,22 @@ impl DeadLetterPages {
         Ok(Some(page.places.iter().map(letter).collect()))
     }
 
-    /// Of the ids that were named, those that nothing had so far.
+    /// The requested ids that have matched no dead letter so far.
     #[must_use]
     pub fn unknown(&self) -> Vec<String> {
         self.0.unknown()
     }
 }
 
-/// Dead letters that are being replayed or dropped: made by [`Admin::replaying`] and [`Admin::dropping`]. What is done is
-/// done when this is dropped in the middle, and nothing else.
+/// A replay or deletion of dead letters in progress. Created by [`Admin::replaying`] and [`Admin::dropping`].
+///
+/// The caller drives it with [`step`](Self::step), and so sets the pace and can report progress. Dropping it stops the
+/// operation; completed steps stay in effect.
 #[derive(Debug)]
 pub struct Sweep {
     search: Search,
     action: Action,
-    /// Found and not yet touched, all on one broker.
+    /// Selected dead letters that are not yet processed, all from one broker.
     found: VecDeque<Found>,
     so_far: Swept,
     /// The refusal of an oversized dead letter, returned after all others have been replayed.
@@ -192,12 +197,13 @@ impl Sweep {
         Ok(Self { search, action, found: VecDeque::new(), so_far, refused: None })
     }
 
-    /// Takes the next step: at most so many of them, and at most a hundred. Whether there may be more.
+    /// Replays or deletes up to `most` dead letters, where `most` is clamped to 1..=100. Returns whether more may
+    /// remain.
     ///
     /// # Errors
     ///
-    /// When a broker refuses a command. The last step fails with [`Error::NoSuchBroker`] if selected dead letters may remain
-    /// on an unavailable broker. [`so_far`](Self::so_far) stays valid after an error.
+    /// When a broker refuses a command. The last step fails with [`Error::NoSuchBroker`] if selected dead letters may
+    /// remain on an unavailable broker. [`so_far`](Self::so_far) stays valid after an error.
     pub async fn step(&mut self, most: usize) -> Result<bool, Error> {
         if self.found.is_empty() {
             let Some(page) = self.search.next().await? else {
@@ -245,7 +251,7 @@ impl Sweep {
                         let back = StreamId::parse(answer.as_bytes()).is_some();
                         *(if back { &mut self.so_far.done } else { &mut self.so_far.gone }) += 1;
                     }
-                    // Only now: the next step begins with what was refused.
+                    // Removed only after success, so that the next step retries a refused batch.
                     self.found.retain(|letter| !entries.contains(&letter.entry));
                 }
             }
@@ -260,13 +266,13 @@ impl Sweep {
         Ok(())
     }
 
-    /// What has come of it.
+    /// The progress so far.
     #[must_use]
     pub fn so_far(&self) -> &Swept {
         &self.so_far
     }
 
-    /// The rest, as fast as the brokers answer.
+    /// Runs all remaining steps without pausing, and returns the result.
     ///
     /// # Errors
     ///
@@ -278,7 +284,7 @@ impl Sweep {
 }
 
 impl Broker {
-    /// At most a page of entries.
+    /// Runs the replay script on at most one page of entries.
     async fn replay(
         &self,
         topic: &str,
@@ -369,7 +375,7 @@ pub(super) fn text(entries: &Entries, at: usize, name: &[u8]) -> String {
     String::from_utf8_lossy(entries.field(at, name).unwrap_or_default()).into()
 }
 
-/// Zero where it is missing or no number.
+/// A numeric field, or zero if the field is missing or not a number.
 fn number(entries: &Entries, at: usize, name: &[u8]) -> u32 {
     let digits = entries.field(at, name).and_then(|digits| core::str::from_utf8(digits).ok());
     digits.and_then(|digits| digits.parse().ok()).unwrap_or(0)

@@ -1,10 +1,13 @@
-//! Taking a broker out for good: nothing new goes there, what lies there is consumed or moved, and then it is empty.
+//! Retiring a broker: producers stop sending to it, and its messages are consumed or moved until it is empty.
 //!
-//! A mark on the broker keeps sends away (see `core/src/draining.rs`). It holds the time since when it is there, so that
-//! whoever comes later knows when everybody has heard of it.
+//! The drain mark is a key on the broker itself, and the `ensure` script reports it with each topic registration. So no
+//! service has to be notified, and the drain outlives the process that started it. The script reads the key without
+//! receiving it as an argument, because the name is constant and every caller would otherwise have to pass it. The mark
+//! holds its creation time, so any process can tell when all producers have seen it.
 //!
-//! What is moved is copied first, and removed when another broker has it. A process that dies in between leaves both:
-//! the next one copies it again. So a moved message may be there twice, with one message id, as one that was sent again.
+//! A message is first copied to another broker, and then acknowledged or deleted on the source. An interruption loses
+//! nothing, but the next drain copies the message again under the same message id. A backlog goes to the retry stream
+//! of the group that has not processed it, so other groups do not receive it again.
 
 mod container;
 mod inventory;
@@ -30,23 +33,23 @@ use crate::list::PREFIX;
 use crate::reply::{Reply, View};
 use crate::sync::Mutex;
 
-/// By then everybody who sends has heard of the mark, and what they had sent before has arrived: they ask at least every
-/// twelve seconds, and wait for an answer for five. Only a message that is so large, or a link so slow, that it is under way
-/// for longer may arrive later.
+/// The time after which every producer has seen the mark and its earlier sends have arrived. Producers renew a
+/// registration at least every 12 s and wait 5 s for a reply. Only a very large message or a very slow link takes
+/// longer.
 const HEARD: Duration = Duration::from_secs(20);
-/// A consumer that was not heard of for so long has died, or was stopped without a word.
+/// A consumer that has been idle for this long is assumed to be dead.
 const SILENT_MS: u32 = 30_000;
-/// What is due later is not waited for.
+/// A drain waits only for messages that are due within this time.
 const SOON_MS: u64 = 60_000;
 
-/// A broker that is being emptied: made by [`Admin::drain`].
+/// A drain of one broker in progress. Created by [`Admin::drain`].
 ///
 /// A drain covers the client's own [namespace](crate::options::Options::namespace), or the keys outside all namespaces
 /// if the client has none.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error};
-/// # async fn example(client: Client, second: impl AsyncFn()) -> Result<(), Error> {
+/// # async fn example(client: Client, sleep_one_second: impl AsyncFn()) -> Result<(), Error> {
 /// let drain = client.admin().drain(&"10.0.0.5:6379".parse().unwrap()).await?;
 /// loop {
 ///     drain.move_idle().await?;
@@ -55,7 +58,7 @@ const SOON_MS: u64 = 60_000;
 ///     if now.is_empty() {
 ///         break; // the server can be stopped
 ///     }
-///     second().await;
+///     sleep_one_second().await;
 /// }
 /// # Ok(())
 /// # }
@@ -73,50 +76,51 @@ pub struct Drain {
     warned: Mutex<BTreeSet<String>>,
 }
 
-/// What there is on a broker that is being emptied.
+/// The remaining contents of a draining broker. Returned by [`Drain::look`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drained {
-    /// What is left, by topic and kind; handled messages do not count.
+    /// The unprocessed messages, by topic, group and kind.
     pub left: Vec<Left>,
-    /// For so long some service may still send there, because it has not heard yet.
+    /// How much longer producers that have not yet noticed the drain may send to the broker.
     pub unheard: Duration,
-    /// Messages that everybody has handled and that the topics' retention keeps all the same: they go with the server.
+    /// The number of messages that all groups have processed but that retention keeps. They are not moved, and are lost
+    /// when the server is removed.
     pub kept: u64,
 }
 
 impl Drained {
-    /// Whether nothing is left and nothing can come any more.
+    /// Whether no unprocessed message remains and no new one can arrive, so that the server can be stopped.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.left.is_empty() && self.unheard.is_zero()
     }
 
-    /// Whether waiting leads anywhere: somebody consumes some of what is left, or may still send.
+    /// Whether waiting can change the result: some remaining messages have a consumer, or producers may still send.
     #[must_use]
     pub fn is_moving(&self) -> bool {
         !self.unheard.is_zero() || self.left.iter().any(|left| left.consumed)
     }
 }
 
-/// Something that is left on a broker.
+/// One kind of message that remains on a draining broker, for one topic or queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     /// The topic or list queue. A queue under a prefix other than `imq` is named `PREFIX:QUEUE`.
     pub topic: String,
-    /// The group it waits for; none where it waits for all or for nobody.
+    /// The group that has yet to process the messages, or `None` if they do not belong to one group.
     pub group: Option<String>,
-    /// What it is.
+    /// The kind of message.
     pub kind: LeftKind,
     /// The number of messages. For a large backlog it can be a lower bound: see [`Admin::take_coverage`].
     pub messages: u64,
-    /// Whether it will go by itself soon: somebody consumes it.
+    /// Whether a running consumer will process the messages soon, so that they need not be moved.
     pub consumed: bool,
 }
 
-/// Kinds of what may be left on a broker.
+/// The kinds of message that can remain on a draining broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeftKind {
-    /// Messages that a group has not done with.
+    /// Messages that are pending in a group, or not yet delivered to it.
     Backlog,
     /// Messages of a topic without groups.
     Unclaimed,
@@ -126,7 +130,7 @@ pub enum LeftKind {
     Scheduled,
     /// Dead letters.
     Dead,
-    /// Messages in a list queue, those in hand included.
+    /// Messages in a list queue, including those in flight.
     Queue,
 }
 
@@ -144,13 +148,15 @@ impl core::fmt::Display for LeftKind {
 }
 
 impl Admin {
-    /// Begins to take a broker out for good, or goes on with it: within twelve seconds nobody sends there any more, while
-    /// everything that lies there is consumed as before. It is safe to stop at any time and to call it again, from anywhere.
+    /// Starts or resumes draining a broker, in order to retire it.
+    ///
+    /// Within 12 seconds producers stop sending to the broker, while consumers continue to read from it. It is safe to
+    /// interrupt a drain at any time and to resume it from any process.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSuchBroker`] if it is not there or not ready, [`Error::LastBroker`] if messages would have nowhere to go,
-    /// and when it does not answer.
+    /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, [`Error::LastBroker`] if no other broker can take
+    /// its messages, and when it does not respond.
     pub async fn drain(&self, broker: &Endpoint) -> Result<Drain, Error> {
         let drain = Drain::new(self, broker);
         let source = drain.source().await?;
@@ -166,18 +172,19 @@ impl Admin {
         Ok(drain)
     }
 
-    /// Puts a broker back into use, and says whether it was out of it. Everybody who sends hears of it within ten seconds.
+    /// Returns a draining broker to service. Producers notice within ten seconds. Returns `false` if it was not
+    /// draining.
     ///
     /// # Errors
     ///
-    /// [`Error::NoSuchBroker`] if it is not there or not ready, and when it does not answer.
+    /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, and when it does not respond.
     pub async fn cancel_drain(&self, broker: &Endpoint) -> Result<bool, Error> {
         let source = Drain::new(self, broker).source().await?;
         let deleted = source.read(words(["DEL", key::DRAINING]), parse::number).await?;
         Ok(deleted > 0)
     }
 
-    /// The brokers that are being emptied.
+    /// Returns the addresses of the draining brokers.
     ///
     /// # Errors
     ///
@@ -224,11 +231,12 @@ impl Drain {
         self.namespaces.lock().clone()
     }
 
-    /// What is left. Ask again after a moment until [`Drained::is_empty`].
+    /// Returns the broker's remaining contents. Call it periodically until [`Drained::is_empty`].
     ///
     /// # Errors
     ///
-    /// [`Error::NotDraining`] if the broker is in use again, and when it is gone or does not answer.
+    /// [`Error::NotDraining`] if the drain was cancelled or the broker lost its data, and when the broker is
+    /// unavailable.
     pub async fn look(&self) -> Result<Drained, Error> {
         let now = self.look_once().await?;
         // Keys are examined one after the other, so one pass can miss a message that a consumer moves between two of them.
@@ -332,7 +340,7 @@ impl Drain {
     }
 }
 
-/// What lies there without being anybody's backlog.
+/// The number of stored messages that every group has processed.
 fn handled_of(partition: &PartitionReport) -> u64 {
     let open = |group: &GroupReport| group.pending.saturating_add(group.lag);
     partition.length.saturating_sub(partition.groups.iter().map(open).max().unwrap_or(partition.length))
@@ -360,7 +368,7 @@ impl Broker {
         Ok(reports)
     }
 
-    /// The groups of which some consumer was heard of lately, on any partition: each may have its own.
+    /// The groups with a recently active consumer. Every partition is checked, because each may have its own consumer.
     async fn live_groups(
         &self,
         topic: &str,
@@ -383,13 +391,13 @@ impl Broker {
         Ok(live)
     }
 
-    /// Whether somebody was heard of lately who consumes a stream.
+    /// Whether the group has a recently active consumer on this stream.
     async fn is_consumed(&self, stream: &key::Key, group: &str) -> Result<bool, Error> {
         let consumers = self.consumers(stream, group).await?;
         Ok(consumers.iter().any(|(name, _, idle_ms)| !name.starts_with('@') && *idle_ms < u64::from(SILENT_MS)))
     }
 
-    /// When the last of what waits is due, by the broker's clock.
+    /// The latest due time in a sorted set, by the broker's clock.
     async fn last_due(&self, items: &key::Key) -> Result<u64, Error> {
         let due = |reply: &Reply| {
             let score = reply.view().items()?.flat_map(flat).nth(1);
@@ -400,7 +408,7 @@ impl Broker {
     }
 }
 
-/// RESP3 gives pairs, RESP2 one list.
+/// Flattens a `WITHSCORES` item: RESP3 returns pairs, and RESP2 a flat list.
 fn flat(view: View<'_>) -> Vec<View<'_>> {
     view.items().map_or_else(|| alloc::vec![view], Iterator::collect)
 }

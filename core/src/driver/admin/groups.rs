@@ -1,7 +1,8 @@
-//! Groups: looked at, paused and resumed, set to another place, deleted.
+//! Listing, pausing, resuming, resetting and deleting consumer groups.
 //!
-//! What is said of a group is written to every broker that is ready, in its registry; consumers and producers carry it to
-//! those that were away.
+//! A change is a versioned entry in the topic's group registry, written to every ready broker. Producers and consumers
+//! copy it to brokers that were unavailable, as they do with the group itself. Pauses have their own version, so a
+//! pause on one broker and a reset on another do not undo each other.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -23,66 +24,70 @@ use crate::topic::BadName;
 use crate::topic::partitions::{Count, registrations};
 use crate::topic::registry::Registry;
 
-/// One group of a topic, over all brokers.
+/// The state of a consumer group, summed over the available brokers. Returned by [`Admin::groups`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// Its name.
+    /// The group's name.
     pub group: String,
-    /// Whether it reads.
+    /// Whether the group is live, paused or unregistered.
     pub state: GroupState,
-    /// Where it started, or was set to: `0` for the oldest message, else an entry id, which begins with a time.
+    /// The position at which the group was created or last reset: `0` for the oldest message, otherwise a stream entry
+    /// id. Empty for an unregistered group.
     pub start: String,
-    /// Delivered and not settled, retries included.
+    /// The number of messages delivered but not yet settled, including retries.
     pub pending: u64,
-    /// Not yet delivered, retries included. See [`Coverage::lag_is_lower_bound`](super::Coverage::lag_is_lower_bound).
+    /// The number of messages not yet delivered, including due retries. See
+    /// [`Coverage::lag_is_lower_bound`](super::Coverage::lag_is_lower_bound).
     pub lag: u64,
-    /// Retries whose time has not come.
+    /// The number of retries that are not yet due.
     pub retrying: u64,
-    /// The age of its oldest message that is pending or not yet delivered, in milliseconds.
+    /// The age of the group's oldest pending or undelivered message, in milliseconds.
     pub oldest_ms: Option<u64>,
-    /// Its consumers by name: those that are connected, and those that hold something or were there lately.
+    /// The consumers that are connected, have pending messages or were recently active, sorted by name.
     pub consumers: Vec<ConsumerStatus>,
 }
 
-/// Whether a group reads.
+/// Whether a consumer group is live, paused or unregistered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
-    /// It does, when it has consumers.
+    /// The group's consumers, if any, receive messages.
     Live,
-    /// Its consumers read nothing new until it is resumed.
+    /// The group's consumers receive no new messages until it is resumed.
     Paused,
-    /// It is on the streams, and not in the registry: somebody else made it. What it has not read may be removed.
+    /// Another program created the group directly on the streams, so it is not in Flota's registry. Retention may
+    /// delete messages that it has not read.
     Unregistered,
 }
 
-/// One consumer of a group, over all brokers.
+/// The state of a consumer, summed over the available brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerStatus {
-    /// `SERVICE.INCARNATION.SUBSCRIPTION`.
+    /// The consumer's name, in the form `SERVICE.INCARNATION.SUBSCRIPTION`.
     pub name: String,
-    /// To how many brokers it is connected. Zero: it is gone, and what it holds will be taken over.
+    /// The number of brokers that the consumer is connected to. Zero means that it has disconnected, and other
+    /// consumers will claim its pending messages, or that the brokers deny `CLIENT LIST`.
     pub connected: u32,
-    /// What it holds.
+    /// The number of messages delivered to the consumer but not yet settled.
     pub pending: u64,
-    /// How long ago it last took or renewed a message, in milliseconds; none if it never has.
+    /// Milliseconds since the consumer last read or renewed a message. `None` if it never has.
     pub idle_ms: Option<u64>,
 }
 
-/// What was done to a group on one broker.
+/// The effect of resetting or deleting a group on one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupChange {
-    /// The broker.
+    /// The broker's address.
     pub address: Endpoint,
-    /// On how many partitions it was.
+    /// The number of the topic's partitions on this broker.
     pub partitions: usize,
-    /// Messages it had in hand there, retries not included: they are its no longer.
+    /// The number of messages removed from the group's pending lists, excluding retries.
     pub pending: u64,
-    /// Retries that were dropped.
+    /// The number of retries discarded.
     pub retries: u64,
 }
 
 impl Admin {
-    /// The groups of a topic, sorted by name; those that were deleted are left out.
+    /// Returns the topic's consumer groups, sorted by name. Deleted groups are omitted.
     ///
     /// # Errors
     ///
@@ -143,17 +148,19 @@ impl Admin {
         Ok((reports, consumers))
     }
 
-    /// Pauses a group: its consumers hear of it within a claim period, read and claim nothing from then on, and settle what
-    /// they have in hand. Whether it was not paused before.
+    /// Pauses a group. Returns `false` if it was already paused.
+    ///
+    /// Within one claim period its consumers stop reading and claiming messages. They still settle the messages in
+    /// flight.
     ///
     /// # Errors
     ///
-    /// [`Error::NoGroup`] when no broker knows it, and as [`groups`](Self::groups).
+    /// [`Error::NoGroup`] if the group exists on no broker, and as [`groups`](Self::groups).
     pub async fn pause_group(&self, topic: &str, group: &str) -> Result<bool, Error> {
         self.turn(topic, group, true).await
     }
 
-    /// Lets a paused group go on. Whether it was paused.
+    /// Resumes a paused group. Returns `false` if it was not paused.
     ///
     /// # Errors
     ///
@@ -164,27 +171,29 @@ impl Admin {
 
     async fn turn(&self, topic: &str, group: &str, paused: bool) -> Result<bool, Error> {
         let (mut scope, mut registry) = self.known_group(topic, group, false).await?;
-        // Where somebody else made it.
+        // Registers the group if another program created it.
         registry.claim(topic, group, "0");
         let turned = registry.pause(topic, group, paused);
-        // Also where it is so already: a broker may not have heard of it.
+        // Written even if the state is unchanged, because a broker may have missed the earlier change.
         let args = &registry.args_of(topic, group, None);
         scope.each(|broker| async move { broker.register(topic, &[], args.clone()).await }).await?;
         Ok(turned)
     }
 
-    /// Lets a group begin anew at another place: it is given each message that was stored there or later and is still
-    /// there, and nothing earlier. What it had in hand is forgotten, so that what lies after that place is read again.
-    /// Retries of messages stored before that place are dropped; later ones are kept, because their messages may be gone
-    /// from the partitions, and may therefore be delivered twice.
+    /// Moves a group's read position, to replay or skip messages. The group then receives every retained message stored
+    /// at or after `to`, and no earlier one.
     ///
-    /// Consumers that are there go on from the new place. Brokers that are away follow when somebody who uses the topic
-    /// meets them; what waits for a retry there is delivered.
+    /// The group is destroyed and recreated on each stream, because moving only its position would leave earlier
+    /// pending messages to be redelivered. Retries of messages stored before `to` are discarded. Later retries are
+    /// kept, because their original entries may have been trimmed, so those messages may be delivered twice.
+    ///
+    /// Running consumers continue from the new position. An unavailable broker is updated when a producer or consumer
+    /// of the topic next reaches it, but none of its retries are discarded.
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] while it has consumers, unless `force` is set; [`Error::NoGroup`] when no broker knows it; and as
-    /// [`groups`](Self::groups).
+    /// [`Error::InUse`] if the group has consumers and `force` is false; [`Error::NoGroup`] if the group exists on no
+    /// broker; and as [`groups`](Self::groups).
     pub async fn reset_group(
         &self,
         topic: &str,
@@ -195,13 +204,13 @@ impl Admin {
         let (mut scope, mut registry) = self.known_group(topic, group, false).await?;
         self.unused(&mut scope, topic, Some(group), force).await?;
         let prepare = |broker: Broker| async move {
-            // On every broker before anything comes again: what it has handled would be taken for another copy.
+            // Clear the deduplication keys on all brokers first, or replayed messages would be skipped as duplicates.
             broker.forget_handled(topic, group).await?;
             let now_ms = broker.read(Command::Time, parse::time).await?;
             Ok(to.start(now_ms))
         };
         let starts = scope.each(prepare).await?;
-        // A broker lets begin anew only what it knows.
+        // A broker resets only groups that are in its registry.
         registry.claim(topic, group, "0");
         let before = &registry.args_of(topic, group, None);
         let told = starts.first().map_or_else(|| "0".into(), text_of);
@@ -211,7 +220,7 @@ impl Admin {
             let partitions = self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default();
             let pending = broker.pending(topic, &partitions, group).await?;
             let streams: Vec<Key> = partitions.iter().map(|partition| key::partition(topic, *partition)).collect();
-            // Before anything is dropped: when this ends in the middle, nothing is missing.
+            // Reset before discarding retries, so that an interruption loses nothing.
             broker.register(topic, &[], before.clone()).await?;
             broker.register(topic, &streams, registry.args_of(topic, group, Some(&text_of(&start)))).await?;
             let mut retries = 0u64;
@@ -226,15 +235,15 @@ impl Admin {
         scope.each(|broker| reset(broker, starts.next().unwrap_or(StreamId::MIN))).await
     }
 
-    /// Deletes a group with everything that is only its own: its place, what it had in hand, its retries, its leases. Its
-    /// dead letters stay. Whoever consumes under its name later begins a new one.
+    /// Deletes a group with its read position, pending lists, retries and leases. Its dead letters are kept. A consumer
+    /// that later uses the same name creates a new group.
     ///
-    /// Brokers that are away hear of it when somebody who uses the topic meets them; deleted again then, the group leaves
-    /// nothing there either.
+    /// An unavailable broker learns of the deletion when a producer or consumer of the topic next reaches it. Repeat
+    /// the call then to delete the group's remaining keys there.
     ///
     /// # Errors
     ///
-    /// As [`reset_group`](Self::reset_group). Consumers that are there would make it anew.
+    /// As [`reset_group`](Self::reset_group). With `force`, running consumers recreate the group.
     pub async fn delete_group(&self, topic: &str, group: &str, force: bool) -> Result<Vec<GroupChange>, Error> {
         let (mut scope, mut registry) = self.known_group(topic, group, true).await?;
         self.unused(&mut scope, topic, Some(group), force).await?;
@@ -267,8 +276,8 @@ impl Admin {
         scope.each(delete).await
     }
 
-    /// The brokers, and what they know of a topic's groups, this one among them. A deleted one may have left something on a
-    /// broker that was away.
+    /// Returns the brokers and the topic's merged registry, or fails if the group does not exist. With `deleted`, a
+    /// deleted group is accepted too, because it may have left keys on a broker that was unavailable.
     async fn known_group(&self, topic: &str, group: &str, deleted: bool) -> Result<(Scope, Registry), Error> {
         check(topic)?;
         if !is_name(group) {
@@ -317,7 +326,7 @@ impl Admin {
         Err(Error::InUse(Box::new(InUse { topic: topic.into(), consumers: consumers.into_iter().collect() })))
     }
 
-    /// Who has taken something within the last minute, for servers that do not say who is connected.
+    /// The consumers that were active in the last minute. A fallback for brokers that deny `CLIENT LIST`.
     async fn lately_there(&self, broker: &Broker, topic: &str) -> Result<Vec<(String, String)>, Error> {
         const LATELY_MS: u64 = 60_000;
         let mut found = Vec::new();
@@ -332,13 +341,13 @@ impl Admin {
     }
 }
 
-/// As the registry writes it.
+/// Formats a start position for the registry.
 fn text_of(start: &StreamId) -> String {
     if *start == StreamId::MIN { "0".into() } else { start.to_string() }
 }
 
 impl Position {
-    /// The last entry that the group does not get, by a clock that shows `now_ms`.
+    /// The last entry id that the group skips, given the broker's time `now_ms`.
     pub(super) fn start(self, now_ms: u64) -> StreamId {
         match self {
             Self::Start => StreamId::MIN,
@@ -381,7 +390,7 @@ impl Scope {
 }
 
 impl Broker {
-    /// Tells it of groups, and has them on these streams.
+    /// Writes registry entries to the broker, and applies them to the groups on `streams`.
     async fn register(&self, topic: &str, streams: &[Key], groups: Vec<Arg>) -> Result<(), Error> {
         let mut args = Count::default().args();
         args.extend(groups);
@@ -400,7 +409,7 @@ impl Broker {
         self.read(words(["XINFO", "GROUPS", key::partition(topic, partition).as_str()]), parse::groups).await
     }
 
-    /// What a group has in hand.
+    /// The group's pending count, summed over `partitions`.
     async fn pending(&self, topic: &str, partitions: &BTreeSet<u32>, group: &str) -> Result<u64, Error> {
         let mut pending = 0u64;
         for partition in partitions {
@@ -433,7 +442,7 @@ impl Broker {
         Ok(Some(reply.view().as_str().unwrap_or_default().lines().filter_map(connection).collect()))
     }
 
-    /// Adds who holds what of a partition, retries included.
+    /// Adds the consumers of a partition and of its retry streams, with their pending counts.
     async fn holders(
         &self,
         topic: &str,
@@ -460,13 +469,13 @@ impl Broker {
     pub(super) async fn consumers(&self, stream: &Key, group: &str) -> Result<Vec<(String, u64, u64)>, Error> {
         let command = Command::Consumers(stream.clone(), group.into());
         match self.read(command, parse::consumers).await {
-            // It was removed meanwhile, or never was on this stream.
+            // The group was just deleted, or never existed on this stream.
             Err(Error::Op(crate::op::OpError::Refused(_))) => Ok(Vec::new()),
             other => other,
         }
     }
 
-    /// Drops the retries of messages up to an entry, page by page.
+    /// Discards the retries of messages up to entry `until`, page by page, and returns their number.
     async fn skip_retries(&self, topic: &str, partition: u32, group: &str, until: StreamId) -> Result<u64, Error> {
         let (mut dropped, mut offset, mut after) = (0u64, 0i64, String::from("-"));
         loop {
@@ -488,19 +497,20 @@ impl Broker {
             if next_offset < 0 && next.is_empty() {
                 return Ok(dropped);
             }
-            // What has been gone through to its end has nothing more after the highest place there can be.
+            // For whichever of the two is exhausted, pass the highest position so that the script finds nothing more.
             offset = if next_offset < 0 { i64::from(u32::MAX) } else { next_offset };
             after = if next.is_empty() { format!("{}", StreamId::MAX) } else { next };
         }
     }
 
-    /// Forgets which messages a group has handled, where it tells copies apart.
+    /// Deletes the group's deduplication keys.
     async fn forget_handled(&self, topic: &str, group: &str) -> Result<u64, Error> {
         let prefix = key::once_prefix(topic, group);
         self.delete_keys(&format!("{prefix}*"), |name| name.starts_with(&prefix)).await
     }
 
-    /// Deletes keys, a hundred at a time. Their memory is freed by a thread of the server. How many there were.
+    /// Deletes keys with `UNLINK`, which frees their memory in the background, a page at a time. Returns how many
+    /// existed.
     pub(super) async fn unlink<'a>(&self, keys: impl IntoIterator<Item = &'a str>) -> Result<u64, Error> {
         let keys: Vec<&str> = keys.into_iter().collect();
         let mut deleted = 0u64;
@@ -511,7 +521,7 @@ impl Broker {
         Ok(deleted)
     }
 
-    /// Who owns which partition for a group, where partitions have owners.
+    /// The consumer that holds each partition's lease. Empty if the group does not use leases.
     pub(super) async fn owners(&self, topic: &str, group: &str) -> Result<BTreeMap<u32, String>, Error> {
         if !is_name(group) {
             return Ok(BTreeMap::new());

@@ -1,4 +1,8 @@
-//! Letting a topic grow.
+//! Adding partitions to a topic.
+//!
+//! The partition count is versioned, and only an operator can raise it. If two services declare different counts,
+//! neither can know which is right, so the later one's messages are refused rather than misplaced. A higher version
+//! explains a difference, and every client copies it to brokers that were unavailable.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,25 +17,27 @@ use crate::script::Script;
 use crate::topic::MAX_PARTITIONS;
 use crate::topic::partitions::{Count, registrations};
 
-/// What came of growing a topic.
+/// The result of [`Admin::grow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grown {
-    /// How many partitions it had on the broker that had most.
+    /// The previous number of partitions. If the brokers disagreed, this is the highest number.
     pub from: u32,
-    /// The brokers that were told, with how many partitions each has now.
+    /// The updated brokers, each with its current number of partitions.
     pub brokers: Vec<(Endpoint, u32)>,
 }
 
 impl Admin {
-    /// Gives a topic more partitions, on every broker that is ready; processes that use it carry the number to the others.
-    /// Services notice within ten seconds and a claim period. Most keys have another partition from then on: what was sent
-    /// before and after is not in order.
+    /// Raises a topic's number of partitions on every ready broker. Clients of the topic copy the number to the other
+    /// brokers.
     ///
-    /// Asked for as many as there are, it makes sure of the brokers that lag behind.
+    /// Services notice within ten seconds plus one claim period. Most keys then map to a different partition, so
+    /// messages sent before and after the change are not ordered relative to each other.
+    ///
+    /// Passing the current number updates any broker that missed an earlier change.
     ///
     /// # Errors
     ///
-    /// [`Error::Shrinks`] when a broker has more, and as [`topics`](Self::topics).
+    /// [`Error::Shrinks`] if the topic has more partitions on some broker, and as [`topics`](Self::topics).
     pub async fn grow(&self, topic: &str, partitions: u32) -> Result<Grown, Error> {
         check(topic)?;
         let partitions = partitions.clamp(1, MAX_PARTITIONS);
@@ -46,7 +52,8 @@ impl Admin {
             }
             known.learn(count);
         }
-        // Never a first word: of two of those neither counts more, and who states less would contradict it.
+        // A change gets at least version 2. At version 1 it would conflict with a service's declared count instead of
+        // overriding it.
         let is_news = |count: &Count| count.version == known.version && count.partitions != partitions;
         let version = known.version.max(1).saturating_add(u64::from(counts.iter().any(is_news)));
         let count = Count { partitions, version };
@@ -59,12 +66,12 @@ impl Admin {
 }
 
 impl Broker {
-    /// What it knows of a topic's number of partitions.
+    /// The topic's partition count and its version on this broker.
     pub(super) async fn count(&self, topic: &str) -> Result<Count, Error> {
         self.read(Count::query(topic), Count::read).await
     }
 
-    /// Tells it, and gives every group of the topic its place in the new streams before anything is stored there.
+    /// Sets the partition count, and creates every group on the new streams before messages are stored there.
     async fn set_count(&self, topic: &str, count: Count) -> Result<Count, Error> {
         let streams: Vec<Key> = (0..count.partitions).map(|i| key::partition(topic, i)).collect();
         let mut has = Count::default();

@@ -1,4 +1,4 @@
-//! Which dead letters are meant, and going through them page by page.
+//! The dead-letter filter, and the paged search that applies it.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -13,12 +13,15 @@ use crate::key::{self, Key};
 use crate::position::Moment;
 use crate::reply::{Entries, StreamId};
 
-/// Which dead letters of a topic. As it begins it means every one; each method narrows it, and all of them count together.
+/// A filter that selects dead letters of a topic.
+///
+/// Start with [`all`](Self::all) or [`ids`](Self::ids). Each method adds a condition, and a dead letter must meet all
+/// of them.
 ///
 /// ```
 /// # use std::time::Duration;
 /// # use flota_core::driver::{Letters, Moment};
-/// let lately = Letters::all().group("billing").reason("timeout").since(Moment::Ago(Duration::from_secs(3_600)));
+/// let recent = Letters::all().group("billing").reason("timeout").since(Moment::Ago(Duration::from_secs(3_600)));
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Letters {
@@ -31,49 +34,49 @@ pub struct Letters {
 }
 
 impl Letters {
-    /// Every one there is when it begins.
+    /// Selects every dead letter that exists when the operation starts.
     #[must_use]
     pub fn all() -> Self {
         Self::default()
     }
 
-    /// Those with these message ids, on whichever broker they lie.
+    /// Selects the dead letters with these message ids, on any broker.
     #[must_use]
     pub fn ids(ids: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { ids: Some(ids.into_iter().map(Into::into).collect()), ..Self::default() }
     }
 
-    /// Those that this group gave up.
+    /// Selects only the dead letters of this consumer group.
     #[must_use]
     pub fn group(self, group: impl Into<String>) -> Self {
         Self { group: Some(group.into()), ..self }
     }
 
-    /// Those whose reason contains this text; upper and lower case differ.
+    /// Selects only dead letters whose reason contains `part`. The match is case-sensitive.
     #[must_use]
     pub fn reason(self, part: impl Into<String>) -> Self {
         Self { reason: Some(part.into()), ..self }
     }
 
-    /// Those of one partition.
+    /// Selects only dead letters from this partition.
     #[must_use]
     pub fn partition(self, partition: u32) -> Self {
         Self { partition: Some(partition), ..self }
     }
 
-    /// Those that were given up then or later.
+    /// Selects only messages that were dead-lettered at or after `moment`.
     #[must_use]
     pub fn since(self, moment: Moment) -> Self {
         Self { since: Some(moment), ..self }
     }
 
-    /// Those that were given up earlier than that.
+    /// Selects only messages that were dead-lettered before `moment`.
     #[must_use]
     pub fn before(self, moment: Moment) -> Self {
         Self { before: Some(moment), ..self }
     }
 
-    /// Whether an entry is meant; its time is looked after by the walk.
+    /// Whether an entry matches. [`Walk`] applies the time range.
     fn mean(&self, page: &Entries, at: usize, id: &str) -> bool {
         self.ids.as_ref().is_none_or(|ids| ids.contains(id))
             && self.partition.is_none_or(|wanted| partition(page, at) == wanted)
@@ -83,7 +86,7 @@ impl Letters {
 }
 
 impl Moment {
-    /// In milliseconds since 1970, for a clock that shows `now_ms`.
+    /// Converts to Unix milliseconds, given the current time `now_ms`.
     pub(super) fn on(self, now_ms: u64) -> u64 {
         match self {
             Self::Ago(time) => now_ms.saturating_sub(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
@@ -92,7 +95,7 @@ impl Moment {
     }
 }
 
-/// Goes through the dead letters of every broker, one page after the other.
+/// Pages through the dead letters of each broker in turn.
 #[derive(Debug)]
 pub(super) struct Search {
     topic: String,
@@ -107,11 +110,11 @@ pub(super) struct Search {
     /// Whether a broker failed partway through its dead letters.
     interrupted: bool,
     met: BTreeSet<String>,
-    /// How many have been looked at.
+    /// The number of dead letters examined.
     pub(super) seen: u64,
 }
 
-/// A page of dead letters, and the places of those that are meant.
+/// A page of dead letters, and the indices of those that match the filter.
 pub(super) struct Page {
     pub(super) entries: Entries,
     pub(super) places: Vec<usize>,
@@ -214,19 +217,19 @@ impl Search {
         places
     }
 
-    /// Of the ids that were named, those that nothing had.
+    /// The requested ids that have matched no dead letter so far.
     pub(super) fn unknown(&self) -> Vec<String> {
         self.letters.ids.iter().flatten().filter(|id| !self.met.contains(*id)).cloned().collect()
     }
 }
 
-/// A walk through the dead letters of one broker as they are at its begin: what is replayed meanwhile may die again,
-/// and is not met twice.
+/// A cursor over one broker's dead letters. It ends at the entry that was newest when it began, so a replayed message
+/// that is dead-lettered again is not visited twice.
 #[derive(Debug)]
 struct Walk {
     stream: Key,
     after: Option<StreamId>,
-    /// None once there is nothing more.
+    /// The last entry id to read, or `None` once the cursor is exhausted.
     until: Option<StreamId>,
 }
 
@@ -239,7 +242,7 @@ impl Walk {
         let mut after = None;
         if letters.since.is_some() || letters.before.is_some() {
             let now_ms = broker.read(Command::Time, parse::time).await?;
-            // An entry's id begins with the time at which it became a dead letter.
+            // An entry id starts with the time at which the message was dead-lettered.
             let last_before = |moment: Moment| {
                 let ms = moment.on(now_ms);
                 ms.checked_sub(1).map_or(StreamId::MIN, |ms| StreamId { ms, seq: u64::MAX })
@@ -258,7 +261,7 @@ impl Walk {
     }
 }
 
-/// Of an entry without a message id its own: see [`DeadLetter::id`](super::DeadLetter::id).
+/// The id that stands in for a missing message id. See [`DeadLetter::id`](super::DeadLetter::id).
 pub(super) fn entry_id(entries: &Entries, at: usize) -> String {
     format!("{}", entries.id(at))
 }

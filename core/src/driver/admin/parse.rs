@@ -1,4 +1,4 @@
-//! What servers answer to the questions of an operator: RESP2 and RESP3, old versions and new ones.
+//! Parsers for the replies to admin commands, in RESP2 and RESP3 and from all supported server versions.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,9 +10,9 @@ use crate::reply::{Entries, EntriesBuilder, Reply, StreamId, View};
 pub(super) struct Group {
     pub(super) name: String,
     pub(super) pending: u64,
-    /// The last entry it was given.
+    /// The id of the last entry delivered to the group.
     pub(super) last: StreamId,
-    /// None before Redis 7.0, and where the server cannot tell any more.
+    /// `None` before Redis 7.0, and when the server cannot compute the lag.
     pub(super) lag: Option<u64>,
 }
 
@@ -26,7 +26,7 @@ fn group(view: View<'_>) -> Option<Group> {
         name: text(view.value_of(b"name")?)?,
         pending: unsigned(view.value_of(b"pending")?)?,
         last: id(view.value_of(b"last-delivered-id")?)?,
-        // Some versions count below zero after deletions.
+        // Some server versions report a negative lag after deletions.
         lag: view.value_of(b"lag").and_then(View::as_int).map(|lag| lag.try_into().unwrap_or(0)),
     })
 }
@@ -40,7 +40,7 @@ pub(super) fn consumers(reply: &Reply) -> Option<Vec<(String, u64, u64)>> {
     reply.view().items()?.map(consumer).collect()
 }
 
-/// A hash's fields and values that are text.
+/// The fields and values of a hash, without those that are not UTF-8.
 pub(super) fn pairs(reply: &Reply) -> Option<Vec<(&str, &str)>> {
     Some(reply.view().pairs()?.filter_map(|(name, value)| Some((name.as_str()?, value.as_str()?))).collect())
 }
@@ -51,7 +51,7 @@ pub(super) fn oldest_pending(reply: &Reply) -> Option<Option<StreamId>> {
     if oldest.is_nil() { Some(None) } else { id(oldest).map(Some) }
 }
 
-/// `SCAN`: where to go on, and the keys. Keys that are no text are nobody's we look for.
+/// `SCAN`: the next cursor and the keys. Keys that are not UTF-8 cannot be Flota's, and are skipped.
 pub(super) fn scan(reply: &Reply) -> Option<(String, Vec<String>)> {
     let mut items = reply.view().items()?;
     let (cursor, keys) = (items.next()?, items.next()?);
@@ -65,7 +65,7 @@ pub(super) fn time(reply: &Reply) -> Option<u64> {
     seconds.checked_mul(1_000)?.checked_add(micros / 1_000)
 }
 
-/// A number that is not below zero.
+/// A non-negative integer.
 pub(super) fn number(reply: &Reply) -> Option<u64> {
     unsigned(reply.view())
 }
@@ -87,13 +87,13 @@ pub(super) fn ids(reply: &Reply) -> Option<Vec<StreamId>> {
     reply.view().items()?.map(id).collect()
 }
 
-/// The skip script: how many were dropped, and where to go on among those that wait and in the retry stream.
+/// The skip script: the number of retries discarded, and the next positions in the retry bucket and the retry stream.
 pub(super) fn skipped(reply: &Reply) -> Option<(u64, i64, String)> {
     let mut items = reply.view().items()?;
     Some((unsigned(items.next()?)?, items.next()?.as_int()?, text(items.next()?)?))
 }
 
-/// The replay script: for each entry its new id, or why it stays.
+/// The replay script: for each entry, its new id or the reason why it was not replayed.
 pub(super) fn replayed(reply: &Reply) -> Option<Vec<String>> {
     reply.view().items()?.map(text).collect()
 }

@@ -1,4 +1,4 @@
-//! Channels and list queues, told as topics are: with one partition on each broker that has any of it.
+//! Reports on broadcast channels and list queues, each presented as a topic with one partition per broker.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,10 +11,10 @@ use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::list::{Holds, ListSpec, PREFIX, parse_list};
 
-/// What lies of each name on one broker.
+/// The message counts on one broker, by channel or queue name.
 pub(super) type Here = BTreeMap<String, Lies>;
 
-/// What lies there of one channel or queue.
+/// The message counts of one channel or queue on one broker.
 #[derive(Default)]
 pub(super) struct Lies {
     pub(super) length: u64,
@@ -24,8 +24,8 @@ pub(super) struct Lies {
 }
 
 impl Admin {
-    /// How many messages are kept of a channel, or of every channel there is, sorted by name. There are no groups: whoever
-    /// listens leaves nothing on a broker.
+    /// Returns the number of retained messages of one broadcast channel, or of all channels for `None`, sorted by name.
+    /// The reports have no groups, because subscribers keep no state on the brokers.
     ///
     /// # Errors
     ///
@@ -45,12 +45,12 @@ impl Admin {
         Ok(TopicReport::merge(self.scope(Access::Read).await?.each(read).await?))
     }
 
-    /// How many messages are in a list queue, or in every one whose keys begin with `prefix`, sorted by name. Each has a
-    /// single group, without a name: whoever takes from it. Those that were rejected are its dead letters.
+    /// Returns the message counts of one list queue, or for `None` of all queues under `prefix`, sorted by name. Each
+    /// report has one unnamed group, which stands for the queue's consumers. Rejected messages count as dead letters.
     ///
     /// # Errors
     ///
-    /// [`Error::ListName`] when there can be no such queue, and as [`topics`](Self::topics).
+    /// [`Error::ListName`] if the prefix or the name is invalid, and as [`topics`](Self::topics).
     pub async fn queues(&self, prefix: &str, queue: Option<&str>) -> Result<Vec<TopicReport>, Error> {
         ListSpec::new(prefix, queue.unwrap_or("any")).map_err(Error::ListName)?;
         let read = |broker: Broker| async move { report(&broker, broker.queues(prefix, queue).await?, true).await };
@@ -77,7 +77,7 @@ impl Admin {
 }
 
 impl Broker {
-    /// What lies of one list queue, or of all with that prefix.
+    /// The message counts of one list queue, or of all queues under `prefix`.
     pub(super) async fn queues(&self, prefix: &str, queue: Option<&str>) -> Result<Here, Error> {
         let mut here = Here::new();
         // No namespace starts with the default prefix.
@@ -125,7 +125,7 @@ async fn report(broker: &Broker, here: Here, has_takers: bool) -> Result<Vec<(St
             oldest_ms: None,
         };
         let groups = has_takers.then_some(takers).into_iter().collect();
-        // What somebody has in hand is still there, as in a topic.
+        // In-flight messages count towards the length, as in a topic.
         let partition = PartitionReport { partition: 0, length: length.saturating_add(in_hand), groups };
         let (address, partitions) = (broker.info.address.clone(), [partition].into());
         reports.push((name, TopicOnBroker { address, dead: rejected, scheduled, draining, partitions }));

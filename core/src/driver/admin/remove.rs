@@ -9,15 +9,15 @@ use crate::driver::client::Error;
 use crate::key;
 
 impl Admin {
-    /// Deletes a topic on every broker that is ready: its messages, scheduled ones and dead letters included, its groups
-    /// and what they have in hand. Says how many keys that were on each.
+    /// Deletes a topic on every ready broker, with its messages, scheduled messages, dead letters and groups. Returns
+    /// the number of keys deleted on each broker.
     ///
-    /// Interrupted in the middle it can be run again, and should be: what is left is a topic with some of its messages. The
-    /// same goes for brokers that were away. Whoever uses the topic makes it anew.
+    /// The deletion is not atomic. Repeat the call if it was interrupted or a broker was unavailable, or part of the
+    /// topic remains. A producer or consumer that still uses the topic recreates it.
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] while it has consumers, unless `force` is set; [`Error::NoSuchBroker`] if the topic may
+    /// [`Error::InUse`] if the topic has consumers and `force` is false; [`Error::NoSuchBroker`] if the topic may
     /// remain on an unavailable broker; and as [`topics`](Self::topics).
     pub async fn delete_topic(&self, topic: &str, force: bool) -> Result<Vec<(Endpoint, u64)>, Error> {
         check(topic)?;
@@ -34,7 +34,8 @@ impl Admin {
 }
 
 impl Broker {
-    /// Page by page, as the server lists its keys: what is there from the beginning to the end is met.
+    /// Deletes the keys that match `pattern` and `is_its`, one `SCAN` page at a time. Keys created during the scan may
+    /// be missed.
     pub(super) async fn delete_keys(&self, pattern: &str, is_its: impl Fn(&str) -> bool) -> Result<u64, Error> {
         let (mut deleted, mut cursor) = (0u64, String::from("0"));
         loop {

@@ -1,4 +1,4 @@
-//! What is kept of a topic's messages, as an administrator says.
+//! Reading and overriding a topic's retention policy.
 
 use alloc::vec::Vec;
 
@@ -12,20 +12,20 @@ use crate::reply::{Reply, View};
 use crate::script::Script;
 use crate::topic::retention::{LIMIT, Ruling, Trimmed, YOUNG_MS};
 
-/// What came of setting a topic's retention.
+/// The result of [`Admin::retain`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retained {
-    /// The brokers that were told.
+    /// The brokers that were updated.
     pub brokers: Vec<Endpoint>,
-    /// Messages that went at once.
+    /// The number of messages deleted immediately.
     pub removed: u64,
-    /// Those of them that a group had not done with.
+    /// The part of `removed` that some group had not yet processed.
     pub dropped: u64,
 }
 
 impl Admin {
-    /// What each broker that is ready keeps of a topic's messages; none where nobody has stated anything, which is as
-    /// [`Retention::acked`].
+    /// Returns the topic's retention policy on each ready broker. `None` means that no policy was set, which is
+    /// equivalent to [`Retention::acked`].
     ///
     /// # Errors
     ///
@@ -39,18 +39,21 @@ impl Admin {
         self.scope(Access::Read).await?.each(read).await
     }
 
-    /// Says what is kept of a topic's messages, on every broker that is ready, whatever services state; those that trim
-    /// carry it to the others. What is beyond it goes at once.
+    /// Sets the topic's retention policy on every ready broker, overriding any policy that services set. Clients that
+    /// trim the topic copy it to the other brokers.
+    ///
+    /// Messages over the limit are deleted immediately, even if unprocessed. [`preview_retain`](Self::preview_retain)
+    /// counts them without deleting.
     ///
     /// # Errors
     ///
-    /// As [`topics`](Self::topics). Run it again: brokers that were told keep to it.
+    /// As [`topics`](Self::topics). Brokers that were already updated keep the new policy, so repeat the call.
     pub async fn retain(&self, topic: &str, retention: Retention) -> Result<Retained, Error> {
         check(topic)?;
         let mut scope = self.scope(Access::Change).await?;
         let rulings = scope.each(|broker| async move { broker.ruling(topic).await }).await?;
         let version = rulings.iter().fold(1, |version, ruling| ruling.version.max(version));
-        // Above what services state.
+        // Services use version 1, so this overrides them.
         let ruling = Ruling { version: version.saturating_add(1), retention };
         let trim = |broker: Broker| async move {
             let mut part = Retained::default();

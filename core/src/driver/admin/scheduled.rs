@@ -1,4 +1,4 @@
-//! What waits for its time: scheduled messages, which can be cancelled, and the retries of groups.
+//! Counting scheduled messages and retries, and cancelling scheduled messages.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -19,22 +19,22 @@ use crate::script::Script;
 pub(super) struct Retries {
     /// Not due yet.
     pub(super) waiting: u64,
-    /// In the retry stream, delivered and not settled.
+    /// In the retry stream, delivered but not settled.
     pub(super) pending: u64,
-    /// … and not yet delivered.
+    /// In the retry stream, not yet delivered.
     pub(super) lag: Lag,
-    /// The oldest of both.
+    /// The oldest pending or undelivered entry of the retry stream.
     pub(super) oldest: Option<StreamId>,
 }
 
 impl Admin {
-    /// Takes scheduled messages out again, on whichever broker they wait, and says how many there were. One that is due
-    /// may have been delivered already, and counts for nothing then.
+    /// Cancels scheduled messages on any broker, and returns how many were cancelled. A message that is already due may
+    /// have been delivered, and is then not counted.
     ///
     /// # Errors
     ///
     /// [`Error::NoSuchBroker`] if a message was not found and may be on an unavailable broker, and as
-    /// [`topics`](Self::topics). Messages found on the other brokers are cancelled all the same.
+    /// [`topics`](Self::topics). Messages found on the other brokers are still cancelled.
     pub async fn cancel(&self, topic: &str, messages: &[MessageId]) -> Result<u64, Error> {
         check(topic)?;
         let mut scope = self.scope(Access::Change).await?;
@@ -62,7 +62,7 @@ impl Broker {
         Ok(cancelled)
     }
 
-    /// How many scheduled messages of a topic wait here.
+    /// The number of the topic's scheduled messages on this broker.
     pub(super) async fn scheduled(&self, topic: &str) -> Result<u64, Error> {
         let mut count = 0u64;
         for partition in self.partitions_with_scheduled(topic).await? {
@@ -81,12 +81,12 @@ impl Broker {
         self.read(words(["ZRANGE", index.as_str(), "0", "-1"]), partitions).await
     }
 
-    /// Topics that have scheduled messages here, whether anything else is there or not.
+    /// The topics with scheduled messages on this broker, including those that have no stream here.
     pub(super) async fn topics_with_scheduled(&self, topic: Option<&str>) -> Result<BTreeSet<String>, Error> {
         let keys = self.keys(key::delay_index(topic.unwrap_or("*")).as_str(), "zset").await?;
         let prefix = key::delay_index("");
         let names = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
-        // The buckets themselves have a colon in what follows.
+        // Bucket keys share the prefix, but their remainder contains a colon and so is not a valid name.
         Ok(names.filter(|name| is_name(name)).map(String::from).collect())
     }
 

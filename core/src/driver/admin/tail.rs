@@ -1,4 +1,4 @@
-//! Looking at messages without consuming them.
+//! Reading a topic's messages without consuming them.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -17,35 +17,36 @@ use crate::op::Start;
 use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
 
-/// What may have been stored on a broker before it was met, and after the tail had begun: brokers are met within that time.
+/// The time allowed for discovering a broker. A tail reads a new broker from this far back, to include messages stored
+/// there after the tail began.
 const MET_WITHIN_MS: u64 = 5_000;
 
-/// A message as it lies in its partition. Nobody is given it by this.
+/// A stored message, read without being consumed. Returned by [`Admin::peek`] and [`Tail::next`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// The message id; its entry id where it has none.
+    /// The message id, or the entry id if the message has none.
     pub id: String,
-    /// Its entry.
+    /// The entry id in the partition's stream.
     pub entry: StreamId,
-    /// The broker it lies on.
+    /// The broker that stores the message.
     pub broker: Endpoint,
-    /// Its partition.
+    /// The partition that stores the message.
     pub partition: u32,
     /// The body, as [`Job::body`](crate::driver::Job::body) returns it.
     pub body: Bytes,
-    /// The key it was sent with.
+    /// The message key, if any.
     pub key: Option<Bytes>,
-    /// Names and values of its headers, in the order they were sent. Those whose name is not UTF-8 are left out.
+    /// The header names and values, in the order sent. Headers whose name is not UTF-8 are omitted.
     pub headers: Vec<(String, Bytes)>,
 }
 
-/// Messages of a topic as they are stored: made by [`Admin::tail`].
+/// A reader that follows a topic without consuming it. Created by [`Admin::tail`].
 #[derive(Debug)]
 pub struct Tail {
     admin: Admin,
     topic: String,
     start: Start,
-    /// By address, so that a broker that returns is read from where it was left.
+    /// Keyed by address, so that reading resumes at the same position when a broker returns.
     cursors: BTreeMap<String, Cursor>,
 }
 
@@ -61,7 +62,7 @@ struct Cursor {
 }
 
 impl Admin {
-    /// The oldest messages still there, at most so many of each partition, without consuming them.
+    /// Returns up to `most` of the oldest messages of each partition on each broker, without consuming them.
     ///
     /// # Errors
     ///
@@ -87,7 +88,7 @@ impl Admin {
         Ok(self.scope(Access::Read).await?.each(peek).await?.into_iter().flatten().collect())
     }
 
-    /// Follows a topic over all brokers without consuming it: from the oldest message still there, or from now on.
+    /// Follows a topic on all brokers without consuming it. `start` selects all retained messages or only new ones.
     ///
     /// # Errors
     ///

@@ -330,13 +330,13 @@ impl Broker {
         Ok(())
     }
 
-    /// Whether a group is one of Flota's, and not made by somebody else.
+    /// Whether the group is in Flota's registry, rather than created by another program.
     async fn is_registered(&self, topic: &str, group: &str) -> Result<bool, Error> {
         let entry = words(["HGET", key::groups(topic).as_str(), group]);
         self.read(entry, |reply| Some(!reply.view().is_nil())).await
     }
 
-    /// Whether anybody consumes a topic, and so moves what is due.
+    /// Whether the topic has an active consumer. Consumers move due scheduled messages to the partitions.
     pub(super) async fn is_read(&self, topic: &str, found: &Topic) -> Result<bool, Error> {
         if !found.connected.is_empty() {
             return Ok(true);

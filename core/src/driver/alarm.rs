@@ -1,4 +1,4 @@
-//! The driver's alarm on top of a runtime's timer.
+//! The driver's alarm, built on a runtime's timer.
 
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
@@ -9,33 +9,37 @@ use crate::time::Mono;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-/// A timer of a runtime.
+/// A runtime's resettable one-shot timer. [`Alarm`] adapts it to [`net::Alarm`].
 pub trait Timer: Unpin {
-    /// Sets it to go off so long from now, whatever it was set to.
+    /// Sets the timer to fire once `after` has elapsed, replacing any earlier deadline.
     fn set(&mut self, after: Duration);
 
-    /// Ready when it has gone off, or was never set.
+    /// Returns `Ready` if the timer has fired or was never set.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 }
 
-/// One timer, which is moved only when it would be late.
+/// A [`net::Alarm`] that resets its [`Timer`] only when the deadline moves earlier.
 ///
-/// The driver's deadline moves on with nearly every message. A timer that stays where it was and finds, when it goes
-/// off, that it was early costs a turn now and then; moving it each time costs the runtime's timer lock every time.
+/// The driver's deadline moves later with nearly every message, and each reset takes the runtime's timer lock. It is
+/// cheaper to let the timer fire early now and then, and to set it again at that point.
+///
+/// The driver runs its timeouts when the alarm fires, not when the clock passes the deadline. A runtime such as tokio
+/// polls its sockets just before it fires timers, so replies that have already arrived are read first.
 #[derive(Debug)]
 pub struct Alarm<T> {
     timer: T,
     set_to: Mono,
 }
 
-/// A timer may count a clock that stands still while the machine sleeps, and the driver's goes on: one that is so late is
-/// not waited for.
+/// A timer that is overdue by this much is reset. Its clock may have stopped during a system suspend, while the
+/// driver's clock kept running.
 const OVERDUE: Duration = Duration::from_millis(250);
-/// The driver's clock and the timer's are two clocks: only distances carry over, and not for ever.
+/// The longest timer duration. The driver and the timer use different clocks, so only durations carry over, and the
+/// clocks may drift apart.
 const FAR: Duration = Duration::from_secs(24 * 3600);
 
 impl<T: Timer> Alarm<T> {
-    /// An alarm that is not set.
+    /// Creates an alarm with no deadline.
     pub fn new(timer: T) -> Self {
         Self { timer, set_to: Mono::NEVER }
     }
@@ -49,12 +53,12 @@ impl<T: Timer> Alarm<T> {
 impl<T: Timer> net::Alarm for Alarm<T> {
     fn poll_at(&mut self, cx: &mut Context<'_>, at: Mono, now: Mono) -> Poll<()> {
         if at < self.set_to {
-            // A timer set to now is not ready now, and would be set anew with every poll.
+            // A timer set to zero is not ready immediately, so it would be reset on every poll and never fire.
             if at <= now {
                 return Poll::Ready(());
             }
             self.set(at, now);
-        // One that was set to the same before is left, or whoever looks at it late each time would keep it from ringing.
+        // Keep an overdue timer if the deadline is unchanged, or repeated late polls would stop it from firing.
         } else if at > self.set_to && now.since(self.set_to) >= OVERDUE {
             self.set(at, now);
         }

@@ -1,4 +1,4 @@
-//! How a client comes to be, the same in every runtime: checks, the announcement socket, randomness, the driver.
+//! Client startup, shared by all runtimes: validation, the announcement socket, randomness and the driver.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -18,12 +18,13 @@ use crate::engine::Incarnation;
 use crate::options::Options;
 use crate::rng::Seed;
 
-/// Checks the configuration, binds the announcement socket and makes a driver with its client. What is left to a runtime
-/// is to take the socket, which does not block, and to spawn the driver.
+/// Validates the configuration, binds the announcement socket, and creates a driver and its client.
+///
+/// `take` converts the bound, non-blocking UDP socket to the runtime's socket type. The caller must spawn the driver.
 ///
 /// # Errors
 ///
-/// [`ConnectError`], which says what was attempted, what came of it, and what to do.
+/// [`ConnectError`] if the configuration is invalid, the socket cannot be bound, or no random numbers are available.
 pub fn connect<N: Net>(
     config: Config,
     net: N,
@@ -58,11 +59,12 @@ pub fn connect_with<N: Net>(
     Driver::with_options(options, net, socket, gauge, alarm, identity()?).map_err(ConnectError::Config)
 }
 
-/// What tells this start of a process from every other one, and where its randomness comes from: the operating system.
+/// Generates an incarnation id, unique to this start of the process, and a random seed. Both come from the operating
+/// system's random number generator.
 ///
 /// # Errors
 ///
-/// [`ConnectError::Random`], when that has none.
+/// [`ConnectError::Random`] if the generator fails.
 pub fn identity() -> Result<(Incarnation, Seed), ConnectError> {
     Ok((Incarnation(u64::from_le_bytes(random()?)), Seed(random()?)))
 }
@@ -73,12 +75,13 @@ fn random<const N: usize>() -> Result<[u8; N], ConnectError> {
     Ok(bytes)
 }
 
-/// Connects to whichever of a host's addresses answers first. All are tried at once: one behind which nobody is would
-/// use up the time that a connection has.
+/// Dials all of a host's addresses concurrently and returns the first connection that succeeds. If they were tried in
+/// sequence, one unresponsive address would use up the connect timeout.
 ///
 /// # Errors
 ///
-/// [`DialError::Unresolved`] when the name has none, else the error of the last one.
+/// [`DialError::Unresolved`] if the lookup failed or returned no address. Otherwise, the error of the last dial to
+/// fail.
 pub async fn first_to_answer<S, D: Future<Output = io::Result<S>>>(
     resolved: io::Result<impl IntoIterator<Item = SocketAddr>>,
     dial: impl Fn(SocketAddr) -> D,
@@ -106,14 +109,14 @@ pub async fn first_to_answer<S, D: Future<Output = io::Result<S>>>(
     .await
 }
 
-/// Why there is no client.
+/// The reason why a client could not be created.
 #[derive(Debug)]
 pub enum ConnectError {
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     Config(ConfigError),
-    /// The announcement socket cannot be had.
+    /// The announcement socket could not be bound.
     Bind(BindError),
-    /// The operating system has no randomness; its words.
+    /// The operating system's random number generator failed with this message.
     Random(alloc::string::String),
 }
 

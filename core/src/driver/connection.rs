@@ -1,4 +1,4 @@
-//! A connection for loops that own their sockets: what stands between an engine and a stream that does not block.
+//! The adapter between an engine and a non-blocking stream, for applications with their own event loop.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -17,51 +17,56 @@ use crate::time::Now;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-/// An open connection to a broker, on any stream that does not block.
+/// An open connection to a broker over any non-blocking stream, for use in your own event loop.
 ///
-/// It encodes what an engine wants to [`send`](Self::send), finds replies in what arrives, and tells the engine of
-/// everything in the order in which it wants to hear it. When to call it is up to the loop.
+/// It encodes the commands passed to [`send`](Self::send), parses replies, and reports both to the [`Engine`] in the
+/// order that the engine requires. Your loop calls [`read`](Self::read) and [`write`](Self::write) when the stream is
+/// ready.
 pub struct Connection<S> {
     conn: ConnId,
     stream: Nonblocking<S>,
     traffic: Traffic,
-    /// Given back by the traffic when it is between two replies.
+    /// The spare read buffer. `traffic` holds it while a reply is incomplete.
     buffer: Vec<u8>,
     has_more: bool,
 }
 
 impl<S: Read + Write + Unpin> Connection<S> {
-    /// For what was dialled under this id. The engine hears of it by
-    /// [`handle_connected`](Engine::handle_connected), which is the loop's to call.
+    /// Wraps the connected stream that the engine requested as `conn`. The caller must also call
+    /// [`Engine::handle_connected`].
     #[must_use]
     pub fn new(conn: ConnId, stream: S) -> Self {
         Self { conn, stream: Nonblocking(stream), traffic: Traffic::new(), buffer: Vec::new(), has_more: false }
     }
 
-    /// The stream, to wait for it.
+    /// The underlying stream, for example to register it with a poller.
     pub fn stream(&self) -> &S {
         &self.stream.0
     }
 
-    /// Puts a command behind those that wait. It leaves with the next [`write`](Self::write).
+    /// Queues a command for [`write`](Self::write).
     pub fn send(&mut self, command: Command) {
         self.traffic.send(command);
     }
 
-    /// Whether it waits for the stream to take bytes, too, and not only for some to arrive.
+    /// Whether there is output to write. If so, wait for the stream to become writable as well as readable.
     pub fn wants_write(&self) -> bool {
         self.traffic.has_output()
     }
 
-    /// Writes what waits, until the stream would block, and tells the engine what was sent. Whether anything was: then the
-    /// engine may have something to say. A broken stream shows when it is read, because the broker may have said why.
+    /// Writes queued commands until the stream would block, and reports them to the engine as sent.
+    ///
+    /// Returns `true` if any bytes were written; poll the engine's outputs in that case. A write error is reported by
+    /// [`read`](Self::read), because the broker may have sent an error reply that explains it.
     pub fn write(&mut self, engine: &mut Engine, now: Now) -> bool {
         let Self { conn, stream, traffic, .. } = self;
         traffic.write(stream, &mut context(), |commands| engine.handle_sent(now, *conn, commands))
     }
 
-    /// Reads what has arrived, a megabyte at most, and tells the engine, which may have something to say then.
-    /// False when the connection is over: the engine knows, and it is to be dropped.
+    /// Reads up to 1 MiB and passes the replies to the engine. Poll the engine's outputs afterwards.
+    ///
+    /// Returns `false` if the connection has closed. The engine has then been notified, and the caller should drop the
+    /// connection.
     pub fn read(&mut self, engine: &mut Engine, now: Now) -> bool {
         let Self { conn, stream, traffic, buffer, has_more } = self;
         *has_more = true;
@@ -84,14 +89,14 @@ impl<S: Read + Write + Unpin> Connection<S> {
         true
     }
 
-    /// Whether [`read`](Self::read) stopped before the stream was empty, because others want their turn, too: call it again
-    /// soon, and do not wait for the stream before.
+    /// Whether the last [`read`](Self::read) stopped at its size limit, which keeps it from starving other connections.
+    /// If so, call it again without waiting for the stream to become readable.
     pub fn has_more(&self) -> bool {
         self.has_more
     }
 }
 
-/// Nobody is woken: the loop knows when its streams are ready.
+/// A context that wakes nothing, because the event loop tracks readiness itself.
 fn context() -> Context<'static> {
     Context::from_waker(Waker::noop())
 }
@@ -102,13 +107,12 @@ impl<S: fmt::Debug> fmt::Debug for Connection<S> {
     }
 }
 
-/// A stream of the standard library's traits, as a driver has it.
+/// Adapts `Read + Write` to [`net::Stream`].
 struct Nonblocking<S>(S);
 
-/// What one read asks for. A buffer that is not yet filled cannot be given to the system without unsafe code, so bytes go
-/// through one on the stack.
+/// The size of one read. `Read` cannot fill uninitialized memory in safe code, so bytes pass through a stack buffer.
 const CHUNK: usize = 8 << 10;
-/// Reads of one call: a megabyte.
+/// The most reads per call, 1 MiB in total.
 const READS: usize = 128;
 
 impl<S: Read + Write + Unpin> net::Stream for Nonblocking<S> {

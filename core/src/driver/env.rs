@@ -1,4 +1,4 @@
-//! Settings from environment variables, for services and the command line alike.
+//! Settings from environment variables, shared by services and the command line.
 
 mod tls;
 
@@ -166,8 +166,8 @@ fn credentials(mut options: Options, env: Env<'_>) -> Result<Options, ConfigErro
     Ok(options)
 }
 
-/// As services in the field know it: nothing, zero and no number mean the default; a negative or broken one means that
-/// a send does not wait.
+/// Parses `IMQ_SEND_INIT_TIMEOUT` as existing services do. An unset, zero or non-numeric value means the default. A
+/// negative or fractional value means that sends do not wait.
 fn send_init(text: Option<&str>) -> Duration {
     let default = Timing::default().send_init;
     let Some(text) = text else { return default };

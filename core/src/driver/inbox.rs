@@ -1,18 +1,18 @@
-//! The inbox: what the application's threads and the driver's task share, and all they share.
+//! The inbox: the channel that carries requests from the application's threads to the driver, and results back.
 //!
-//! One lock guards the queue of messages to the driver, the credits that bound it, the table of completion slots and
-//! the driver's waker. A message costs its sender two locks (hand in, read the result), the driver two per *turn*, and
-//! nobody an allocation once the buffers have grown.
+//! One lock guards the message queue, the credits that bound it, the completion slots and the driver's waker. A sender
+//! takes the lock twice per message, to submit and to read the result. The driver takes it twice per *round*. Nothing
+//! is allocated once the buffers have grown.
 //!
-//! Three rules keep the lock harmless:
+//! Three rules prevent deadlocks and lost wake-ups:
 //!
-//! * Wakers are collected under it and woken after it.
-//! * Nothing foreign is dropped under it: a waker may hold the last reference to a task, a result may hold a delivery,
-//!   and the drop of either may come back here.
-//! * The driver arms its waker in the same critical section that found the queue empty, so a push either is seen or
-//!   wakes.
+//! * Wakers are collected under the lock and woken after it is released.
+//! * No waker, message or result is dropped under the lock. A waker may hold the last reference to a task, a result
+//!   may hold a delivery, and dropping either may re-enter the inbox.
+//! * The driver registers its waker in the critical section that finds the queue empty, so every push is either seen
+//!   or wakes the driver.
 //!
-//! Credits are handed over, not raced for: who waits longest gets the next one charged in its name before it is woken.
+//! Credit is granted in FIFO order: it is charged to the longest waiter before that waiter is woken.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -34,7 +34,7 @@ mod tests;
 use future::Phase;
 pub(crate) use future::{Receipt, Submit};
 
-/// Names one completion slot; never equal to an earlier one.
+/// Identifies one completion slot. The generation distinguishes it from earlier uses of the slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Ticket {
     generation: u32,
@@ -61,46 +61,46 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// How much may be outstanding between [`Inbox::submit`] and its completion. Both limits hold.
+/// The limits on messages between [`Inbox::submit`] and their completion. Both apply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Credits {
-    /// Messages; at least one is always allowed.
+    /// The number of messages. One message is always allowed.
     pub(crate) ops: usize,
-    /// The sum of what the submitters say their messages weigh. One message may be heavier than all of it when nothing
-    /// else is outstanding: it could otherwise wait for ever.
+    /// The total of the sizes that submitters declare. A larger message is admitted when nothing else is outstanding,
+    /// because it would otherwise wait forever.
     pub(crate) bytes: usize,
 }
 
-/// The driver has stopped; what was not accepted comes back.
+/// The driver has stopped. Holds the value that was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Closed<T>(pub(crate) T);
 
-/// Why nothing was submitted, with the unused maker of the message.
+/// Why a message was not submitted. Holds the unused message constructor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused<F> {
-    /// No credit, or others have waited longer for one.
+    /// No credit is available, or earlier submitters are waiting for it.
     Full(F),
     /// The driver has stopped.
     Closed(F),
 }
 
-/// What [`Inbox::take`] found.
+/// The result of [`Inbox::take`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Taken {
-    /// How many messages were moved. With zero the waker is armed and the driver may sleep.
+    /// The number of messages taken. If zero, the waker is registered and the driver may sleep.
     pub(crate) messages: usize,
-    /// Every [`Handle`] was dropped. What handles pushed has been taken by now, this call included.
+    /// Every [`Handle`] has been dropped, and all of their messages have been taken by this or an earlier call.
     pub(crate) last_handle_gone: bool,
 }
 
-/// Messages `M` from many threads to one driver, results `R` back.
+/// Carries messages `M` from many threads to one driver, and results `R` back.
 pub(crate) struct Inbox<M, R> {
     state: Mutex<State<M, R>>,
     handles: AtomicUsize,
 }
 
 impl<M, R> Inbox<M, R> {
-    /// An empty inbox, still without a [`Handle`].
+    /// Creates an empty inbox with no [`Handle`].
     pub(crate) fn new(credits: Credits) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
@@ -118,7 +118,7 @@ impl<M, R> Inbox<M, R> {
 
     // The application's side.
 
-    /// Hands in a message that needs neither credit nor completion.
+    /// Queues a message that needs no credit and has no result.
     ///
     /// # Errors
     ///
@@ -135,11 +135,11 @@ impl<M, R> Inbox<M, R> {
         Ok(())
     }
 
-    /// Hands in many messages at once, in order, and empties `batch`; its memory stays with the caller.
+    /// Queues all messages of `batch` in order. `batch` is left empty and keeps its capacity.
     ///
     /// # Errors
     ///
-    /// [`Closed`], with `batch` as it was.
+    /// [`Closed`], with `batch` unchanged.
     pub(crate) fn push_all(&self, batch: &mut Vec<M>) -> Result<(), Closed<()>> {
         if batch.is_empty() {
             return Ok(());
@@ -155,7 +155,7 @@ impl<M, R> Inbox<M, R> {
         Ok(())
     }
 
-    /// Submits at once or not at all. `make` runs under the lock: it only builds the message.
+    /// Submits a message if credit is available now. `make` runs under the lock, so it must only build the message.
     ///
     /// # Errors
     ///
@@ -180,11 +180,11 @@ impl<M, R> Inbox<M, R> {
         Ok(self.receipt(Some(ticket)))
     }
 
-    /// A future that submits in its first poll, or as soon after as it has credit, and resolves with the result.
+    /// Returns a future that waits for credit, submits the message and resolves with its result.
     ///
-    /// `make` runs under the lock: it only builds the message. Dropped before it was submitted, the future has done
-    /// nothing; dropped later, the message takes its course and the result goes nowhere. It borrows: a counted
-    /// reference per message would cost as much as a lock.
+    /// `make` runs under the lock, so it must only build the message. Dropping the future before submission has no
+    /// effect. After submission, the message is still processed and its result is discarded. The future borrows the
+    /// inbox, because cloning an `Arc` per message would cost as much as a lock.
     pub(crate) fn submit<F>(&self, bytes: usize, make: F) -> Submit<'_, M, R, F>
     where
         F: FnOnce(Ticket) -> M,
@@ -192,9 +192,9 @@ impl<M, R> Inbox<M, R> {
         Submit { inbox: self, phase: Phase::New { bytes, make } }
     }
 
-    /// Hands in a message now, without credit, whose result may be awaited. `make` runs under the lock.
+    /// Queues a message without using credit, and returns a receipt for its result. `make` runs under the lock.
     ///
-    /// When the driver has stopped `make` is not called and the receipt resolves with [`Closed`].
+    /// If the driver has stopped, `make` is not called and the receipt resolves with [`Closed`].
     pub(crate) fn push_with_ticket(self: &Arc<Self>, make: impl FnOnce(Ticket) -> M) -> Receipt<M, R> {
         let mut state = self.state.lock();
         if state.closed {
@@ -211,8 +211,8 @@ impl<M, R> Inbox<M, R> {
 
     // The driver's side.
 
-    /// Moves every queued message to the end of `into`, in one go. When there was none, `waker` is armed: the next
-    /// message, or the loss of the last handle, wakes it, once. Sleep only after a call that found nothing.
+    /// Appends all queued messages to `into`. If there are none, registers `waker` to be woken once, by the next
+    /// message or by the drop of the last handle. The driver may sleep only after a call that found no messages.
     pub(crate) fn take(&self, into: &mut Vec<M>, waker: &Waker) -> Taken {
         let mut state = self.state.lock();
         let messages = state.queue.len();
@@ -228,8 +228,7 @@ impl<M, R> Inbox<M, R> {
         Taken { messages, last_handle_gone }
     }
 
-    /// Frees the slot of a message whose result nobody awaits any more, and says whether it did: then it must not be
-    /// completed.
+    /// Frees the ticket's slot if its future was dropped. If this returns `true`, the ticket must not be completed.
     pub(crate) fn free_abandoned(&self, ticket: Ticket) -> bool {
         let mut state = self.state.lock();
         let cost = match state.slots.get(ticket) {
@@ -245,8 +244,8 @@ impl<M, R> Inbox<M, R> {
         true
     }
 
-    /// Publishes a batch of results and empties it: each reaches the future that holds its ticket, the credits go to
-    /// those who wait for them.
+    /// Delivers each result of `batch` to the future that holds its ticket, grants the freed credit to waiting
+    /// submitters, and empties `batch`.
     ///
     /// # Panics
     ///
@@ -271,10 +270,11 @@ impl<M, R> Inbox<M, R> {
         assert!(closed || stale.is_none(), "{stale:?} was completed twice");
     }
 
-    /// The driver has stopped, by request or by panic: every outstanding ticket resolves with a result from
-    /// `remaining` (which runs under the lock and only builds it), who waits for credit is refused, and so is whatever
-    /// comes later. Returns the messages nobody took; their tickets have been resolved with the others. A second call
-    /// finds nothing to do.
+    /// Closes the inbox when the driver stops or panics. A second call has no effect.
+    ///
+    /// Every outstanding ticket resolves with a result from `remaining`, which runs under the lock and must only build
+    /// it. Waiting and future submitters are refused. Returns the messages that were never taken; their tickets are
+    /// resolved too.
     pub(crate) fn close(&self, mut remaining: impl FnMut() -> R) -> Vec<M> {
         let mut wakers = Vec::new();
         let mut unread = Vec::new();
@@ -306,7 +306,7 @@ impl<M, R> Inbox<M, R> {
         Receipt { inbox: Arc::clone(self), ticket }
     }
 
-    /// Reads the result of a submitted message once, freeing its slot, or leaves `waker` there.
+    /// Takes the ticket's result and frees its slot, or registers `waker` if the result is not ready.
     fn poll_ticket(&self, ticket: Ticket, waker: &Waker) -> Poll<R> {
         let mut state = self.state.lock();
         if let Some(Slot::Pending { waker: stored, .. }) = state.slots.get_mut(ticket) {
@@ -321,7 +321,7 @@ impl<M, R> Inbox<M, R> {
         }
     }
 
-    /// The future that held the ticket is gone.
+    /// Handles the drop of the future that held `ticket`.
     fn abandon(&self, ticket: Ticket) {
         let mut wakers = Vec::new();
         let mut state = self.state.lock();
@@ -335,7 +335,7 @@ impl<M, R> Inbox<M, R> {
                 state.leave_line(slot.as_ref(), &mut wakers);
                 slot
             }
-            // Waited for credit until the inbox was closed.
+            // The future was waiting for credit when the inbox closed.
             None => None,
         };
         drop(state);
@@ -354,7 +354,7 @@ impl<M, R> Inbox<M, R> {
 
 struct State<M, R> {
     queue: Vec<M>,
-    /// The driver's waker while it sleeps. Whoever takes it owes the wake.
+    /// The driver's waker while it sleeps. Code that takes it must wake it.
     sleeper: Option<Waker>,
     slots: Slab<Ticket, Slot<R>>,
     credit: Credit,
@@ -363,27 +363,27 @@ struct State<M, R> {
     closed: bool,
 }
 
-/// What a ticket stands for. `cost` is what it holds of the credit; a receipt's message holds none.
+/// The state of a ticket. `cost` is the credit that it holds in bytes, or `None` for a message that uses no credit.
 enum Slot<R> {
-    /// Stands in line for credit. Its message does not exist yet.
+    /// Waiting for credit. The message has not been built yet.
     Waiting { waker: Waker, bytes: usize },
-    /// Has been given its credit and woken.
+    /// Credit was granted and the submitter was woken.
     Granted { bytes: usize },
-    /// The message is the driver's, the result is awaited.
+    /// Submitted, and a future awaits the result.
     Pending { waker: Option<Waker>, cost: Option<usize> },
-    /// The message is the driver's, nobody awaits the result.
+    /// Submitted, and the future was dropped.
     Abandoned { cost: Option<usize> },
-    /// The result waits to be read. Its credit has been given back.
+    /// Completed, and the result is unread. The credit has been refunded.
     Done(R),
 }
 
 impl<M, R> State<M, R> {
-    /// Whether a newcomer may go ahead: there is credit and nobody was here before.
+    /// Whether a new submitter can proceed: credit is available and no other submitter is waiting.
     fn may_submit(&self, bytes: usize) -> bool {
         self.line.is_empty() && self.credit.covers(bytes)
     }
 
-    /// Stores a result and gives back the credit. False when the ticket is not outstanding.
+    /// Stores a result and refunds the credit. Returns `false` if the ticket is not outstanding.
     fn resolve(&mut self, ticket: Ticket, result: R, wakers: &mut Vec<Waker>, unread: &mut Vec<R>) -> bool {
         match self.slots.get_mut(ticket) {
             Some(Slot::Pending { waker, cost }) => {
@@ -407,7 +407,7 @@ impl<M, R> State<M, R> {
         true
     }
 
-    /// Gives credit to those in line, longest wait first, as far as it goes.
+    /// Grants the available credit to waiting submitters in FIFO order.
     fn grant(&mut self, wakers: &mut Vec<Waker>) {
         while let Some(ticket) = self.line.first() {
             match self.slots.get_mut(ticket) {
@@ -428,7 +428,7 @@ impl<M, R> State<M, R> {
         }
     }
 
-    /// A future was dropped that may have stood in line or held a credit: whoever is next may go ahead.
+    /// Frees a dropped future's place in the wait queue or its granted credit, so that the next waiter can proceed.
     fn leave_line(&mut self, slot: Option<&Slot<R>>, wakers: &mut Vec<Waker>) {
         match slot {
             Some(Slot::Waiting { .. }) => {
@@ -441,11 +441,11 @@ impl<M, R> State<M, R> {
         self.grant(wakers);
     }
 
-    /// The inbox is closed: frees a slot that has submitted nothing. Its future sees that it is gone.
+    /// Frees the slot of an unsubmitted message on close. Its future finds the slot missing and fails.
     fn refuse(&mut self, ticket: Ticket, wakers: &mut Vec<Waker>) {
         match self.slots.remove(ticket) {
             Some(Slot::Waiting { waker, .. }) => wakers.push(waker),
-            // Woken already.
+            // Its waker was woken by the grant.
             Some(Slot::Granted { bytes }) => self.credit.refund(Some(bytes)),
             _ => {}
         }
@@ -463,7 +463,7 @@ impl Credit {
         self.ops == 0 || (self.ops < self.limit.ops && self.bytes.saturating_add(bytes) <= self.limit.bytes)
     }
 
-    /// Only what [`covers`](Self::covers) allowed, so the sum cannot overflow.
+    /// Call only after [`covers`](Self::covers) returned `true`, so that the sum cannot overflow.
     fn charge(&mut self, bytes: usize) {
         self.ops += 1;
         self.bytes += bytes;
@@ -477,7 +477,8 @@ impl Credit {
     }
 }
 
-/// Who waits for credit, in order of arrival. Who leaves is only counted, and swept out when half have left.
+/// The FIFO queue of submitters that wait for credit. Cancelled entries are counted in `left`, and removed once they
+/// exceed half of the queue.
 struct Line {
     tickets: VecDeque<Ticket>,
     left: usize,
@@ -509,7 +510,7 @@ impl Line {
     }
 }
 
-/// Results on their way to [`Inbox::complete`], with the room it needs. The driver keeps one and reuses it.
+/// A batch of results for [`Inbox::complete`], with its scratch buffers. The driver reuses one instance.
 pub(crate) struct Completions<R> {
     results: Vec<(Ticket, R)>,
     wakers: Vec<Waker>,
@@ -537,8 +538,8 @@ impl<R> Completions<R> {
     }
 }
 
-/// A counted reference: the driver learns when the last one is gone. Receipts and deliveries hold plain `Arc`s, so
-/// they can finish while the driver drains.
+/// A counted reference to the inbox. The driver is notified when the last one is dropped. Receipts and deliveries hold
+/// plain `Arc`s instead, so that they can finish during shutdown.
 pub(crate) struct Handle<M, R> {
     inbox: Arc<Inbox<M, R>>,
 }
@@ -576,7 +577,8 @@ impl<M, R> Deref for Handle<M, R> {
     }
 }
 
-/// Stores the waker unless it is there already. What it replaces is dropped by the caller, after the lock.
+/// Stores `waker` unless an equivalent one is stored. Returns the replaced waker, which the caller must drop after
+/// releasing the lock.
 pub(super) fn refresh(stored: &mut Option<Waker>, waker: &Waker) -> Option<Waker> {
     match stored {
         Some(old) if old.will_wake(waker) => None,

@@ -1,4 +1,4 @@
-//! What handles say to the driver, what they get for it, and the queues between them.
+//! The messages from handles to the driver, their results, and the queues that carry deliveries and events back.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -26,17 +26,17 @@ mod tests;
 /// The inbox of a driver.
 pub(crate) type Mailbox = Inbox<Message, Completion>;
 
-/// What a handle says to the driver.
+/// A request from a handle to the driver.
 #[derive(Debug)]
 pub(crate) enum Message {
     /// Answered with `Op` or `Rejected`.
     Submit { op: Op, ticket: Ticket },
     /// Answered with `Answered` or `Rejected`.
     Ask { ask: Box<Ask>, ticket: Ticket },
-    /// A verdict; with a ticket it is answered with `Settled`. A delivery that is no longer this process's is answered
-    /// as fenced.
+    /// Settles a delivery. With a ticket, it is answered with `Settled`, which reports a delivery that this process no
+    /// longer owns as fenced.
     Settle { delivery: DeliveryId, verdict: Verdict, ticket: Option<Ticket> },
-    /// A turn's verdicts, of which nobody wants to hear.
+    /// Settles a batch of deliveries, without results.
     SettleAll(Vec<(DeliveryId, Verdict)>),
     /// Handlers of these deliveries are running.
     Started(Vec<DeliveryId>),
@@ -46,17 +46,18 @@ pub(crate) enum Message {
     Prefetch { sub: SubId, prefetch: Prefetch },
     /// Answered with `Unconfirmed`.
     Unconfirmed(Ticket),
-    /// Answered with `Unsubscribed` when nothing of it is in hand any more. What still lies in the queue is given back.
+    /// Releases the queued deliveries. Answered with `Unsubscribed` once no delivery is in flight.
     Unsubscribe { queue: Arc<Queue>, grace: Duration, ticket: Option<Ticket> },
-    /// Answered with `Subscribed` when nothing is missed any more, or `Rejected`. Messages go to the queue.
+    /// Answered with `Subscribed` once new messages are certain to be received, or with `Rejected`. Messages go to the
+    /// queue.
     Listen { listen: Listen, heard: Arc<ListenerQueue>, ticket: Ticket },
-    /// Nobody listens there any more.
+    /// Ends a broadcast subscription.
     Unlisten(Arc<ListenerQueue>),
-    /// So many messages were taken from a listener's queue.
+    /// The application took this many messages from a listener's queue.
     Taken { listener: ListenerId, messages: u32 },
-    /// Answered with `Timer` when that much time has passed: handles have no clock of their own.
+    /// Answered with `Timer` once `after` has elapsed. Handles have no clock of their own.
     WakeAt { after: Duration, ticket: Ticket },
-    /// Tell these about every event from now on, as long as somebody else holds them.
+    /// Sends all future events to this watcher, until its stream is dropped.
     Watch(Watcher),
     /// Like `Watch`, for diagnostics.
     WatchDiagnostics(Watcher<Diagnostic>),
@@ -70,7 +71,7 @@ pub(crate) enum Message {
     Close { grace: Duration, ticket: Ticket },
 }
 
-/// What a subscription takes messages from.
+/// The topic, list queue or service that a subscription consumes.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
     Topic(Sub),
@@ -79,7 +80,7 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Names it in diagnostics.
+    /// Describes the source for diagnostics.
     pub(super) fn describe(&self) -> alloc::string::String {
         match self {
             Self::Topic(sub) => alloc::format!("topic {:?}, group {:?}", sub.topic.name(), sub.group),
@@ -109,26 +110,26 @@ impl From<ListSub> for Source {
     }
 }
 
-/// The answer to a message.
+/// The result of a [`Message`].
 #[derive(Debug)]
 pub(crate) enum Completion {
-    /// What came of an operation.
+    /// The result of an operation.
     Op(Result<Outcome, OpError>),
-    /// An operation or subscription was not accepted; it is dropped.
+    /// The engine rejected an operation or a subscription.
     Rejected(Reject),
-    /// What came of a call.
+    /// The result of a call.
     Answered(Result<Answer, CallError>),
-    /// What the broker made of a verdict.
+    /// The result of a settlement.
     Settled(Settled),
-    /// The queue will be filled.
+    /// The subscription has started.
     Subscribed,
-    /// The queue has ended.
+    /// The subscription has ended.
     Unsubscribed,
     /// Settlements that ended subscriptions left unconfirmed.
     Unconfirmed(u64),
-    /// The time is over.
+    /// The timer has fired.
     Timer,
-    /// The fleet and the counters as they are.
+    /// A snapshot of the fleet and the counters.
     Inspected(Box<Inspection>),
     /// The current stalls.
     Stalls(Vec<Diagnostic>),
@@ -138,7 +139,7 @@ pub(crate) enum Completion {
     Stopped,
 }
 
-/// Deliveries of one subscription, from the driver to whoever handles them.
+/// The deliveries of one subscription, on their way from the driver to the application.
 #[derive(Debug)]
 pub(crate) struct Queue {
     state: Mutex<QueueState>,
@@ -149,26 +150,26 @@ struct QueueState {
     sub: Option<SubId>,
     deliveries: VecDeque<Delivery>,
     overdue: Vec<DeliveryId>,
-    /// Nobody should begin to handle these any more, and they do not lie here.
+    /// Fenced deliveries that have already left the queue. Their handlers must not be started.
     fenced: Vec<DeliveryId>,
     waker: Option<Waker>,
     ended: bool,
 }
 
 impl Queue {
-    /// An empty queue of a subscription to be.
+    /// Creates an empty queue for a subscription that has not yet started.
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self { state: Mutex::new(QueueState::default()) })
     }
 
     // The handler's side.
 
-    /// The next delivery; `None` when the subscription has ended and nothing is left.
+    /// The next delivery, or `None` once the subscription has ended and the queue is empty.
     ///
-    /// What a loop over single deliveries wants: what it has not asked for stays where an unsubscription gives it back.
+    /// Takes one at a time, so that the rest stay in the queue, where unsubscribing releases them.
     pub(crate) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
         let mut state = self.state.lock();
-        // What was asked for has begun.
+        // Deliveries taken this way have already started, so fence notices do not apply.
         state.fenced.clear();
         if let Some(delivery) = state.deliveries.pop_front() {
             return Poll::Ready(Some(delivery));
@@ -182,10 +183,10 @@ impl Queue {
         Poll::Pending
     }
 
-    /// Moves up to `most` deliveries, every overdue one, and those not to begin any more, in one lock: what a runner wants.
+    /// Takes up to `most` deliveries and all overdue and fence notices under one lock. Used by the handler runner.
     ///
-    /// Ready with true when it moved anything, with false when the subscription has ended and nothing is left but what may
-    /// become overdue: the waker hears of that.
+    /// Returns `Ready(true)` if it took a delivery or an overdue notice. Returns `Ready(false)` once the subscription
+    /// has ended and the queue is empty; the waker is still woken for later overdue notices.
     pub(crate) fn poll_batch(
         &self,
         cx: &mut Context<'_>,
@@ -216,7 +217,7 @@ impl Queue {
 
     // The driver's side.
 
-    /// The subscription it belongs to, once there is one.
+    /// The subscription's id, once it has started.
     pub(crate) fn sub(&self) -> Option<SubId> {
         self.state.lock().sub
     }
@@ -225,7 +226,7 @@ impl Queue {
         self.state.lock().sub = Some(sub);
     }
 
-    /// Hands over a batch and empties it.
+    /// Moves both batches into the queue, and wakes the reader.
     pub(super) fn push(&self, deliveries: &mut Vec<Delivery>, overdue: &mut Vec<DeliveryId>) {
         let mut state = self.state.lock();
         state.deliveries.extend(deliveries.drain(..));
@@ -235,13 +236,13 @@ impl Queue {
         wake(waker);
     }
 
-    /// Takes back what nobody has taken.
+    /// Removes and returns the deliveries that the application has not taken.
     pub(super) fn reclaim(&self) -> VecDeque<Delivery> {
         mem::take(&mut self.state.lock().deliveries)
     }
 
-    /// Takes one back, if nobody has taken it. A runner that has taken it and not begun gives it back itself, at once:
-    /// others wait for it.
+    /// Removes a delivery if it is still queued, and returns whether it was. Otherwise wakes the runner, which must
+    /// release the delivery promptly if it has not started, because other consumers are waiting for it.
     pub(super) fn retract(&self, delivery: DeliveryId) -> bool {
         let mut state = self.state.lock();
         let at = state.deliveries.iter().position(|of| of.delivery == delivery);
@@ -258,7 +259,7 @@ impl Queue {
         false
     }
 
-    /// Nothing comes any more. What lies in it may still be taken.
+    /// Ends the queue. Deliveries that are already queued can still be taken.
     pub(super) fn end(&self) {
         let mut state = self.state.lock();
         state.ended = true;
@@ -268,18 +269,19 @@ impl Queue {
     }
 }
 
-/// Something that happened to the fleet, or that an operator should know.
+/// A change in the fleet, or a condition that an operator should know about. See
+/// [`Client::events`](crate::driver::Client::events).
 #[derive(Clone, Debug)]
 pub enum FleetEvent {
-    /// A member joined, left, or changed its state.
+    /// A broker joined, left or changed state.
     Broker(Arc<BrokerEvent>),
-    /// Nothing is lost unless it says so.
+    /// A problem occurred. No message was lost unless the warning says so.
     Warning(Arc<Warning>),
-    /// A partition has come to a consumer of this client, or gone.
+    /// A consumer of this client acquired or lost a partition.
     Partition(Arc<PartitionEvent>),
-    /// A listener of this client has missed messages of its channel, or may have.
+    /// A broadcast subscriber of this client missed messages, or may have missed some.
     Gap(Arc<Gap>),
-    /// The reader was too slow: this many events before the next one are gone.
+    /// The stream was read too slowly, and this many events before the next one were dropped.
     Skipped(u64),
 }
 
@@ -294,7 +296,7 @@ impl Skipped for FleetEvent {
     }
 }
 
-/// Events for one watcher. The oldest give way when it does not keep up.
+/// The event queue of one watcher. When it is full, the oldest events are dropped.
 #[derive(Debug)]
 pub(crate) struct Events<T = FleetEvent> {
     state: Mutex<EventsState<T>>,
@@ -309,7 +311,7 @@ struct EventsState<T> {
 }
 
 impl<T: Skipped> Events<T> {
-    /// More than a fleet of a thousand brokers says when all of them join at once.
+    /// Enough for the events of 1,000 brokers that join at once.
     const KEPT: usize = 4_096;
 
     pub(crate) fn new() -> Arc<Self> {
@@ -361,8 +363,8 @@ impl<T: Skipped> Events<T> {
     }
 }
 
-/// The driver's hold of a watcher's events. They end when it is dropped, also by a driver that panics before it has
-/// looked at what it was told.
+/// The driver's handle to an event queue. Dropping it ends the queue, even if the driver panics before it has processed
+/// the `Watch` message.
 #[derive(Debug)]
 pub(crate) struct Watcher<T: Skipped = FleetEvent>(Arc<Events<T>>);
 
@@ -371,7 +373,7 @@ impl<T: Skipped> Watcher<T> {
         Self(Arc::clone(events))
     }
 
-    /// Whether somebody else holds them.
+    /// Whether the application still holds the stream.
     pub(super) fn has_audience(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
@@ -387,7 +389,7 @@ impl<T: Skipped> Drop for Watcher<T> {
     }
 }
 
-/// The fleet as the driver last saw it change, for anybody to look at.
+/// The latest fleet snapshot, shared between the driver and the handles.
 #[derive(Debug)]
 pub(crate) struct FleetView {
     state: Mutex<FleetState>,
@@ -396,7 +398,7 @@ pub(crate) struct FleetView {
 #[derive(Debug)]
 struct FleetState {
     brokers: Arc<Vec<BrokerInfo>>,
-    /// By a number of each who waits.
+    /// The wakers of waiting tasks, by [`Watch`] number.
     waiting: BTreeMap<u64, Waker>,
     last: u64,
     ended: bool,
@@ -408,12 +410,12 @@ impl FleetView {
         Self { state: Mutex::new(state) }
     }
 
-    /// A snapshot: it is replaced whole, never changed.
+    /// The current snapshot. Snapshots are replaced, never modified.
     pub(crate) fn brokers(&self) -> Arc<Vec<BrokerInfo>> {
         Arc::clone(&self.state.lock().brokers)
     }
 
-    /// For one who waits for a change.
+    /// Creates a handle for waiting until the fleet changes.
     pub(crate) fn watch(&self) -> Watch<'_> {
         let mut state = self.state.lock();
         state.last += 1;
@@ -439,18 +441,18 @@ impl FleetView {
     }
 }
 
-/// One who waits for a change of the fleet. Dropped, it leaves no waker behind.
+/// A wait for a fleet change. Dropping it removes its waker.
 pub(crate) struct Watch<'a> {
     view: &'a FleetView,
     number: u64,
 }
 
 impl Watch<'_> {
-    /// Ready with true once the fleet satisfies `wanted`, with false when the driver has stopped before that.
+    /// Returns `Ready(true)` once the fleet satisfies `wanted`, or `Ready(false)` if the driver stops first.
     pub(crate) fn poll_until(&mut self, cx: &mut Context<'_>, wanted: impl Fn(&[BrokerInfo]) -> bool) -> Poll<bool> {
         loop {
             let seen = self.view.brokers();
-            // Without the lock: it may look at the fleet itself, and it may panic.
+            // Called without the lock, because `wanted` may read the fleet itself or panic.
             if wanted(&seen) {
                 return Poll::Ready(true);
             }

@@ -1,7 +1,7 @@
-//! What a runtime gives the driver: a clock, dials, streams, one datagram socket, one alarm.
+//! The traits that a runtime implements for the driver: a clock, TCP connections, one UDP socket and one alarm.
 //!
-//! Everything is polled. Of two wakers given to one object for one direction the later counts, and an object that
-//! returned `Pending` wakes once it may have something. Nothing here blocks.
+//! All operations are polled and must not block. An object that returns `Pending` must wake the task when it may be
+//! able to make progress. For each object and direction, only the most recent waker needs to be woken.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -22,21 +22,23 @@ use crate::time::{Mono, Now};
 /// A DNS lookup in progress; see [`Net::resolve`].
 pub type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
-/// A runtime, as far as the driver needs one.
+/// The services that the driver needs from an async runtime.
 pub trait Net {
-    /// A connection.
+    /// A connection to a broker.
     type Stream: Stream;
-    /// A connection to be. Dropped, it gives up.
+    /// A connection attempt. Dropping it cancels the attempt.
     type Dial: Future<Output = io::Result<Self::Stream>> + Unpin;
-    /// Where announcements arrive and leave.
+    /// The UDP socket that sends and receives announcements.
     type Socket: Socket;
-    /// What wakes the driver when something is due.
+    /// The timer that wakes the driver at its next deadline.
     type Alarm: Alarm;
 
-    /// Both clocks, read together. The monotonic one goes on while the machine sleeps, where that can be had.
+    /// Reads the monotonic clock and the wall clock. Where possible, the monotonic clock should keep running while the
+    /// machine is suspended.
     fn now(&self) -> Now;
 
-    /// Begins to connect. A host name is resolved at every dial; [`DialError`] names what has no `io::ErrorKind`.
+    /// Starts connecting to `to`. A host name must be resolved again for each dial. Use [`DialError`] for failures that
+    /// have no `io::ErrorKind`.
     fn dial(&mut self, to: &Endpoint) -> Self::Dial;
 
     /// Starts to look up all addresses of a configured host name. The driver calls this every few seconds and uses each
@@ -46,18 +48,19 @@ pub trait Net {
         None
     }
 
-    /// Has the driver's task polled again when others that are ready have run. To wake it at once is enough; a runtime with
-    /// several threads may know a way that does not call another one to it.
+    /// Schedules the driver's task to be polled again after other ready tasks. The default wakes it immediately. A
+    /// multi-threaded runtime can override this to avoid waking another worker thread.
     fn let_others_run(&mut self, cx: &mut Context<'_>) {
         cx.waker().wake_by_ref();
     }
 }
 
-/// One connection.
+/// A non-blocking byte stream to one broker.
 pub trait Stream: Unpin {
-    /// Appends what has arrived, at most what `into.chunk_mut()` has room for, and says how many bytes; zero is the end.
+    /// Appends received bytes to `into`, at most the length of `into.chunk_mut()`, and returns their number. Zero means
+    /// end of stream.
     ///
-    /// Fewer bytes than there was room for mean that nothing more is there for now; the driver asks once more before it
+    /// The driver takes a short read to mean that no more data is available for now. It polls once more before it
     /// sleeps.
     ///
     /// # Errors
@@ -65,9 +68,9 @@ pub trait Stream: Unpin {
     /// When the connection is broken.
     fn poll_read(&mut self, cx: &mut Context<'_>, into: &mut impl BufMut) -> Poll<io::Result<usize>>;
 
-    /// Takes bytes from the beginning of `from` and says how many.
+    /// Writes a prefix of `from` and returns its length.
     ///
-    /// An error or `Pending` must mean that no byte of `from` was taken: the driver sends such commands again, even
+    /// An error or `Pending` must mean that no byte of `from` was written: the driver sends such commands again, even
     /// at-most-once ones. A stream that writes to a socket several times per call, as `tokio-rustls` does, breaks this
     /// rule; use [`Options::tls`](crate::options::Options::tls) instead.
     ///
@@ -76,7 +79,7 @@ pub trait Stream: Unpin {
     /// When the connection is broken.
     fn poll_write(&mut self, cx: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>>;
 
-    /// Pushes out what a layer in between holds back. A plain socket holds nothing back.
+    /// Flushes any bytes that the stream has buffered. The default does nothing, which suits a plain socket.
     ///
     /// # Errors
     ///
@@ -87,37 +90,42 @@ pub trait Stream: Unpin {
     }
 }
 
-/// The announcement socket.
+/// The UDP socket that sends and receives announcements.
 pub trait Socket: Unpin {
-    /// One datagram and its sender. What does not fit is cut off. `Pending` says that none is there: the driver lets
-    /// time pass then, so a runtime must not say it for other reasons, as to be fair to other tasks.
+    /// Receives one datagram, truncated to fit `into`, and returns its length and sender.
+    ///
+    /// Return `Pending` only if no datagram is queued, and never to yield to other tasks. The driver takes it to mean
+    /// that it has seen every announcement, and may then expire brokers.
     ///
     /// # Errors
     ///
-    /// When the socket has something to complain about; the next call may succeed.
+    /// When the socket reports an error. The next call may still succeed.
     fn poll_recv(&mut self, cx: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<(usize, SocketAddr)>>;
 
     /// Sends one datagram.
     ///
     /// # Errors
     ///
-    /// When it cannot be sent there.
+    /// When the datagram cannot be sent to `to`.
     fn poll_send(&mut self, cx: &mut Context<'_>, payload: &[u8], to: SocketAddr) -> Poll<io::Result<usize>>;
 }
 
-/// One alarm, set anew with every poll.
+/// A timer whose deadline is passed with each poll.
 pub trait Alarm: Unpin {
-    /// Ready at `at` or later, never earlier: the driver would spin. It lets time pass then. So where sockets say `Pending`
-    /// until the runtime has looked at them, it looks before it rings. `now` is what [`Net::now`] has just said.
+    /// Returns `Ready` at or after `at`. It must not be early, or the driver would spin. `now` is the latest result of
+    /// [`Net::now`].
+    ///
+    /// The driver runs its timeouts when this is ready. If the runtime's sockets return `Pending` until its reactor has
+    /// polled them, the reactor must poll them before the alarm fires.
     fn poll_at(&mut self, cx: &mut Context<'_>, at: Mono, now: Mono) -> Poll<()>;
 }
 
-/// What can go wrong in a dial besides the socket: carried inside of an `io::Error`.
+/// A connection failure that has no `io::ErrorKind`. Convert it to an `io::Error` with `into()`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DialError {
-    /// The name does not resolve; the resolver's words.
+    /// The host name could not be resolved. Holds the resolver's message.
     Unresolved(String),
-    /// The TLS handshake failed; the TLS layer's words.
+    /// The TLS handshake failed. Holds the TLS library's message.
     Tls(String),
 }
 
@@ -138,7 +146,7 @@ impl From<DialError> for io::Error {
     }
 }
 
-/// What an engine is told of a failed dial or a broken connection.
+/// Classifies a failed dial or a broken connection for the engine.
 impl From<&io::Error> for Closed {
     fn from(error: &io::Error) -> Self {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());

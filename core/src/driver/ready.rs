@@ -1,6 +1,7 @@
-//! Which links have something to do: one waker per link, one wake for the driver, work in proportion to what is ready.
+//! Tracks which links (connections and the announcement socket) are ready, so that the driver polls only those.
 //!
-//! A link's waker flags its number in a shared set and wakes the driver's task; a thousand idle links cost nothing.
+//! Each link has its own waker, which flags the link's number in a shared set and wakes the driver's task. Idle links
+//! therefore cost nothing.
 
 use alloc::task::Wake;
 use alloc::vec::Vec;
@@ -15,33 +16,36 @@ mod loom;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-/// The set of links that were woken since the driver last asked.
+/// The set of links that were woken since the last [`take`](Self::take).
 pub(crate) struct ReadySet {
     shared: Arc<Mutex<State>>,
 }
 
 impl ReadySet {
-    /// A set in which nothing is ready.
+    /// Creates an empty set.
     pub(crate) fn new() -> Self {
         Self { shared: Arc::new(Mutex::new(State { flagged: Vec::new(), bits: Vec::new(), driver: None })) }
     }
 
-    /// A waker that flags `link`: a small number, which grows the set to its size. Make it once per link and keep it,
-    /// so that streams recognise it. A waker that outlives its link flags whoever has the number then: one idle poll.
+    /// Creates a waker that flags `link`. The set grows to fit the number, so keep numbers small.
+    ///
+    /// Create one waker per link and reuse it, so that `Waker::will_wake` matches. A waker that outlives its link flags
+    /// the next link with that number, which costs one spurious poll.
     pub(crate) fn waker(&self, link: u32) -> Waker {
         let (word, _) = place(link);
         let mut state = self.shared.lock();
         if state.bits.len() <= word {
-            // Here, so that a wake never allocates for it.
+            // Grow here, so that a wake-up never has to.
             state.bits.resize(word + 1, 0);
         }
         drop(state);
         Waker::from(Arc::new(LinkWaker { link, shared: Arc::clone(&self.shared) }))
     }
 
-    /// Adds the links that were woken since the last call to the end of `into`, each once, in order of their first
-    /// wake, and arms `waker`: the next link to be flagged wakes it, once. Ask before polling the links, not after: a
-    /// wake that comes in between flags its link again.
+    /// Appends the links woken since the last call to `into`, once each and in wake-up order. Registers `waker` to be
+    /// woken once, when the next link is flagged.
+    ///
+    /// Call this before polling the links, so that a wake-up during the poll flags its link again.
     pub(crate) fn take(&self, into: &mut Vec<u32>, waker: &Waker) {
         let mut state = self.shared.lock();
         let State { flagged, bits, driver } = &mut *state;
@@ -66,7 +70,7 @@ struct State {
     /// The links whose bit is set, in the order it was set.
     flagged: Vec<u32>,
     bits: Vec<u64>,
-    /// The driver's waker until it was woken. Whoever takes it owes the wake.
+    /// The driver's waker, until it is woken. Code that takes it must wake it.
     driver: Option<Waker>,
 }
 

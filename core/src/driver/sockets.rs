@@ -1,4 +1,4 @@
-//! What every runtime does alike with the operating system: the announcement socket, TCP options, the clock.
+//! Operating system setup shared by all runtimes: the announcement socket, TCP options and the clock.
 
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,32 +17,34 @@ use crate::time::{Mono, Now, Wall};
 #[cfg(test)]
 mod tests;
 
-/// A thousand brokers that all speak at once fit several times over, and a process that is late by seconds loses none.
+/// Holds several simultaneous announcements from each of 1,000 brokers, so a process that stalls for seconds loses
+/// none.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
-/// A connection that carries nothing is tried after this long, then this often, this many times.
+/// TCP keepalive: the idle time before the first probe, the probe interval and the number of probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
 const KEEPALIVE_TRIES: u32 = 3;
 
-/// An announcement socket, and what the system says about it.
+/// A bound announcement socket and the gauge for its statistics.
 #[derive(Debug)]
 pub struct Announcements {
-    /// Bound, nonblocking, allowed to broadcast.
+    /// The socket: bound, non-blocking and with `SO_BROADCAST` set.
     pub socket: UdpSocket,
-    /// To watch it.
+    /// Reads the socket's buffer size and drop count.
     pub gauge: Gauge,
 }
 
 impl Announcements {
-    /// Binds where the configuration listens; where it only announces, to any port. `None` if it does neither.
+    /// Binds the discovery address, or an ephemeral port if the configuration only announces. Returns `None` if it
+    /// neither discovers nor announces.
     ///
-    /// Other processes may listen on the same address. Every one of them hears broadcasts; of datagrams to this host
-    /// alone each goes to one of them.
+    /// Several processes can bind the same address. All of them receive each broadcast datagram, but only one receives
+    /// a unicast datagram.
     ///
     /// # Errors
     ///
-    /// [`BindError`] with the address.
+    /// [`BindError`] if the socket cannot be created or bound.
     pub fn bind(config: &Config) -> Result<Option<Self>, BindError> {
         let address = match (&config.discovery, &config.announce) {
             (Some(discovery), _) => discovery.listen,
@@ -63,7 +65,7 @@ fn bind(address: SocketAddr) -> io::Result<Announcements> {
     #[cfg(all(unix, not(any(target_os = "solaris", target_os = "illumos"))))]
     socket.set_reuse_port(true)?;
     socket.set_broadcast(true)?;
-    // A wish: what was granted is reported, and a small buffer works for a small fleet.
+    // Best effort: the granted size is reported, and a small buffer is enough for a small fleet.
     let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
@@ -71,12 +73,12 @@ fn bind(address: SocketAddr) -> io::Result<Announcements> {
     Ok(Announcements { socket: socket.into(), gauge })
 }
 
-/// The announcement socket cannot be had.
+/// The announcement socket could not be bound.
 #[derive(Debug)]
 pub struct BindError {
-    /// Where it was to listen.
+    /// The address that could not be bound.
     pub address: SocketAddr,
-    /// What the system said.
+    /// The operating system's error.
     pub error: io::Error,
 }
 
@@ -102,7 +104,7 @@ impl core::error::Error for BindError {
     }
 }
 
-/// Watches an announcement socket from outside.
+/// Reads an announcement socket's statistics without access to the socket itself.
 #[derive(Clone, Debug)]
 pub struct Gauge {
     receive_buffer_bytes: usize,
@@ -110,13 +112,13 @@ pub struct Gauge {
 }
 
 impl Gauge {
-    /// What the system says now.
+    /// Returns the receive buffer size and, on Linux, the current number of dropped datagrams.
     #[must_use]
     pub fn read(&self) -> SocketInfo {
         SocketInfo { receive_buffer_bytes: self.receive_buffer_bytes, dropped: self.dropped() }
     }
 
-    /// The socket's own counter would need `recvmsg` with control messages; the system's table says the same.
+    /// Reads the drop count from `/proc`. Getting it from the socket would need `recvmsg` with control messages.
     fn dropped(&self) -> Option<u64> {
         let inode = self.inode?;
         ["/proc/self/net/udp", "/proc/self/net/udp6"]
@@ -126,7 +128,7 @@ impl Gauge {
     }
 }
 
-/// The last column of the row with this inode in the tenth.
+/// The `drops` column (the 13th) of the row whose `inode` column (the 10th) matches.
 fn drops_in(table: &str, inode: u64) -> Option<u64> {
     let row = table.lines().skip(1).find(|row| {
         let found: Option<u64> = row.split_ascii_whitespace().nth(9).and_then(|column| column.parse().ok());
@@ -148,28 +150,28 @@ fn inode(_: &Socket) -> Option<u64> {
     None
 }
 
-/// What every connection to a broker is set to: no waiting for fuller segments, and an end to silence. Give it the
-/// runtime's own stream.
+/// Sets the TCP options for a broker connection: `TCP_NODELAY`, and keepalive that detects a dead peer in about 30
+/// seconds. Pass the runtime's own TCP stream.
 ///
 /// # Errors
 ///
-/// When the system refuses to send small segments at once; what it refuses of the rest it does without.
+/// When `TCP_NODELAY` cannot be set. Failures to set the other options are ignored.
 pub fn configure_stream<'s>(stream: impl Into<SockRef<'s>>) -> io::Result<()> {
     let stream = stream.into();
     stream.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY);
     let _ = stream.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_TRIES));
-    // The same patience while something is unacknowledged: keepalive alone does not speak then.
+    // Keepalive is inactive while data is unacknowledged, so apply the same timeout to that case.
     #[cfg(target_os = "linux")]
     let _ = stream.set_tcp_user_timeout(Some(KEEPALIVE_AFTER + KEEPALIVE_EVERY * KEEPALIVE_TRIES));
     Ok(())
 }
 
-/// Reads both clocks.
+/// The system's monotonic clock and wall clock.
 ///
-/// On Linux the monotonic one is `CLOCK_BOOTTIME`, which goes on while the machine sleeps: what was held across a
-/// suspend must be seen as lapsed. Elsewhere it is the standard library's, which may stand still meanwhile; the brokers'
-/// own clocks decide there, one renewal later.
+/// On Linux the monotonic clock is `CLOCK_BOOTTIME`, which keeps running during a suspend, so leases held across a
+/// suspend are seen to expire. Other systems use `std::time::Instant`, which may stop during a suspend. There, the
+/// broker detects the expiry at the next renewal.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     #[cfg(not(target_os = "linux"))]
@@ -178,14 +180,14 @@ pub struct Clock {
 
 #[cfg(target_os = "linux")]
 impl Clock {
-    /// A clock.
+    /// Creates a clock.
     #[must_use]
     #[allow(clippy::new_without_default, reason = "a clock is started, not defaulted")]
     pub fn new() -> Self {
         Self {}
     }
 
-    /// What it shows.
+    /// Reads the monotonic clock and the wall clock.
     #[must_use]
     pub fn now(&self) -> Now {
         use rustix::time::{ClockId, clock_gettime};
@@ -204,14 +206,14 @@ impl Clock {
 #[cfg(not(target_os = "linux"))]
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where time comes in")]
 impl Clock {
-    /// A clock.
+    /// Creates a clock.
     #[must_use]
     #[allow(clippy::new_without_default, reason = "a clock is started, not defaulted")]
     pub fn new() -> Self {
         Self { origin: std::time::Instant::now() }
     }
 
-    /// What it shows.
+    /// Reads the monotonic clock and the wall clock.
     #[must_use]
     pub fn now(&self) -> Now {
         use std::time::{SystemTime, UNIX_EPOCH};

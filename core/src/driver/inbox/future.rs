@@ -1,4 +1,5 @@
-//! The application's futures: a message that waits for credit and then for its result, and a result alone.
+//! The futures that the application awaits: [`Submit`] waits for credit and a result, and [`Receipt`] for a result
+//! only.
 
 use core::future::Future;
 use core::mem;
@@ -8,7 +9,7 @@ use core::task::{Context, Poll, Waker};
 use super::{Closed, Inbox, Slot, Ticket, wake};
 use crate::sync::Arc;
 
-/// A message on its way and then its result: see [`Inbox::submit`].
+/// The future returned by [`Inbox::submit`].
 #[must_use = "nothing is submitted before the first poll"]
 pub(crate) struct Submit<'a, M, R, F> {
     pub(super) inbox: &'a Inbox<M, R>,
@@ -22,7 +23,7 @@ pub(super) enum Phase<F> {
     Finished,
 }
 
-// The maker is only moved, never pinned.
+// `make` is only moved, never pinned.
 impl<M, R, F> Unpin for Submit<'_, M, R, F> {}
 
 impl<M, R, F: FnOnce(Ticket) -> M> Future for Submit<'_, M, R, F> {
@@ -105,7 +106,7 @@ impl<M, R, F> Drop for Submit<'_, M, R, F> {
     }
 }
 
-/// The result of a message that was handed in: await it, or drop it and the message takes its course all the same.
+/// The future result of a queued message. If it is dropped, the message is still processed.
 pub(crate) struct Receipt<M, R> {
     pub(super) inbox: Arc<Inbox<M, R>>,
     /// None when the inbox was closed, or once the result was read.
@@ -113,7 +114,7 @@ pub(crate) struct Receipt<M, R> {
 }
 
 impl<M, R> Receipt<M, R> {
-    /// The ticket the message carries; none when it was refused or has been answered.
+    /// The message's ticket, or `None` if the message was refused or its result has been read.
     pub(crate) fn ticket(&self) -> Option<Ticket> {
         self.ticket
     }

@@ -1,78 +1,79 @@
-//! What can be wrong with the bytes a server sends.
+//! Errors in the bytes that a server sends.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use core::fmt;
 
-/// The bytes are not RESP, or more of it than allowed. There is no way to go on after it: the connection is closed.
+/// The server sent invalid RESP, or a reply that exceeds the [`Limits`](super::Limits). The connection cannot recover
+/// and must be closed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// The first byte of a connection is not the start of a reply.
+    /// The first byte received on the connection is not a RESP type byte.
     NotResp {
         /// The first bytes, escaped.
         start: Box<str>,
     },
-    /// A later value begins with a byte that starts no value.
+    /// A later value starts with an unknown type byte.
     UnknownType {
-        /// That byte.
+        /// The unknown byte.
         byte: u8,
     },
-    /// A streamed string or aggregate of RESP3, which no server sends without being asked.
+    /// A RESP3 streamed string or aggregate. These are not supported, and servers do not send them unless asked.
     Streamed {
-        /// Its type byte.
+        /// The type byte.
         kind: u8,
     },
-    /// A length that is not a number, or not one this type can have.
+    /// A length is not a number, or is invalid for its type.
     BadLength {
         /// The type byte.
         kind: u8,
-        /// What stands after it, escaped and shortened.
+        /// The rest of the line, escaped and truncated.
         line: Box<str>,
     },
-    /// A number, boolean, double, big number or null that is not one.
+    /// A malformed integer, boolean, double, big number or null.
     BadValue {
         /// The type byte.
         kind: u8,
-        /// What stands after it, escaped and shortened.
+        /// The rest of the line, escaped and truncated.
         line: Box<str>,
     },
-    /// A verbatim string that does not begin with a format of three characters and a colon.
+    /// A verbatim string does not start with a three-character format and a colon.
     BadVerbatim,
-    /// A carriage return or newline alone, where both end a line.
+    /// A line ends with a lone CR or LF instead of CRLF.
     BareNewline,
-    /// The two bytes after a body are not CRLF: its length was wrong, or bytes were lost.
+    /// A bulk string is not followed by CRLF, because its length was wrong or bytes were lost.
     BodyNotEnded {
-        /// How long the body was said to be, in bytes.
+        /// The declared length, in bytes.
         length: u32,
-        /// The two bytes.
+        /// The two bytes found in place of CRLF.
         found: [u8; 2],
     },
     /// A line of more than [`ProtocolError::LINE`] bytes.
     LineTooLong,
-    /// A push inside of another value.
+    /// A push message is nested in another value.
     NestedPush,
-    /// Aggregates nested too deep.
+    /// Aggregates are nested too deeply.
     TooDeep {
-        /// How deep they may be.
+        /// The maximum depth.
         limit: usize,
     },
-    /// More values in one reply than allowed.
+    /// A reply has too many values.
     TooManyElements {
-        /// How many there may be.
+        /// The maximum number of values.
         limit: u32,
     },
-    /// More bytes in one reply than allowed.
+    /// A reply is too large.
     TooLarge {
-        /// How many bytes the reply needs at least.
+        /// A lower bound on the reply's size, in bytes.
         bytes: u64,
-        /// How many there may be.
+        /// The maximum size, in bytes.
         limit: u32,
     },
 }
 
 impl ProtocolError {
-    /// The longest line: a status, a refusal, a number. In bytes, without its end.
+    /// The maximum length of a line, such as a simple string, an error or a number, in bytes without the CRLF.
     pub const LINE: usize = 64 * 1024;
 
     pub(super) fn not_resp(start: &[u8]) -> Self {
@@ -147,7 +148,7 @@ impl fmt::Display for ProtocolError {
     }
 }
 
-/// What to do when the framing does not add up.
+/// The remedy for a framing error.
 const SLIPPED: &str = "the connection cannot be used any further: dial again, and check what stands between";
 
 fn hint(start: &str) -> &'static str {

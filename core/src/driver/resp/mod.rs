@@ -1,8 +1,8 @@
-//! RESP2 and RESP3: arguments out, replies in.
+//! A RESP2 and RESP3 codec: encodes commands and parses replies.
 //!
-//! The [`Writer`] appends commands to a lane's buffer. The [`Scan`] finds the next whole reply in what has arrived,
-//! looks at each byte of framing once however the bytes come in pieces, and enforces its [`Limits`] before it waits
-//! for what a header promises.
+//! [`Writer`] appends commands to a connection's output buffer. [`Scan`] finds the next complete reply in the input
+//! buffer. It examines each framing byte once, however the input is fragmented, and checks its [`Limits`] before it
+//! waits for the data that a header declares.
 
 mod error;
 mod scan;

@@ -1,42 +1,43 @@
-//! Finding the next whole reply in a growing buffer, and writing its nodes on the way.
+//! The incremental RESP parser: finds the next complete reply in a growing buffer, and builds its nodes in the same
+//! pass.
 
 use core::cmp::min;
 
 use super::ProtocolError;
 use crate::reply::{Kind, Node, Reply, Tape, Value, parse_int};
 
-/// What one reply may need.
+/// Size limits for one reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// How deep aggregates may be nested.
+    /// The maximum nesting depth of aggregates.
     pub depth: usize,
-    /// How many values a reply may have, those of attributes included.
+    /// The maximum number of values, including those in attributes.
     pub elements: u32,
-    /// How many bytes a reply may have, framing included.
+    /// The maximum size in bytes, including framing.
     pub bytes: u32,
 }
 
-/// 16 levels, 2²⁰ values, 512 MiB: more than any answer to the commands that are sent, and what a server itself allows
-/// for one string.
+/// 16 levels, 2²⁰ values and 512 MiB. That exceeds any reply to Flota's commands, and matches the server's default
+/// limit for one string.
 impl Default for Limits {
     fn default() -> Self {
         Self { depth: 16, elements: 1 << 20, bytes: 512 << 20 }
     }
 }
 
-/// Reads replies one after the other, without recursion, each byte of framing once.
+/// An incremental parser for the replies on one connection. It does not recurse, and examines each framing byte once.
 pub struct Scan {
     limits: Limits,
-    /// Up to here everything is understood: the next header begins here, or `body` does.
+    /// The offset of the first unparsed byte: the start of the next header, or of `body`.
     at: usize,
-    /// From `at` up to here there is no end of line.
+    /// There is no line ending between `at` and this offset.
     searched: usize,
-    /// A bulk whose header has been read.
+    /// The bulk string whose header has been parsed and whose data is incomplete.
     body: Option<Body>,
-    /// Values promised so far.
+    /// The number of values that headers have declared so far.
     elements: u32,
     tape: Tape,
-    /// Whether an earlier reply of this connection was whole.
+    /// Whether this connection has already produced a complete reply.
     spoke_resp: bool,
     failed: Option<ProtocolError>,
 }
@@ -48,16 +49,16 @@ struct Body {
     length: u32,
 }
 
-/// What one step came to.
+/// The outcome of one parsing step.
 enum Step {
-    /// The bytes that decide have not arrived.
+    /// More input is needed.
     Wait,
-    /// A header or body is understood.
+    /// A header or body was parsed.
     Done(Value),
 }
 
 impl Scan {
-    /// For a new connection.
+    /// Creates a parser for a new connection.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self {
@@ -72,12 +73,14 @@ impl Scan {
         }
     }
 
-    /// The next reply and how many bytes it took, or `None` until more has arrived. `buffered` begins with the first
-    /// byte that no reply has taken and never loses bytes in between; after a reply the caller drops what it took.
+    /// Returns the next reply and its length in bytes, or `None` if more input is needed.
+    ///
+    /// `buffered` must start at the first byte of the reply, and may only grow between calls. After a reply is
+    /// returned, remove its bytes from the front of the buffer.
     ///
     /// # Errors
     ///
-    /// When the bytes are not RESP or exceed the limits; from then on the same error for ever.
+    /// When the input is not valid RESP or exceeds the limits. All later calls return the same error.
     pub fn poll(&mut self, buffered: &[u8]) -> Result<Option<(Reply, usize)>, ProtocolError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -87,7 +90,7 @@ impl Scan {
             && end + 2 <= self.limits.bytes as usize
             && let Some(body) = buffered.get(header..end)
         {
-            // What a send is answered with: read in place, without the tape.
+            // Fast path for a short bulk string, which is the reply to `XADD`. It bypasses the tape.
             self.start_over();
             return Ok(Some((Reply::bulk(body), end + 2)));
         }
@@ -106,18 +109,18 @@ impl Scan {
         }
     }
 
-    /// How many bytes the reply under way has at least, from its first one: so much room the buffer will need.
+    /// A lower bound on the total size of the current reply, in bytes. Use it to reserve buffer space.
     #[must_use]
     pub fn needed(&self) -> usize {
         self.at + self.body.map_or(1, |body| body.length as usize + 2)
     }
 
-    /// A reply was whole; the next one begins at the front.
+    /// Resets the state after a complete reply.
     fn start_over(&mut self) {
         (self.at, self.searched, self.elements, self.spoke_resp) = (0, 0, 0, true);
     }
 
-    /// Goes on until the reply is whole (true) or bytes are missing.
+    /// Parses until the reply is complete (`true`) or the input runs out (`false`).
     fn run(&mut self, buffered: &[u8]) -> Result<bool, ProtocolError> {
         let allowed = buffered.get(..self.limits.bytes as usize).unwrap_or(buffered);
         loop {
@@ -136,7 +139,7 @@ impl Scan {
         }
     }
 
-    /// A bulk within an aggregate that is there as a whole. `None` decides nothing.
+    /// Fast path for a complete short bulk string in an aggregate. `None` means that the general path must be used.
     #[inline]
     fn plain_bulk(&mut self, allowed: &[u8]) -> Option<Value> {
         let (header, end) = plain_bulk(allowed.get(self.at..)?)?;
@@ -170,7 +173,7 @@ impl Scan {
         self.end_body(buffered, body)
     }
 
-    /// The body begins at `at`. Nothing in it is looked at.
+    /// Finishes the bulk string whose data starts at `at`, without scanning the data.
     fn end_body(&mut self, buffered: &[u8], body: Body) -> Result<Step, ProtocolError> {
         let end = self.at + body.length as usize;
         let Some(&[cr, lf]) = buffered.get(end..end + 2) else { return Ok(Step::Wait) };
@@ -204,7 +207,8 @@ impl Scan {
             return Err(ProtocolError::TooDeep { limit: self.limits.depth });
         }
         let children = if matches!(kind, b'%' | b'|') { length.saturating_mul(2) } else { length };
-        // Attributes count themselves: nobody promised them, and empty ones could follow each other for ever.
+        // An attribute counts as a value itself. No header declares it, so empty attributes could otherwise repeat
+        // forever.
         let promised = children.saturating_add(u64::from(kind == b'|')).saturating_add(u64::from(self.elements));
         match u32::try_from(promised) {
             Ok(promised) if promised <= self.limits.elements => self.elements = promised,
@@ -245,7 +249,7 @@ impl Scan {
         Ok(Step::Done(self.tape.scalar(node)))
     }
 
-    /// The number after the type byte, `None` within for null, and where the next header or the body begins.
+    /// Parses the length after the type byte (`None` for null), and returns it with the offset after its line.
     #[inline]
     fn length(&mut self, buffered: &[u8], kind: u8) -> Result<Option<(Option<u64>, usize)>, ProtocolError> {
         let rest = buffered.get(self.at + 1..).unwrap_or_default();
@@ -272,7 +276,7 @@ impl Scan {
         match line {
             b"-1" if matches!(kind, b'$' | b'*') => Ok(Some((None, next))),
             b"?" => Err(ProtocolError::Streamed { kind }),
-            // More digits than any limit has: a number nevertheless, and refused as one.
+            // A number too long for the fast path. It saturates here, and the caller checks it against the limits.
             [b'0'..=b'9', ..] if line.iter().all(u8::is_ascii_digit) => {
                 let n = line.iter().fold(0u64, |n, b| n.saturating_mul(10).saturating_add(u64::from(b - b'0')));
                 Ok(Some((Some(n), next)))
@@ -281,7 +285,7 @@ impl Scan {
         }
     }
 
-    /// What stands between the type byte and CRLF, and where the next header begins.
+    /// Returns the bytes between the type byte and CRLF, and the offset of the next header.
     fn line<'b>(&mut self, buffered: &'b [u8]) -> Result<Option<(&'b [u8], usize)>, ProtocolError> {
         let start = self.at + 1;
         let from = self.searched.max(start);
@@ -311,7 +315,8 @@ impl Scan {
     }
 }
 
-/// A bulk of less than 1,000 bytes that is there as a whole, which most values are: where its body begins and ends.
+/// The start and end of the data, if `bytes` starts with a complete bulk string under 1,000 bytes. Most values are
+/// such.
 #[inline]
 fn plain_bulk(bytes: &[u8]) -> Option<(usize, usize)> {
     let digit = |b: u8| usize::from(b.wrapping_sub(b'0'));
@@ -329,7 +334,7 @@ fn plain_bulk(bytes: &[u8]) -> Option<(usize, usize)> {
 
 const NIL: Node = Node { kind: Kind::Nil, a: 0, b: 0 };
 
-/// Kept as text, since nothing here calculates with it: only what is plainly none is refused.
+/// A loose syntax check. Doubles are kept as text, because Flota never computes with them.
 fn is_double(line: &[u8]) -> bool {
     let unsigned = line.strip_prefix(b"-").or_else(|| line.strip_prefix(b"+")).unwrap_or(line);
     match unsigned {

@@ -1,40 +1,40 @@
-//! Commands as RESP: arrays of bulk strings, appended to a buffer that is reused.
+//! Encodes commands as RESP arrays of bulk strings, into a reusable buffer.
 
 use alloc::vec::Vec;
 
 use crate::command::ArgSink;
 use crate::reply::StreamId;
 
-/// Appends commands to a buffer.
+/// Encodes commands as RESP and appends them to a buffer.
 ///
 /// # Panics
 ///
-/// If a command has not as many arguments as it announced: what followed would be read as something else.
+/// If a command has more or fewer arguments than it declared, because the server would misread everything after it.
 #[derive(Debug)]
 pub struct Writer<'a> {
     out: &'a mut Vec<u8>,
-    /// Arguments announced and not yet written.
+    /// The number of arguments declared but not yet written.
     left: usize,
 }
 
 impl<'a> Writer<'a> {
-    /// Appends to `out`.
+    /// Creates a writer that appends to `out`.
     #[must_use]
     pub fn new(out: &'a mut Vec<u8>) -> Self {
         Self { out, left: 0 }
     }
 
-    /// The command is written.
+    /// Ends the command, and checks that all of its declared arguments were written.
     pub fn finish(self) {
         assert!(self.left == 0, "a command ends {} arguments early", self.left);
     }
 
-    /// Inlined into [`word`](ArgSink::word), where the length and its digits are known beforehand.
+    /// Inlined into [`word`](ArgSink::word), where the length and its digits are compile-time constants.
     #[inline(always)]
     fn put(&mut self, bytes: &[u8]) {
         assert!(self.left > 0, "a command has more arguments than it announced");
         self.left -= 1;
-        // One growth instead of up to three.
+        // Reserve once, instead of growing up to three times.
         self.out.reserve(bytes.len() + HEADER_ROOM);
         self.header(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
@@ -65,7 +65,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// A type byte, twenty digits, twice CRLF.
+/// A type byte, twenty digits and two CRLFs.
 const HEADER_ROOM: usize = 25;
 
 impl ArgSink for Writer<'_> {
@@ -108,7 +108,7 @@ impl ArgSink for Writer<'_> {
     }
 }
 
-/// Decimal text, written from its end. Room for two numbers of 64 bits and a dash.
+/// A buffer for decimal text, filled from the end. It fits two 64-bit numbers and a dash.
 struct Digits {
     text: [u8; 41],
     start: usize,
@@ -135,7 +135,7 @@ impl Digits {
         self.text[self.start] = byte;
     }
 
-    /// Two digits per division: one by one, the digits of a timestamp were a third of the whole command.
+    /// Writes two digits per division. With one, formatting a timestamp takes a third of a command's encoding time.
     fn push_decimal(&mut self, mut n: u64) {
         while n >= 100 {
             let [tens, ones] = PAIRS[(n % 100) as usize];

@@ -1,4 +1,4 @@
-//! The driver's side that faces the application: who asked for what, who wants to hear what.
+//! The application-facing side of the driver: passes requests to the engine, and routes its events back to the handles.
 
 mod closing;
 mod failures;
@@ -30,7 +30,7 @@ use crate::output::{Delivery, Event};
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
 
-/// Tickets, queues and watchers. Dropped, it leaves nobody waiting.
+/// The outstanding tickets, delivery queues and event watchers. Dropping it resolves or ends all of them.
 pub(super) struct Front {
     inbox: Arc<Mailbox>,
     fleet: Arc<FleetView>,
@@ -41,11 +41,11 @@ pub(super) struct Front {
     failures: Failures,
     subscribers: Routes<SubId, Subscriber>,
     listeners: Routes<ListenerId, Ears>,
-    /// When which ticket is to be answered.
+    /// The timers that handles requested, by deadline.
     timers: BTreeSet<(Mono, Ticket)>,
-    /// With more timers than this, those nobody waits for are looked for: a batch that was full early has left its own.
+    /// Above this number of timers, abandoned ones are removed. A batch that fills early abandons its timer.
     timers_kept: usize,
-    /// Subscribers with something to publish.
+    /// Subscribers with unpublished deliveries or overdue notices.
     touched: Vec<SubId>,
     watchers: Vec<Watcher>,
     reporter: Reporter,
@@ -53,23 +53,23 @@ pub(super) struct Front {
     fleet_changed: bool,
     closing: Option<Closing>,
     stopped: bool,
-    /// How often the driver was woken.
+    /// The number of times that the driver has been polled.
     turns: u64,
 }
 
 struct Subscriber {
-    /// Names its source in diagnostics.
+    /// The description of the topic, list or service, for diagnostics.
     source: Arc<str>,
     is_service: bool,
     queue: Arc<Queue>,
     deliveries: Vec<Delivery>,
     overdue: Vec<DeliveryId>,
-    /// Nobody takes from the queue any more.
+    /// The subscription is ending, and the application no longer reads the queue.
     leaving: bool,
     tickets: Vec<Ticket>,
 }
 
-/// Somebody who listens to a channel, or waits until that is certain.
+/// A broadcast subscriber's queue, and its ticket until the subscription is established.
 struct Ears {
     heard: Arc<ListenerQueue>,
     ticket: Option<Ticket>,
@@ -100,7 +100,7 @@ impl Front {
         }
     }
 
-    /// The driver was woken.
+    /// Counts one poll of the driver.
     pub(super) fn begin_turn(&mut self) {
         self.turns += 1;
     }
@@ -110,12 +110,12 @@ impl Front {
         self.stopped
     }
 
-    /// Takes the inbox whole; with none taken, `waker` is armed.
+    /// Takes all messages from the inbox. If there are none, registers `waker`.
     pub(crate) fn take(&mut self, waker: &Waker) -> Taken {
         self.inbox.take(&mut self.taken, waker)
     }
 
-    /// Tells the engine what was taken.
+    /// Passes the messages from [`take`](Self::take) to the engine.
     pub(super) fn obey(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>) {
         let mut taken = mem::take(&mut self.taken);
         for message in taken.drain(..) {
@@ -124,7 +124,7 @@ impl Front {
         self.taken = taken;
     }
 
-    /// Nobody holds the client any more.
+    /// Starts closing, because the last client handle was dropped.
     pub(crate) fn abandoned(&mut self, grace: Duration) {
         self.close(grace, None);
     }
@@ -142,7 +142,7 @@ impl Front {
                     self.settle(engine, now, delivery, verdict, None);
                 }
             }
-            // Stale here means that the engine has given the delivery up meanwhile: its verdict will be stale, too.
+            // An error means that the engine has since dropped the delivery. Its verdict will be stale too.
             Message::Started(deliveries) => {
                 for delivery in deliveries {
                     let _ = engine.started(now, delivery);
@@ -160,7 +160,7 @@ impl Front {
             Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
             Message::Unlisten(heard) => {
                 if let Some(listener) = heard.listener() {
-                    // Whoever waited for the beginning has gone as well.
+                    // The caller that was waiting for the subscription to start is gone too.
                     let ticket = self.listeners.remove(listener).and_then(|ears| ears.ticket);
                     ticket.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Unsubscribed));
                     // Stale here means that the engine has stopped.
@@ -219,7 +219,7 @@ impl Front {
         verdict: Verdict,
         ticket: Option<Ticket>,
     ) {
-        // Most receipts are dropped at once. Nobody to tell: it may share a command with others.
+        // Most receipts are dropped immediately. Without a receipt, the settlement can be batched with others.
         let Some(ticket) = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket)) else {
             let _ = engine.settle(now, delivery, verdict, false);
             return;
@@ -244,7 +244,7 @@ impl Front {
         self.failures.summarise().for_each(|summary| self.reporter.report(&summary));
     }
 
-    /// Lets deadlines pass. Called after the replies that have arrived were read.
+    /// Handles expired deadlines. Call it after reading the replies that have arrived.
     pub(super) fn expire(&mut self, now: Mono) {
         self.receipts.expire(now, &mut self.completions);
         if self.failures.deadline().is_some_and(|at| at <= now) {
@@ -267,7 +267,7 @@ impl Front {
         [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min()
     }
 
-    /// Answers the timers that are due. The answers go out with the next [`publish`](Self::publish).
+    /// Completes the timers that are due. Their results are sent by the next [`publish`](Self::publish).
     pub(crate) fn ring(&mut self, now: Mono) {
         while let Some(due) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.timers.remove(&due);
@@ -341,20 +341,21 @@ impl Front {
             subscriber.leaving = true;
             release(engine, now, subscriber);
             subscriber.tickets.extend(ticket);
-            // What is left was handed out. A message that no handler comes back from must count, or it goes round for ever.
+            // The remaining messages were delivered. Count those deliveries, or a message whose handler never returns
+            // would circulate forever.
             engine.all_started(now, id);
-            // Stale here means that its end is on the way already.
+            // An error means that the subscription is already ending.
             let _ = engine.unsubscribe(now, id, grace);
             return;
         }
-        // It was never accepted, or it has ended.
+        // The subscription was never accepted, or has already ended.
         queue.end();
         if let Some(ticket) = ticket {
             self.completions.push(ticket, Completion::Unsubscribed);
         }
     }
 
-    /// Takes note of what the engine says to the application, for the next [`publish`](Self::publish).
+    /// Records an engine event for the next [`publish`](Self::publish).
     pub(crate) fn event(&mut self, engine: &mut Engine, now: Now, event: Event) {
         match event {
             Event::Done { op, result } => {
@@ -429,14 +430,14 @@ impl Front {
                 }
                 subscriber.deliveries.push(delivery);
             }
-            // It was on its way when its subscription ended.
+            // The subscription ended while this delivery was in transit, so release it.
             _ => {
                 let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
             }
         }
     }
 
-    /// Nobody should begin to handle it any more.
+    /// Releases a fenced delivery, unless its handler may have started.
     fn fenced(&mut self, engine: &mut Engine, now: Now, sub: SubId, delivery: DeliveryId) {
         let Some(subscriber) = self.subscribers.get_mut(sub) else { return };
         let unpublished = subscriber.deliveries.iter().position(|of| of.delivery == delivery);
@@ -480,7 +481,8 @@ impl Front {
         self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.deliveries.len() == 1)
     }
 
-    /// Hands out what has come together, one lock for all results and one per queue. Says how many results those were.
+    /// Publishes the collected results and deliveries, with one lock for all results and one per queue. Returns the
+    /// number of results.
     pub(crate) fn publish(&mut self, engine: &Engine) -> usize {
         if mem::take(&mut self.fleet_changed) {
             self.fleet.replace(fleet_of(engine));
@@ -499,7 +501,7 @@ impl Front {
     }
 }
 
-/// The driver stops, as asked or by a panic: every ticket resolves, every queue ends.
+/// When the driver stops, normally or by a panic, every ticket resolves and every queue ends.
 impl Drop for Front {
     fn drop(&mut self) {
         for message in self.inbox.close(|| Completion::Stopped) {
@@ -517,7 +519,7 @@ impl Drop for Front {
 
 const UNSTARTED: Verdict = Verdict::Release { started: false };
 
-/// Gives back what nobody has begun to handle.
+/// Releases the deliveries that the application has not yet taken.
 fn release(engine: &mut Engine, now: Now, subscriber: &mut Subscriber) {
     let unpublished = mem::take(&mut subscriber.deliveries);
     for delivery in subscriber.queue.reclaim().into_iter().chain(unpublished) {

@@ -1,4 +1,4 @@
-//! One connection: its dial or stream, what is to be written, what has been read, and the window between them.
+//! One TCP connection to a broker: its dial or stream, its buffers, and its flow-control window.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -21,21 +21,22 @@ use crate::reply::Reply;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-/// No command is written while this many bytes of others are unanswered. A server whose receive window closes costs both
-/// sides; this also bounds what is ambiguous when a connection dies.
+/// The flow-control window: no further command is written while this many bytes of commands await replies. Filling the
+/// server's TCP receive window would slow both sides. The limit also bounds the commands whose outcome is unknown when
+/// a connection fails.
 pub(crate) const WINDOW: usize = 96 * 1024;
-/// A full window is written into again when this much of it is answered.
+/// Writing resumes once this many bytes of a full window have been answered.
 const RESUME: usize = WINDOW / 4;
-/// Where one lane is among many: as long as so many commands are unanswered, others wait for company.
+/// In a large fleet, new commands are held for batching while this many await replies.
 const BUSY: usize = 16;
 /// A partly written command of at least this size shows that the connection is alive. The socket buffer takes smaller
 /// commands even if the server is frozen, so their short writes must not postpone the response timeout.
 const LARGE: usize = 4 * 1024;
-/// What one read asks for.
+/// The least buffer space offered to one read.
 pub(crate) const READ: usize = 64 * 1024;
-/// Reads of one lane in one round: others want their turn.
+/// The most reads from one connection per round, for fairness to the others.
 const READS: usize = 16;
-/// An empty buffer larger than this is given back.
+/// An empty buffer with a larger capacity is freed.
 const KEPT: usize = 1024 * 1024;
 
 /// One connection, from the dial to the close.
@@ -43,7 +44,7 @@ pub(super) struct Lane<N: Net> {
     pub(crate) conn: ConnId,
     phase: Phase<N>,
     traffic: Traffic,
-    /// It stands in the driver's lists of lanes to write to, and to read from.
+    /// Whether the connection is in the driver's write list and read list.
     pub(super) to_write: bool,
     pub(super) to_read: bool,
 }
@@ -63,18 +64,18 @@ enum Phase<N: Net> {
 pub(super) enum Dialled {
     /// The socket is connected and the TLS handshake is next.
     Socket,
-    /// The lane is ready for commands.
+    /// The connection is ready for commands.
     Open,
 }
 
-/// What writing or reading came to.
+/// The outcome of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Nothing more for now; the waker is armed, or the other direction has to move first.
+    /// No progress is possible for now. The waker is registered, or a write must happen first.
     Wait,
-    /// There may be more: come back in the next round.
+    /// More data may be available. Read again in the next round.
     Again,
-    /// It is over.
+    /// The connection has closed.
     Closed(Closed),
 }
 
@@ -109,31 +110,31 @@ impl<N: Net> Lane<N> {
         }
     }
 
-    /// Puts a command behind those that wait.
+    /// Queues a command.
     pub(crate) fn send(&mut self, command: Command) {
         self.traffic.send(command);
     }
 
-    /// Whether a write would have something to do.
+    /// Whether there is anything to write or flush.
     pub(crate) fn has_output(&self) -> bool {
         self.traffic.has_output()
     }
 
-    /// Says whether there are many brokers.
+    /// Turns write batching on or off. It is on for fleets of eight or more brokers.
     ///
-    /// Then a busy lane's commands wait until the server has answered most of those before, and leave together. It takes
-    /// them in turn either way, and each write costs both sides more than a message. With few brokers nobody would have
-    /// anything else to do meanwhile.
+    /// With batching, a connection with [`BUSY`] unanswered commands holds new ones until replies arrive, and then
+    /// writes them together. The server executes them sequentially either way, and a write costs both sides more than a
+    /// message does. With few brokers, batching would only make client and server wait for each other.
     pub(super) fn set_gathering(&mut self, many: bool) {
         self.traffic.output.gathers = many;
     }
 
-    /// Whether writing has failed: it is to be read to its end.
+    /// Whether a write has failed. The connection must still be read to its end.
     pub(super) fn is_broken(&self) -> bool {
         self.traffic.broken.is_some()
     }
 
-    /// See [`Traffic::write`]; nothing before it is open.
+    /// See [`Traffic::write`]. Does nothing until the connection is open.
     pub(crate) fn write(&mut self, cx: &mut Context<'_>, sent: impl FnMut(u64)) -> bool {
         match &mut self.phase {
             Phase::Plain(stream) => self.traffic.write(stream, cx, sent),
@@ -147,7 +148,7 @@ impl<N: Net> Lane<N> {
         self.traffic.has_progressed()
     }
 
-    /// See [`Traffic::read`]; nothing before it is open.
+    /// See [`Traffic::read`]. Does nothing until the connection is open.
     pub(crate) fn read(&mut self, cx: &mut Context<'_>, spare: &mut Vec<u8>, heard: impl FnMut(Reply)) -> Next {
         match &mut self.phase {
             Phase::Plain(stream) => self.traffic.read(stream, cx, spare, heard),
@@ -157,14 +158,14 @@ impl<N: Net> Lane<N> {
     }
 }
 
-/// Both directions of an open stream: commands become bytes, and bytes replies.
+/// The codec state of an open stream: encodes commands and parses replies.
 pub(crate) struct Traffic {
     output: Output,
     input: Vec<u8>,
     scan: Scan,
-    /// Bytes have arrived since somebody asked whether any have.
+    /// Whether bytes have arrived since the last call of `has_progressed`.
     fresh: bool,
-    /// Writing failed. What the server still said is read first: it may say why.
+    /// The write error, if any. It is reported after the remaining input, which may contain the server's explanation.
     broken: Option<Closed>,
 }
 
@@ -182,13 +183,13 @@ impl Traffic {
         self.broken.is_none() && self.output.has_work()
     }
 
-    /// Whether more has arrived since the last call, and the last reply of it is not whole yet.
+    /// Whether bytes have arrived since the last call and the last reply is still incomplete.
     pub(crate) fn has_progressed(&mut self) -> bool {
         mem::take(&mut self.fresh) && !self.input.is_empty()
     }
 
-    /// Writes what the window allows. `sent` is told after each write how many more commands are accepted whole, if any.
-    /// Says whether anything was taken.
+    /// Writes as much as the window allows, and returns whether any bytes were written. `sent` receives the number of
+    /// commands that each write completes, or zero for progress within a large command.
     pub(crate) fn write(&mut self, to: &mut impl Stream, cx: &mut Context<'_>, mut sent: impl FnMut(u64)) -> bool {
         if self.broken.is_some() {
             return false;
@@ -206,7 +207,8 @@ impl Traffic {
         taken
     }
 
-    /// Reads until a read is short. `spare` is a buffer that lanes share: only one in the middle of a reply keeps it.
+    /// Reads until a short read, and passes each complete reply to the callback. Connections share the `spare` buffer;
+    /// only one with an incomplete reply keeps it.
     pub(crate) fn read(
         &mut self,
         from: &mut impl Stream,
@@ -241,7 +243,7 @@ impl Traffic {
                 next = Next::Closed(Closed { reason: ClosedReason::Protocol, detail: why });
                 break;
             }
-            // A short read has emptied the socket: it is asked again in the next round, which arms the waker.
+            // A short read has emptied the socket. The next round polls it again, which registers the waker.
             if read < room {
                 break;
             }
@@ -259,7 +261,7 @@ impl Traffic {
     }
 }
 
-/// Every whole reply in the buffer.
+/// Parses and removes every complete reply in `input`.
 fn hear(
     scan: &mut Scan,
     input: &mut Vec<u8>,
@@ -271,7 +273,7 @@ fn hear(
         match scan.poll(input.get(at..).unwrap_or_default()) {
             Ok(Some((reply, taken))) => {
                 at += taken;
-                // Who refuses a connection says so unasked.
+                // An unsolicited error is allowed, because that is how a server refuses a connection.
                 if !reply.is_push() && !output.answered() && !matches!(reply, Reply::Error(_)) {
                     break Err("an answer to a command that it has not got".into());
                 }
@@ -290,24 +292,25 @@ fn ended(rest: &[u8]) -> Closed {
     Closed { reason: ClosedReason::Eof, detail: detail.into() }
 }
 
-/// Commands, from the engine to the answer.
+/// Outgoing commands, tracked from queueing until their reply.
 ///
-/// They are encoded when the window has room for them: what is encoded early is out of the caches when it is written.
+/// Commands stay unencoded until the window has room for them. Bytes encoded earlier would have left the CPU caches by
+/// the time they are written, and would double the memory used.
 #[derive(Default)]
 struct Output {
     waiting: VecDeque<Command>,
     bytes: Vec<u8>,
-    /// Up to here `bytes` is written.
+    /// The length of the written prefix of `bytes`.
     at: usize,
     /// Sizes of the commands that are encoded and unanswered, oldest first, and their sum.
     sizes: VecDeque<usize>,
     unanswered: usize,
-    /// How many of them are written whole, and bytes of the one after those.
+    /// How many of those commands are fully written, and how many bytes of the next one.
     written: usize,
     partly: usize,
-    /// The window was full and not enough of it is answered yet.
+    /// The window filled up, and fewer than [`RESUME`] bytes of it are free.
     full: bool,
-    /// Commands wait for company while the server is busy with others.
+    /// Whether commands are held for batching while the server is busy.
     gathers: bool,
     /// Bytes were written since the last complete flush.
     unflushed: bool,
@@ -318,7 +321,7 @@ impl Output {
         self.at < self.bytes.len() || self.unflushed || !(self.is_closed() || self.waiting.is_empty())
     }
 
-    /// Whether nothing is let into the window.
+    /// Whether new commands must wait.
     fn is_closed(&self) -> bool {
         self.full || (self.gathers && self.sizes.len() >= BUSY)
     }
@@ -336,7 +339,7 @@ impl Output {
             match stream.poll_write(cx, from) {
                 Poll::Pending => break,
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-                // What a stream says is not ours to assert.
+                // Clamp rather than assert: the stream is third-party code.
                 Poll::Ready(Ok(n)) => taken(self.accepted(n.min(from.len()))),
                 Poll::Ready(Err(error)) => return Err(error),
             }
@@ -350,8 +353,8 @@ impl Output {
         Ok(())
     }
 
-    /// Lets commands into the window until it is full. The last may reach beyond it, or a large one would never go. What has
-    /// waited for company leaves together, however much that is.
+    /// Encodes queued commands until the window is full. The last may exceed the window, or a large command could never
+    /// be sent. A held batch is encoded together, even if it has more than [`BUSY`] commands.
     fn encode(&mut self) {
         if self.is_closed() {
             return;
@@ -370,8 +373,8 @@ impl Output {
         }
     }
 
-    /// The stream has taken this many bytes. Returns how many commands that completes: zero for a part of a [`LARGE`]
-    /// command, and `None` for a part of a small one.
+    /// Records that `bytes` bytes were written. Returns how many commands that completes: zero for a part of a
+    /// [`LARGE`] command, and `None` for a part of a small one.
     fn accepted(&mut self, bytes: usize) -> Option<u64> {
         self.at += bytes;
         self.partly += bytes;
@@ -396,13 +399,13 @@ impl Output {
                 self.bytes = Vec::new();
             }
         } else if self.at >= WINDOW && self.at * 2 >= self.bytes.len() {
-            // At most as many bytes are moved as were written since the last time.
+            // Amortized: this moves no more bytes than were written since the last compaction.
             self.bytes.drain(..self.at);
             self.at = 0;
         }
     }
 
-    /// The oldest written command is answered. Whether there was one.
+    /// Records a reply to the oldest written command. Returns `false` if there is no such command.
     fn answered(&mut self) -> bool {
         if self.written > 0
             && let Some(size) = self.sizes.pop_front()

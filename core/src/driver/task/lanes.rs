@@ -1,4 +1,4 @@
-//! Every connection of a driver, and which of them have something to do.
+//! All connections of a driver, and the lists of those that are ready to read or write.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -13,25 +13,25 @@ use crate::id::{ConnId, Id};
 use crate::mutant::Mutant;
 use crate::time::Now;
 
-/// The announcement socket's number in the ready set; connections follow it.
+/// The announcement socket's index in the ready set. Connections use the following indices.
 const PORT: u32 = 0;
 
 pub(super) struct Lanes<N: Net> {
-    /// By the index of their ids.
+    /// Indexed by connection id.
     slots: Vec<Slot<N>>,
     ready: ReadySet,
     flagged: Vec<u32>,
     to_write: Vec<u32>,
     to_read: Vec<u32>,
-    /// The other half of `to_read`: one is gone through while the other is filled.
+    /// The second buffer for `to_read`: one is iterated while the other is filled.
     reading: Vec<u32>,
-    /// A read buffer for whichever lane reads.
+    /// The read buffer that all connections share.
     spare: Vec<u8>,
 }
 
 struct Slot<N: Net> {
     lane: Option<Lane<N>>,
-    /// Made once for the slot, so that streams recognise it.
+    /// Created once per slot, so that `Waker::will_wake` lets streams skip cloning it.
     waker: Waker,
 }
 
@@ -53,7 +53,8 @@ impl<N: Net> Lanes<N> {
         self.ready.waker(PORT)
     }
 
-    /// Sees who was woken, and arms `waker` for the next. Says whether the announcement socket was.
+    /// Collects the connections that were woken, and registers `waker` for the next wake-up. Returns whether the
+    /// announcement socket was woken.
     pub(crate) fn look(&mut self, waker: &Waker) -> bool {
         let mut flagged = mem::take(&mut self.flagged);
         self.ready.take(&mut flagged, waker);
@@ -80,8 +81,7 @@ impl<N: Net> Lanes<N> {
         }
     }
 
-    /// Puts a command behind those that wait. One for a connection that is gone is dropped: the engine has been told, or
-    /// will be.
+    /// Queues a command. A command for a closed connection is dropped, because the engine is notified of the close.
     pub(crate) fn send(&mut self, conn: ConnId, command: Command) {
         if let Some(lane) = lane_of(&mut self.slots, conn) {
             lane.send(command);
@@ -97,7 +97,7 @@ impl<N: Net> Lanes<N> {
         }
     }
 
-    /// Writes what waits. Says whether anything was taken.
+    /// Writes queued commands. Returns whether any bytes were written.
     pub(crate) fn write(&mut self, engine: &mut Engine, now: Now) -> bool {
         let mut wrote = false;
         let many = engine.has_many_brokers();
@@ -122,7 +122,7 @@ impl<N: Net> Lanes<N> {
         wrote
     }
 
-    /// Reads what has arrived and goes on with dials. Says whether anything came of it.
+    /// Reads replies and advances dials. Returns whether anything progressed.
     pub(crate) fn read(&mut self, engine: &mut Engine, now: Now) -> bool {
         let mut moved = false;
         let mut listed = mem::replace(&mut self.to_read, mem::take(&mut self.reading));
@@ -165,7 +165,7 @@ impl<N: Net> Lanes<N> {
         if lane.has_progressed() {
             engine.handle_partial(now, conn);
         }
-        // Answers may have opened the window.
+        // Replies may have freed room in the window.
         list_to_write(&mut self.to_write, lane, index);
         match next {
             Next::Wait => heard,
@@ -181,7 +181,7 @@ impl<N: Net> Lanes<N> {
         }
     }
 
-    /// Every open lane is read in the next round, whether its waker said so or not.
+    /// Marks every connection for reading in the next round, even if it was not woken.
     pub(super) fn read_all(&mut self) {
         for (slot, index) in self.slots.iter_mut().zip(0u32..) {
             if let Some(lane) = &mut slot.lane {
@@ -190,7 +190,7 @@ impl<N: Net> Lanes<N> {
         }
     }
 
-    /// Whether a round would find something to write or to read.
+    /// Whether any connection is marked for reading or writing.
     pub(super) fn have_work(&self) -> bool {
         !self.to_write.is_empty() || !self.to_read.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The announcement socket: what arrives goes to the engine, what leaves waits here when it must.
+//! The announcement socket: passes received datagrams to the engine, and queues outgoing ones.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
@@ -13,11 +13,11 @@ use crate::driver::sockets::Gauge;
 use crate::engine::Engine;
 use crate::time::Now;
 
-/// Datagrams taken in one go.
+/// The most datagrams received per call.
 const BUDGET: usize = 512;
-/// The longest datagram there is.
+/// The maximum size of a UDP datagram.
 const LONGEST: usize = 65_535;
-/// Datagrams that may wait for the socket. An announcement that waits longer is better replaced by the next.
+/// The most queued outgoing datagrams. Older ones are dropped, because the next announcement supersedes them.
 const WAITING: usize = 64;
 
 pub(super) struct Port<S> {
@@ -26,12 +26,12 @@ pub(super) struct Port<S> {
     waker: Waker,
     buffer: Vec<u8>,
     outbox: VecDeque<(SocketAddr, Bytes)>,
-    /// It may have something.
+    /// Whether a datagram may be ready to receive.
     flagged: bool,
 }
 
 impl<S: Socket> Port<S> {
-    /// `waker` is the one of its own, which leads to [`flag`](Self::flag).
+    /// `waker` is the socket's own waker. The driver calls [`flag`](Self::flag) when it is woken.
     pub(crate) fn new(socket: S, gauge: Option<Gauge>, waker: Waker) -> Self {
         Self { socket, gauge, waker, buffer: alloc::vec![0; LONGEST], outbox: VecDeque::new(), flagged: true }
     }
@@ -40,17 +40,17 @@ impl<S: Socket> Port<S> {
         self.gauge.as_ref()
     }
 
-    /// It was woken.
+    /// Records that the socket was woken.
     pub(crate) fn flag(&mut self) {
         self.flagged = true;
     }
 
-    /// Whether it may have something.
+    /// Whether a datagram may be ready to receive.
     pub(super) fn is_flagged(&self) -> bool {
         self.flagged
     }
 
-    /// Reads until it is empty or the budget is used. Says whether anything was there.
+    /// Receives datagrams until the socket is empty or [`BUDGET`] is reached. Returns whether there were any.
     pub(crate) fn hear(&mut self, engine: &mut Engine, now: Now) -> bool {
         let mut cx = Context::from_waker(&self.waker);
         let mut heard = false;
@@ -63,22 +63,22 @@ impl<S: Socket> Port<S> {
                 Poll::Ready(Ok((length, from))) => {
                     engine.handle_datagram(now, from, self.buffer.get(..length).unwrap_or_default());
                 }
-                // An answer to something that was sent, as "port unreachable": nothing to do about it.
+                // An ICMP error for an earlier send, such as "port unreachable". It needs no action.
                 Poll::Ready(Err(_)) => {}
             }
             heard = true;
         }
-        // Whoever reads without having been woken has to come back, too.
+        // The budget ran out, so read again, even if this call was not caused by a wake-up.
         self.flagged = true;
         heard
     }
 
-    /// Like [`hear`](Self::hear), if it was woken since it was last empty.
+    /// Like [`hear`](Self::hear), but only if the socket was woken since it was last empty.
     pub(super) fn hear_if_flagged(&mut self, engine: &mut Engine, now: Now) -> bool {
         self.flagged && self.hear(engine, now)
     }
 
-    /// Queues a datagram; the oldest gives way when too many wait.
+    /// Queues a datagram, and drops the oldest one if the queue is full.
     pub(crate) fn send(&mut self, to: SocketAddr, payload: Bytes) {
         if self.outbox.len() >= WAITING {
             self.outbox.pop_front();

@@ -1,13 +1,13 @@
-//! From the engine's ids to who waits for them.
+//! Maps the engine's ids to the handles that wait for them.
 
 use alloc::vec::Vec;
 
 use crate::id::Id;
 
-/// What belongs to ids that somebody else hands out: an array by index, without hashing and without a tree.
+/// A map keyed by ids that the engine allocates. It is an array by id index, which avoids hashing and tree lookups.
 ///
-/// The engine may free an id and hand its index out again before the driver has heard of the end of the first. The
-/// older one moves aside then; that is rare, and few at a time.
+/// The engine may reuse an index before the driver has seen the end of its previous id. The older entry then moves to
+/// `displaced`, which is rare, so that list stays short.
 #[derive(Debug)]
 pub(super) struct Routes<K, V> {
     slots: Vec<Option<(K, V)>>,
@@ -45,7 +45,7 @@ impl<K: Id, V> Routes<K, V> {
         Some(self.displaced.swap_remove(at).1)
     }
 
-    /// Every value with its id, in no order that means anything.
+    /// Every id and value, in unspecified order.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (K, &mut V)> {
         self.slots.iter_mut().flatten().chain(&mut self.displaced).map(|(key, value)| (*key, value))
     }

@@ -1,8 +1,14 @@
-//! The driver: one future that owns an engine and everything it talks through.
+//! The driver: one hand-written future that owns an engine and all of its I/O.
 //!
-//! A turn is a few rounds, each in the same order: take the inbox whole, hear announcements, tell the engine, encode
-//! what it says, write, read, tell the engine, hand out results. Rounds repeat until nothing moves. One task owning
-//! everything needs no lock, no queue between its parts, and answers "who runs first" by the order of the calls.
+//! Each poll, or turn, runs a few rounds. A round takes all messages from the inbox, receives announcements, feeds both
+//! to the engine, executes its outputs, writes, reads, and publishes results and deliveries. Rounds repeat until
+//! nothing progresses or [`ROUNDS`] is reached.
+//!
+//! Because one task owns everything, its parts need no locks or queues between them, and the order of calls decides
+//! what runs first. Handles reach the driver only through the inbox, which is checked with loom. A runtime supplies the
+//! four traits of the `net` module; the tests' in-memory network is another implementation of them.
+//!
+//! Timeouts run when the alarm fires, not when the clock passes the deadline. See [`Driver::is_late`].
 
 use alloc::boxed::Box;
 use core::future::Future;
@@ -30,38 +36,40 @@ use crate::time::{Mono, Now};
 #[cfg(all(test, not(loom)))]
 mod tests;
 
-/// So far past its deadline the process was not just busy: what its sockets hold is read before time passes, whether
-/// their wakers have said so or not.
+/// A driver that is this far past its deadline was probably suspended. It reads all sockets, woken or not, before it
+/// runs timeouts.
 const SUSPENDED: Duration = Duration::from_millis(250);
-/// A runtime looks at its sockets before it rings an alarm that was set so long ahead.
+/// An alarm set this far ahead makes the runtime poll its sockets before the alarm fires.
 const LOOK: Duration = Duration::from_millis(1);
-/// For so many rounds in a row time waits for announcements, at most. They empty any receive buffer; under a flood time
-/// has to pass all the same.
+/// The most consecutive rounds for which timeouts wait for queued announcements. This is enough to empty any receive
+/// buffer, and still lets timeouts run during a flood.
 const POSTPONED: u32 = 256;
-/// Rounds of one turn. Then other tasks run, even if there is more to do.
+/// The most rounds per poll. The driver then yields to other tasks, even if work remains.
 const ROUNDS: usize = 16;
 
-/// What a driver starts with.
+/// The arguments of [`Driver::new`].
 #[allow(missing_debug_implementations, reason = "runtimes need not be printable")]
 pub struct Setup<N: Net> {
-    /// What the application decided.
+    /// The client's configuration.
     pub config: Config,
-    /// The runtime.
+    /// The runtime's clock and network.
     pub net: N,
-    /// Where announcements arrive; `None` without discovery and announcing.
+    /// The announcement socket, or `None` if the client neither discovers nor announces brokers.
     pub socket: Option<N::Socket>,
-    /// What the system says about that socket.
+    /// The source of that socket's statistics, if available.
     pub gauge: Option<Gauge>,
-    /// An alarm, not yet set.
+    /// An alarm with no deadline set.
     pub alarm: N::Alarm,
-    /// Unique for each start of a process.
+    /// An id that is unique to this start of the process. See [`identity`](crate::driver::identity).
     pub incarnation: Incarnation,
-    /// From the operating system's generator.
+    /// A seed from the operating system's random number generator.
     pub seed: Seed,
 }
 
-/// The future that keeps a client going. Spawn it; it ends when its client was closed, or when the last handle is gone
-/// and what was under way has finished. Dropped earlier, everybody who waits for it is told.
+/// The future that performs all I/O for a [`Client`]. It must be spawned or polled for the client to make progress.
+///
+/// It completes when the client has been closed, or when the last handle has been dropped and outstanding work has
+/// finished. If it is dropped earlier, outstanding operations fail and subscriptions end.
 #[must_use = "without its driver a client waits for ever"]
 pub struct Driver<N: Net> {
     dialler: Dialler<N>,
@@ -71,34 +79,34 @@ pub struct Driver<N: Net> {
     password: Option<Box<PasswordFile>>,
     port: Option<Port<N::Socket>>,
     alarm: N::Alarm,
-    /// What the engine, or a handle, wants to be woken for.
+    /// The earliest deadline of the engine and the handles.
     deadline: Option<Mono>,
-    /// Set when the process is found to have been suspended: time passes when the alarm has rung for this.
+    /// Set after a suspend is detected. Timeouts run only once the alarm has fired for this time.
     resumed: Option<Mono>,
-    /// For how many rounds in a row that has waited.
+    /// The number of consecutive rounds for which timeouts have waited for announcements.
     postponed: u32,
     pace: Pace,
-    // Last: its drop tells everybody, when the rest is gone.
+    // Declared last, so that it notifies the handles after everything else has been dropped.
     front: Front,
 }
 
 enum Round {
-    /// There may be more.
+    /// Something progressed, so run another round.
     Moved,
-    /// Others run first.
+    /// Yield to other tasks before continuing.
     Yielded,
-    /// Everything waits, and something will wake it.
+    /// There is nothing to do until the next wake-up.
     Idle,
-    /// It is over.
+    /// The engine has stopped.
     Stopped,
 }
 
 impl<N: Net> Driver<N> {
-    /// A driver and the first handle of its client.
+    /// Creates a driver and the first handle to its client.
     ///
     /// # Errors
     ///
-    /// When the configuration cannot work.
+    /// When the configuration is invalid.
     pub fn new(setup: Setup<N>) -> Result<(Self, Client), ConfigError> {
         let Setup { config, net, socket, gauge, alarm, incarnation, seed } = setup;
         Self::with_options(config, net, socket, gauge, alarm, (incarnation, seed))
@@ -138,8 +146,8 @@ impl<N: Net> Driver<N> {
 
     fn round(&mut self, cx: &mut Context<'_>) -> Round {
         let now = self.dialler.net.now();
-        // Something is due. It fires at the end of the round, when what has arrived was read: a process that was suspended
-        // must not give up connections whose answers wait in their sockets, nor members whose announcements do.
+        // Timeouts run at the end of the round, after input has been read. Otherwise a process that was suspended would
+        // close connections and expire brokers whose replies and announcements are waiting in its sockets.
         let late = self.is_late(cx, now);
         let taken = self.front.take(cx.waker());
         if self.lanes.look(cx.waker())
@@ -147,7 +155,7 @@ impl<N: Net> Driver<N> {
         {
             port.flag();
         }
-        // First of all: an announcement that has arrived must not come after the end of its member's patience.
+        // Announcements come first, so that a broker does not expire while its announcement is queued.
         let mut moved = self.hear_announcements(now, late);
         let late = late && !self.postpones();
         if self.pace.yields(taken.messages) && !late {
@@ -175,8 +183,8 @@ impl<N: Net> Driver<N> {
             self.pace.wrote();
         }
         moved |= wrote | self.lanes.read(&mut self.engine, now);
-        // Only where everything can wake the driver: whoever is handed a message may hold up this thread, and the others
-        // have to go on.
+        // Go idle only if every source can wake the driver. The handler may block this thread, and another thread must
+        // then be able to run the driver.
         if !late && taken.messages == 0 && self.hand_over_one(now) {
             moved |= self.lanes.read(&mut self.engine, now);
             if !self.lanes.have_work() && !self.has_announcements() && self.is_alarm_set(cx, now) {
@@ -199,27 +207,27 @@ impl<N: Net> Driver<N> {
         if moved || taken.messages > 0 || completed > 0 || self.lanes.have_work() {
             return Round::Moved;
         }
-        // Nothing moves: either something is due by now, or the turn is over.
+        // Nothing progressed. The turn ends unless a deadline has passed.
         if self.is_alarm_set(cx, now) { Round::Idle } else { Round::Moved }
     }
 
-    /// Whether the alarm will ring, if there is anything to wait for.
+    /// Sets the alarm for the current deadline, if any. Returns `false` if it has already fired.
     fn is_alarm_set(&mut self, cx: &mut Context<'_>, now: Now) -> bool {
         self.deadline.max(self.resumed).is_none_or(|at| self.alarm.poll_at(cx, at, now.mono).is_pending())
     }
 
-    /// Whether something is due, and what has arrived until now can be read.
+    /// Whether timeouts should run in this round: a deadline has passed and the alarm has fired.
     ///
-    /// A runtime may look at its sockets only when no task is running, as tokio does, and that is when its alarms ring. So
-    /// a driver that is late by the clock waits for the alarm all the same.
+    /// A runtime such as tokio learns of new input only when its reactor runs, which also fires its timers. Waiting for
+    /// the alarm, even when the clock is past the deadline, therefore ensures that all input so far is readable.
     fn is_late(&mut self, cx: &mut Context<'_>, now: Now) -> bool {
         let Some(at) = self.deadline.filter(|at| *at <= now.mono) else {
             self.resumed = None;
             return false;
         };
         if now.mono.since(at) >= SUSPENDED {
-            // Who was stopped may hear the alarm before anything else, and others may wake the driver any number of times
-            // before the runtime looks at its sockets. So it waits for an alarm that is set only now.
+            // After a suspend, the old alarm may fire before the reactor has polled the sockets, and other tasks may
+            // wake the driver any number of times before it does. So set a new alarm and wait for that.
             self.resumed.get_or_insert(now.mono + LOOK);
         }
         if self.is_alarm_set(cx, now) {
@@ -234,27 +242,30 @@ impl<N: Net> Driver<N> {
     fn hear_announcements(&mut self, now: Now, late: bool) -> bool {
         let Some(port) = &mut self.port else { return false };
         if late {
-            // Time is about to pass: what nobody has told us of yet counts, too.
+            // Timeouts are about to run, so read the socket even if it was not woken.
             port.hear(&mut self.engine, now)
         } else {
             port.hear_if_flagged(&mut self.engine, now)
         }
     }
 
-    /// Whether time does not pass yet, because a round was not enough for the announcements that have arrived.
+    /// Whether to postpone timeouts because this round did not receive all queued announcements.
     fn postpones(&mut self) -> bool {
         let more = self.has_announcements();
         self.postponed = if more { self.postponed + 1 } else { 0 };
         more && self.postponed <= POSTPONED
     }
 
-    /// Whether there may be announcements that nobody has heard.
+    /// Whether unread announcements may be queued.
     fn has_announcements(&self) -> bool {
         self.port.as_ref().is_some_and(Port::is_flagged)
     }
 
-    /// Hands out a message that has come alone, before the engine decides what follows: its handler may be done at once, and
-    /// then what it says and the next read leave together. Whether there was one.
+    /// Publishes a single delivery before the engine decides on its next read. Returns whether there was exactly one.
+    ///
+    /// Most handlers finish immediately, so the acknowledgement and the next read can then share one write. The same
+    /// applies to a single request and the read for its reply. This matters because a write costs the server about as
+    /// much as the commands in it.
     fn hand_over_one(&mut self, now: Now) -> bool {
         while let Some(output) = self.engine.poll_said() {
             self.carry_out(now, output);
@@ -267,7 +278,7 @@ impl<N: Net> Driver<N> {
         is_alone
     }
 
-    /// Carries out what the engine says until it has nothing more to say.
+    /// Executes the engine's outputs until there are none left.
     fn drain(&mut self, now: Now) {
         loop {
             let output = self.engine.poll_output();
@@ -280,7 +291,7 @@ impl<N: Net> Driver<N> {
         self.front.report(&mut self.engine);
     }
 
-    /// Does one thing. Whether it was not just to wait.
+    /// Executes one output. Returns `false` for `Output::Wait`.
     fn carry_out(&mut self, now: Now, output: Output) -> bool {
         match output {
             Output::Send { conn, command } => self.lanes.send(conn, command),
@@ -337,7 +348,7 @@ impl<N: Net> Future for Driver<N> {
     }
 }
 
-// Nothing in it is pinned: dials, streams, sockets and alarms are `Unpin`.
+// No field needs pinning: dials, streams, sockets and alarms are `Unpin`.
 impl<N: Net> Unpin for Driver<N> {}
 
 impl<N: Net> core::fmt::Debug for Driver<N> {
@@ -346,23 +357,23 @@ impl<N: Net> core::fmt::Debug for Driver<N> {
     }
 }
 
-/// When to let others run before the first write.
+/// Decides when to yield to other tasks before writing, so that concurrent sends share a write.
 ///
-/// A runtime that runs a just-woken task next lets the first of many senders wake the driver, and the others only after
-/// it: without a yield each message is a write of its own, four times as slow. With a lone sender the yield would only
-/// add its delay, so it is made only when more than one message is about.
+/// Some runtimes run a newly woken task next. The first of many senders then wakes the driver before the others have
+/// run, and each message gets its own write, which is four times slower. A yield would only delay a single sender, so
+/// the driver yields only when it sees more than one message.
 #[derive(Debug, Default)]
 struct Pace {
-    /// Messages taken since the last write, and before it.
+    /// The number of messages taken since the last write, and for that write.
     taken: usize,
     taken_before: usize,
-    /// Results handed out since the last write: their receivers are about to send again.
+    /// The number of results published since the last write. Their receivers are likely to send again.
     completed: usize,
     yielded: bool,
 }
 
 impl Pace {
-    /// Asked after each look into the inbox, with what was taken.
+    /// Whether to yield now. Called after each read of the inbox, with the number of messages taken.
     fn yields(&mut self, taken: usize) -> bool {
         self.taken += taken;
         let busy = self.taken.max(self.taken_before).max(self.completed) > 1;
@@ -370,7 +381,7 @@ impl Pace {
         self.yielded
     }
 
-    /// A write without messages is the engine's own, a read for one: it says nothing of who is about to send.
+    /// Records a write. One without messages, such as the engine's own read command, predicts nothing about senders.
     fn wrote(&mut self) {
         if self.taken > 0 {
             self.taken_before = core::mem::take(&mut self.taken);

@@ -1,10 +1,11 @@
-//! What every runtime must make of a client: run [`conformance`] in the tests of yours.
+//! The conformance suite for runtime adapters. Call [`conformance`] from your adapter's tests.
 //!
-//! It takes a [`Host`]: the runtime, and two brokers of which the first can crash. Everything is checked through the
-//! client, as an application would notice it; a driver that is polled too seldom, a stream that says `Pending` without
-//! waking, a timer that is early or never rings, a dial that cannot be given up: each makes some check fail.
+//! The suite needs a [`Host`], which provides the runtime and two brokers, the first of which can be crashed. Every
+//! check goes through the public client API. The checks detect faults such as a driver that is polled too rarely, a
+//! stream that returns `Pending` without waking, a timer that fires early or never, and a dial that cannot be
+//! cancelled.
 //!
-//! It knows no clock, thread or socket but those of its host, and spawns nothing.
+//! The suite uses only the host's clock, threads and sockets, and spawns no tasks.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -30,36 +31,36 @@ use crate::op::{Order, Retry, Settled};
 use crate::reply::Reply;
 use crate::topic::Message;
 
-/// A runtime to be tested, and two brokers that nobody else uses.
+/// The runtime under test, and two brokers reserved for the suite.
 pub trait Host {
     /// Starts a client, with its driver running on the runtime.
     fn connect(&self, config: Config) -> impl Future<Output = Result<Client, ConnectError>>;
 
-    /// Is ready when so much time has passed.
+    /// Completes after `time` has elapsed.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
 
-    /// Holds up the thread that calls it for so long, as a handler does that computes.
+    /// Blocks the calling thread for `time`, like a CPU-bound handler.
     fn hold_up(&self, time: Duration);
 
-    /// Where the brokers are.
+    /// The addresses of the two brokers.
     fn brokers(&self) -> [Endpoint; 2];
 
-    /// A UDP address where nobody else listens: a client there hears what another one sends there.
+    /// An unused UDP address on which one client can receive another client's announcements.
     fn announcements(&self) -> SocketAddr;
 
-    /// Ends the first broker as a crash does. Its data may be lost.
+    /// Kills the first broker. It may lose its data.
     fn crash(&mut self);
 
-    /// Starts it again at the same address.
+    /// Restarts the first broker at the same address.
     fn restart(&mut self);
 }
 
-/// A check that did not pass.
+/// A failed conformance check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Which.
+    /// The behaviour that the check expects.
     pub check: &'static str,
-    /// What was seen instead.
+    /// The behaviour that was observed.
     pub seen: String,
 }
 
@@ -73,11 +74,11 @@ impl core::error::Error for Failure {}
 
 type Checked = Result<(), String>;
 
-/// Checks everything there is, one after the other; takes some twenty seconds.
+/// Runs all checks in sequence. This takes about twenty seconds.
 ///
 /// # Errors
 ///
-/// The first check that does not pass.
+/// The first check that fails.
 pub async fn conformance(host: &mut impl Host) -> Result<(), Failure> {
     passes("every message is stored once and handled once, on both brokers", handles_all(host).await)?;
     passes("messages of a key are handled in order, and a retry holds up its key", keeps_order(host).await)?;
@@ -157,7 +158,7 @@ async fn keeps_order(host: &impl Host) -> Checked {
             host.sleep(Duration::from_millis(10)).await;
         }
         stopper.stop();
-        // The run ends, and the race with it.
+        // Stopping the run ends the race.
         core::future::pending::<()>().await;
     };
     within(host, race(run, all)).await?.ok_or("a race without an end has ended")?.map_err(text)?;
@@ -206,7 +207,7 @@ async fn bounds_hands(host: &impl Host) -> Checked {
 }
 
 async fn gives_back(host: &impl Host) -> Checked {
-    // Nobody takes over what is silent: only what is given back can come again.
+    // Disable claiming, so that only released messages can be redelivered.
     const NEVER: Duration = Duration::from_secs(3_600);
     let client = client(host).await?;
     let topic = client.topic("conformance-back");
@@ -256,7 +257,7 @@ async fn waits(host: &impl Host) -> Checked {
 
 async fn reads_first(host: &impl Host) -> Checked {
     let mut config = config(host);
-    // A read that finds nothing is answered after half a second, and given up after one and a half.
+    // An empty read returns after 0.5 s, and times out after 1.5 s.
     config.timing.block = Duration::from_millis(500);
     let client = client_with(host, config).await?;
     let topic = client.topic("conformance-busy");
@@ -265,13 +266,13 @@ async fn reads_first(host: &impl Host) -> Checked {
     drop(next(host, &mut jobs).await?.done());
     let before = dials(host, &client).await?;
     host.hold_up(Duration::from_secs(2));
-    // This may wake the driver before the runtime has looked at its sockets.
+    // This may wake the driver before the runtime has polled its sockets.
     within(host, topic.send("y")).await?.map_err(text)?;
     let after = dials(host, &client).await?;
     ensure(after == before, || format!("{} connections were given up whose answers had arrived", after - before))
 }
 
-/// How often it has dialled, when there was time for it to dial again.
+/// The client's number of dials, after allowing time for a reconnect.
 async fn dials(host: &impl Host, client: &Client) -> Result<u64, String> {
     host.sleep(Duration::from_millis(300)).await;
     Ok(within(host, client.inspect()).await?.map_err(text)?.stats.dials)
@@ -311,7 +312,7 @@ async fn leaves_the_line(host: &impl Host) -> Checked {
     for send in &mut sends {
         begin(send.as_mut()).await;
     }
-    // Those at the head have been sent, or are about to be; of the others every second one is not wanted any more.
+    // Cancel every second send. The first few have been submitted, and the rest are waiting for capacity.
     let wanted: Vec<_> = sends.into_iter().skip(1).step_by(2).collect();
     for send in wanted {
         within(host, send).await?.map_err(text)?;
@@ -326,7 +327,7 @@ async fn cancels(host: &impl Host) -> Checked {
     let mut jobs = within(host, topic.group("cancel").subscribe()).await?.map_err(text)?;
     let cancelled = within(host, topic.send(Message::new("never").delay(DELAY))).await?.map_err(text)?;
     let count = within(host, client.admin().cancel("conformance-cancel", &[cancelled.id])).await?.map_err(text)?;
-    // A machine may be so slow that it was due before.
+    // On a slow machine, the message may be due before it is cancelled.
     ensure(count <= 1, || format!("{count} messages were cancelled instead of one"))?;
     within(host, topic.send(Message::new("later").delay(DELAY * 2))).await?.map_err(text)?;
     let job = next(host, &mut jobs).await?;
@@ -338,7 +339,7 @@ async fn hears(host: &impl Host) -> Checked {
     let mut news = within(host, client.subscribe("conformance-news")).await?.map_err(text)?;
     let mut other = Some(within(host, client.subscribe("conformance-news")).await?.map_err(text)?);
     for n in 0..20 {
-        // Whoever stops listening, after some messages that nobody has taken, stops nobody else.
+        // Dropping a subscriber with unread messages must not affect the other subscriber.
         if n == 10 {
             drop(other.take());
         }
@@ -355,7 +356,7 @@ async fn answers(host: &impl Host) -> Checked {
     let serving = service.serve(|request: Request| ready(Ok::<_, String>(request.body().to_uppercase())));
     let calling = async {
         for n in 0..20 {
-            // Its answer comes, and is nobody else's.
+            // The reply to this abandoned call must not reach another caller.
             begin(pin!(service.call("forgotten"))).await;
             let answer = within(host, service.call(format!("call {n}"))).await?.map_err(text)?;
             ensure(answer.content.body == format!("CALL {n}"), || format!("call {n} has the answer {answer:?}"))?;
@@ -368,7 +369,7 @@ async fn answers(host: &impl Host) -> Checked {
 }
 
 async fn pops(host: &impl Host) -> Checked {
-    // On one broker, because order is a matter of one list.
+    // Use one broker, because order is guaranteed only within one list.
     let [_, second] = host.brokers();
     let client = client_with(host, Config { brokers: Vec::from([second]), ..Config::default() }).await?;
     let list = client.list("conformance");
@@ -418,7 +419,7 @@ async fn discovers(host: &impl Host) -> Checked {
 }
 
 async fn idles(host: &impl Host) -> Checked {
-    /// For each broker a look at its memory now and then, and some for what this check itself does.
+    /// Allows for each broker's periodic memory check, and for this check's own calls.
     const TURNS: u64 = 20;
     let client = client(host).await?;
     let before = within(host, client.inspect()).await?.map_err(text)?;
@@ -469,7 +470,7 @@ async fn finishes(host: &impl Host) -> Checked {
 async fn ends(host: &impl Host) -> Checked {
     let watcher = client(host).await?;
     let broker = watcher.fleet().first().map(|broker| broker.id).ok_or("there is no broker")?;
-    // Clients of earlier checks may still be on their way out.
+    // Clients of earlier checks may still be shutting down.
     stays_alone(host, &watcher, broker).await?;
 
     let closed = client(host).await?;
@@ -483,14 +484,14 @@ async fn ends(host: &impl Host) -> Checked {
     let jobs = within(host, dropped.topic("conformance-end").group("end").subscribe()).await?.map_err(text)?;
     ensure(connections(host, &watcher, broker).await? > 1, || "a client has no connection".to_string())?;
     drop((dropped, jobs, topic));
-    // Those that are dropped at once have a dial under way.
+    // Clients that are dropped immediately still have a dial in progress.
     for _ in 0..20 {
         drop(within(host, host.connect(config(host))).await?.map_err(text)?);
     }
     stays_alone(host, &watcher, broker).await
 }
 
-/// Until a broker has no connection but the one that it is asked by: it tells nobody when one has ended.
+/// Waits until `watcher` has the broker's only connection. It polls, because brokers do not report disconnects.
 async fn stays_alone(host: &impl Host, watcher: &Client, broker: BrokerId) -> Checked {
     for _ in 0..100 {
         if connections(host, watcher, broker).await? == 1 {
@@ -510,18 +511,18 @@ async fn connections(host: &impl Host, client: &Client, broker: BrokerId) -> Res
     }
 }
 
-// ---- tools ----
+// Helpers.
 
 fn config(host: &impl Host) -> Config {
     Config { brokers: host.brokers().into(), ..Config::default() }
 }
 
-/// A client that can use both brokers.
+/// A client for which both brokers are ready.
 async fn client(host: &impl Host) -> Result<Client, String> {
     client_with(host, config(host)).await
 }
 
-/// A client that can use all of its brokers.
+/// A client for which all configured brokers are ready.
 async fn client_with(host: &impl Host, config: Config) -> Result<Client, String> {
     let brokers = config.brokers.len();
     let client = within(host, host.connect(config)).await?.map_err(text)?;
@@ -534,7 +535,7 @@ async fn next(host: &impl Host, jobs: &mut Subscription) -> Result<Job, String> 
     within(host, jobs.next()).await?.ok_or_else(|| "a subscription has ended by itself".to_string())
 }
 
-/// Polls something once, so that it is under way.
+/// Polls a future once, to start it.
 async fn begin(mut what: Pin<&mut impl Future>) {
     poll_fn(|cx| {
         let _ = what.as_mut().poll(cx);
@@ -543,7 +544,7 @@ async fn begin(mut what: Pin<&mut impl Future>) {
     .await;
 }
 
-/// Handles messages of a topic until so many different ones have come.
+/// Consumes from a topic until `messages` distinct messages have arrived.
 async fn takes_different(host: &impl Host, topic: &Topic, messages: usize) -> Checked {
     let mut jobs = within(host, topic.group("all").subscribe()).await?.map_err(text)?;
     take_different(host, &mut jobs, messages).await
@@ -560,12 +561,12 @@ async fn take_different(host: &impl Host, jobs: &mut Subscription, messages: usi
 }
 
 async fn within<T>(host: &impl Host, future: impl Future<Output = T>) -> Result<T, String> {
-    /// Longer than anything here takes: what hangs fails.
+    /// Longer than any step takes, so that only a hang fails.
     const PATIENCE: Duration = Duration::from_secs(30);
     race(future, host.sleep(PATIENCE)).await.ok_or_else(|| format!("nothing has happened within {PATIENCE:?}"))
 }
 
-/// What comes of a future, unless another one ends first.
+/// The output of `future`, or `None` if `other` completes first.
 async fn race<T, U>(future: impl Future<Output = T>, other: impl Future<Output = U>) -> Option<T> {
     let (mut future, mut other) = (pin!(future), pin!(other));
     poll_fn(|cx| match future.as_mut().poll(cx) {

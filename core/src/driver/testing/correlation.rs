@@ -1,7 +1,7 @@
-//! Whatever callers, the network and a server do, and in whatever order: an answer reaches whoever asked for it.
+//! Property test: every reply reaches the caller that sent its command, for any interleaving of events.
 //!
-//! A whole driver, with its client, speaks with a server that answers each question with its own text. Callers give up,
-//! writes take a few bytes, answers arrive in pieces, and connections end in the middle of them.
+//! A complete driver and client talk to a fake server that echoes each command. Callers cancel, writes are partial,
+//! replies are fragmented, and connections close in the middle of a reply.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -23,8 +23,8 @@ use crate::engine::Incarnation;
 use crate::reply::Reply;
 use crate::rng::Seed;
 
-/// Lets happen what the bytes mean, two at a time, and then everything come to its end. Returns how many callers were
-/// answered, and how many were told why not.
+/// Performs the actions that `acts` encodes, two bytes each, and then runs until all calls have finished. Returns the
+/// numbers of calls that succeeded and failed.
 pub fn check(acts: &[u8]) -> (usize, usize) {
     let config = Config::brokers(["10.0.0.1:6379"]).expect("an address");
     let mut bench = Bench::new(config);
@@ -34,7 +34,7 @@ pub fn check(acts: &[u8]) -> (usize, usize) {
     bench.end()
 }
 
-/// Many times more than it takes to come to rest.
+/// Far more turns than the driver needs to become idle.
 const TURNS: usize = 10_000;
 
 struct Bench {
@@ -51,10 +51,10 @@ struct Bench {
     refused: usize,
 }
 
-/// The far end of a connection.
+/// The server side of a connection.
 struct Server {
     wire: Wire,
-    /// What it has said and the network still has.
+    /// Reply bytes that the network has not delivered yet.
     said: VecDeque<u8>,
 }
 
@@ -93,7 +93,7 @@ impl Bench {
         bench
     }
 
-    /// How many of the 256 values mean the same thing is how often it happens.
+    /// Performs one action. The width of its range sets its probability.
     fn act(&mut self, act: u8, n: u8) {
         match act {
             0..72 => self.ask(),
@@ -122,7 +122,7 @@ impl Bench {
         }
     }
 
-    /// A caller does not wait any more. Its answer comes all the same.
+    /// Cancels a call. Its reply still arrives.
     fn give_up(&mut self, n: u8) {
         if let Some(at) = usize::from(n).checked_rem(self.callers.len()) {
             drop(self.callers.swap_remove(at));
@@ -135,7 +135,7 @@ impl Bench {
     }
 
     fn turn(&mut self) {
-        // A driver never ends by itself.
+        // The driver must keep running while the client exists.
         assert!(Pin::new(&mut self.driver).poll(&mut Context::from_waker(&self.waker)).is_pending());
         let known = self.servers.len();
         let new = self.world.wires().into_iter().skip(known);
@@ -145,7 +145,7 @@ impl Bench {
         self.callers = callers;
     }
 
-    /// Whether a caller has its answer: its own, or the reason why there is none.
+    /// Polls a call and returns whether it has finished. Panics if it got another call's reply.
     fn hear(&mut self, caller: &mut Caller) -> bool {
         match caller.call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => return false,
@@ -158,7 +158,7 @@ impl Bench {
         true
     }
 
-    /// Everything is answered at once, until nothing moves.
+    /// Answers all commands immediately until the driver is idle.
     fn settle(&mut self) {
         for _ in 0..TURNS {
             self.wakes.take();
@@ -189,7 +189,7 @@ impl Bench {
 }
 
 impl Server {
-    /// Answers the commands that have arrived whole, in their order.
+    /// Answers the complete commands received so far, in order.
     fn answer(&mut self) {
         for command in self.wire.commands() {
             let said = match &*command {
@@ -200,7 +200,7 @@ impl Server {
         }
     }
 
-    /// The network brings so many bytes of what it has said, in one piece.
+    /// Delivers up to `bytes` reply bytes as one chunk.
     fn arrive(&mut self, bytes: usize) {
         let piece: Vec<u8> = self.said.drain(..bytes.min(self.said.len())).collect();
         if !piece.is_empty() {

@@ -1,4 +1,4 @@
-//! A network in memory for tests: what is written, how much of it at a time, and what comes back, all by script.
+//! A scripted in-memory network for tests, with control over write sizes, replies and time.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -22,7 +22,7 @@ use crate::config::Endpoint;
 use crate::driver::net;
 use crate::time::{Mono, Now, Wall};
 
-/// Everything outside of a driver. Clones are the same.
+/// The driver's environment: clock, network, announcement socket and alarm. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct World(Arc<Mutex<State>>);
 
@@ -31,7 +31,7 @@ pub(crate) struct State {
     now: Now,
     /// Every connection so far, oldest first.
     pub(crate) wires: Vec<Wire>,
-    /// Dials fail with this.
+    /// If set, dials fail with this error.
     pub(crate) refuse: Option<io::ErrorKind>,
     arrived: VecDeque<(Vec<u8>, SocketAddr)>,
     pub(crate) sent: Vec<(SocketAddr, Vec<u8>)>,
@@ -61,12 +61,12 @@ impl World {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// The same before the runtime has looked at the socket.
+    /// Queues a datagram without waking the driver, as if the runtime had not yet polled the socket.
     pub(crate) fn announce_unseen(&self, datagram: &[u8], from: SocketAddr) {
         self.state().arrived.push_back((datagram.to_vec(), from));
     }
 
-    /// Lets time pass, and rings the alarm if it is due.
+    /// Advances the clock, and fires the alarm if it is due.
     pub(crate) fn pass(&self, by: Duration) {
         let mut state = self.state();
         state.now.mono = state.now.mono + by;
@@ -76,7 +76,7 @@ impl World {
         due.into_iter().for_each(|(_, waker)| waker.wake());
     }
 
-    /// Lets exactly as much time pass as the driver waits for.
+    /// Advances the clock to the alarm's deadline.
     pub(crate) fn pass_to_the_alarm(&self) {
         let wait = {
             let state = self.state();
@@ -140,27 +140,27 @@ impl net::Alarm for World {
     }
 }
 
-/// One connection, seen from both ends. Clones are the same.
+/// Both ends of one connection. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Wire(Arc<Mutex<Ends>>);
 
 #[derive(Default)]
 pub(crate) struct Ends {
-    /// Where it leads.
+    /// The address that was dialled.
     pub(crate) to: String,
-    /// What reads find: one piece each.
+    /// Incoming data, one chunk per read.
     inbound: VecDeque<Vec<u8>>,
     ended: bool,
-    /// What was written, each write for itself.
+    /// Outgoing data, one item per write.
     pub(crate) written: Vec<Vec<u8>>,
-    /// How many bytes the next writes take; then, any number.
+    /// The byte limits of the next writes. Later writes are unlimited.
     pub(crate) takes: VecDeque<usize>,
-    /// After those, none.
+    /// Whether writes block once those limits are used up.
     pub(crate) stuck: bool,
     pub(crate) write_error: Option<io::ErrorKind>,
-    /// What was written is held back.
+    /// Whether flushes block.
     pub(crate) holds: bool,
-    /// How often it was asked for bytes.
+    /// The number of `poll_read` calls.
     pub(crate) reads: usize,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -177,7 +177,7 @@ impl Wire {
         self.0.lock().unwrap()
     }
 
-    /// The server says something, which arrives in one piece.
+    /// Delivers bytes from the server as one chunk.
     pub(crate) fn say(&self, bytes: impl AsRef<[u8]>) {
         let mut ends = self.ends();
         ends.inbound.push_back(bytes.as_ref().to_vec());
@@ -186,7 +186,7 @@ impl Wire {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// The server closes; what it has said before is still read.
+    /// Closes the server's side. Data delivered earlier can still be read.
     pub(crate) fn end(&self) {
         let mut ends = self.ends();
         ends.ended = true;
@@ -195,7 +195,7 @@ impl Wire {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// It takes bytes again.
+    /// Unblocks writes.
     pub(crate) fn unstick(&self) {
         let mut ends = self.ends();
         ends.stuck = false;
@@ -204,7 +204,7 @@ impl Wire {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// The commands that have arrived whole since the last call.
+    /// The complete commands written since the last call.
     pub(crate) fn commands(&self) -> Vec<Vec<String>> {
         let mut ends = self.ends();
         let mut commands = Vec::new();
@@ -280,7 +280,7 @@ impl net::Stream for Wire {
     }
 }
 
-/// What a server says to what does not block.
+/// A canned server reply to a non-blocking command.
 pub(crate) fn answer(server: &str, command: &[String]) -> String {
     let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
     match command[0].as_str() {
@@ -302,7 +302,7 @@ pub(crate) fn answer(server: &str, command: &[String]) -> String {
     }
 }
 
-/// A waker that counts.
+/// A waker that counts its wake-ups.
 #[derive(Default)]
 pub(crate) struct Wakes(AtomicUsize);
 
@@ -312,7 +312,7 @@ impl Wakes {
         (Arc::clone(&wakes), Waker::from(wakes))
     }
 
-    /// How often it was woken since the last call.
+    /// The number of wake-ups since the last call.
     pub(crate) fn take(&self) -> usize {
         self.0.swap(0, Ordering::SeqCst)
     }

@@ -50,159 +50,159 @@ macro_rules! mutants {
 
 mutants! {
     // ---- sending ----
-    LostIsStored, "lost-is-stored", [1], "a send whose connection died unanswered is reported as stored";
-    DeadLetterSkipped, "dead-letter-skipped", [1, 27], "what is to become a dead letter is acknowledged without the copy";
-    StartNow, "start-now", [1, 19], "a new group that is to start with the oldest message starts now";
-    GiveUpForgetsDoubt, "give-up-forgets-doubt", [2], "a send that may be stored and finds no broker again is reported as not sent";
-    CancelNotSent, "cancel-not-sent", [2], "a cancelled send is reported as not sent although it was";
-    LostIsRefused, "lost-is-refused", [3], "a send whose connection died unanswered is reported as refused";
-    RefusalHidesDoubt, "refusal-hides-doubt", [3], "a send that may be stored and was refused elsewhere later is reported as refused";
-    CancelKeepsOp, "cancel-keeps-op", [4], "a cancelled operation is answered and kept: its answer answers it again";
-    OrphanUnresolved, "orphan-unresolved", [4], "an operation of a connection that closes is forgotten without an answer";
-    DeadlineSurvivesPlacement, "deadline-survives-placement", [4, 2, 41], "a placed operation still gives up when it would have waited for long enough";
+    LostIsStored, "lost-is-stored", [1], "a send whose connection closed before the reply is reported as stored";
+    DeadLetterSkipped, "dead-letter-skipped", [1, 27], "a message to be dead-lettered is acknowledged without being copied";
+    StartNow, "start-now", [1, 19], "a new group that should start at the oldest message starts at the end";
+    GiveUpForgetsDoubt, "give-up-forgets-doubt", [2], "an ambiguous send that finds no other broker is reported as not sent";
+    CancelNotSent, "cancel-not-sent", [2], "a cancelled send is reported as not sent although it was written";
+    LostIsRefused, "lost-is-refused", [3], "a send whose connection closed before the reply is reported as refused";
+    RefusalHidesDoubt, "refusal-hides-doubt", [3], "an ambiguous send that another broker refuses is reported as refused";
+    CancelKeepsOp, "cancel-keeps-op", [4], "a cancelled operation is kept, so its reply resolves it a second time";
+    OrphanUnresolved, "orphan-unresolved", [4], "an operation is dropped without a result when its connection closes";
+    DeadlineSurvivesPlacement, "deadline-survives-placement", [4, 2, 41], "an operation that has a broker still fails at its deadline for finding one";
     BodyShort, "body-short", [5], "the last byte of a body is cut off";
-    OnceAgain, "once-again", [6], "a send at most once is placed again after a connection died unanswered";
-    SentShort, "sent-short", [6, 2], "each report of sent commands counts one too few";
-    OrphansUnsent, "orphans-unsent", [6, 2], "whatever is unanswered at a close counts as never sent";
-    DeadlineUnarmed, "deadline-unarmed", [7], "no timer waits for the end of a waiting operation";
-    DeadlineEarly, "deadline-early", [7], "a waiting operation gives up a second early";
-    CancelRemovesSlot, "cancel-removes-slot", [8, 1, 41], "cancelling removes the place of the answer, so that answers shift";
-    ErrorKeepsSlot, "error-keeps-slot", [8, 1], "an error leaves its place in the line of answers, so that answers shift";
+    OnceAgain, "once-again", [6], "an at-most-once send is repeated after its connection closed before the reply";
+    SentShort, "sent-short", [6, 2], "each report of written commands counts one too few";
+    OrphansUnsent, "orphans-unsent", [6, 2], "commands that are unanswered when a connection closes count as never sent";
+    DeadlineUnarmed, "deadline-unarmed", [7], "no timer is set for the deadline of a waiting operation";
+    DeadlineEarly, "deadline-early", [7], "a waiting operation fails one second before its deadline";
+    CancelRemovesSlot, "cancel-removes-slot", [8, 1, 41], "cancelling removes the reply slot, so later replies match the wrong commands";
+    ErrorKeepsSlot, "error-keeps-slot", [8, 1], "an error reply does not consume its slot, so later replies are mismatched";
     // ---- keys ----
-    MovedKeysOvertake, "moved-keys-overtake", [54], "messages of a key that moves do not wait for those on their way to the broker before";
-    KeysLeaveAtOnce, "keys-leave-at-once", [55], "a key leaves its home as soon as that cannot take messages";
-    StrictPipelined, "strict-pipelined", [54], "where keys have fixed brokers, the next message of a key does not wait for the answer to the last";
-    // ---- expiry and copies ----
-    ExpiredDelivered, "expired-delivered", [56], "an expired message is handed out";
-    CopyInHandAcked, "copy-in-hand-acked", [57], "a copy is acknowledged because another one is in somebody's hands";
-    CopiesUnasked, "copies-unasked", [57], "a message is handed out before anybody said whether it was handled";
+    MovedKeysOvertake, "moved-keys-overtake", [54], "messages of a moved key do not wait for those sent to its previous broker";
+    KeysLeaveAtOnce, "keys-leave-at-once", [55], "a key moves as soon as its broker cannot accept messages";
+    StrictPipelined, "strict-pipelined", [54], "with pinned keys, a message does not wait for the reply to the previous one";
+    // ---- expiry and deduplication ----
+    ExpiredDelivered, "expired-delivered", [56], "an expired message is delivered";
+    CopyInHandAcked, "copy-in-hand-acked", [57], "a duplicate is acknowledged while the other copy is still in flight";
+    CopiesUnasked, "copies-unasked", [57], "a message is delivered before its deduplication check has finished";
     // ---- broadcast ----
-    ListenerJumps, "listener-jumps", [31], "a listener that lost its connection goes on from the end of the stream";
-    LaterFromItsEnd, "later-from-its-end", [31], "a broker that a listener meets later is read from the end of the stream";
-    BackUnnoticed, "back-unnoticed", [31], "a listener waits for ids that a broker with older data and a clock that is behind gives out much later";
-    CopiesHeard, "copies-heard", [58], "a message that was stored twice is heard twice";
-    ChannelUncapped, "channel-uncapped", [35], "whoever publishes does not say how many messages are to be kept";
-    GapUnsaid, "gap-unsaid", [59], "nobody says that messages were removed before a listener had read them";
+    ListenerJumps, "listener-jumps", [31], "a subscriber that reconnects resumes at the end of the stream";
+    LaterFromItsEnd, "later-from-its-end", [31], "a subscriber reads a newly discovered broker from the end of the stream";
+    BackUnnoticed, "back-unnoticed", [31], "a subscriber keeps its cursor on a broker whose data and clock went back";
+    CopiesHeard, "copies-heard", [58], "a subscriber receives a duplicate twice";
+    ChannelUncapped, "channel-uncapped", [35], "a publisher omits the channel's length cap";
+    GapUnsaid, "gap-unsaid", [59], "messages that were trimmed before a subscriber read them are not reported";
     // ---- the fleet ----
-    GraceSkipped, "grace-skipped", [9, 12], "a silent broker expires after its interval, without the grace";
-    HeardNotProlonged, "heard-not-prolonged", [9, 12], "an announcement of a known broker does not prolong it";
-    LivenessNotRearmed, "liveness-not-rearmed", [10, 12], "the expiry timer that fired early is not armed again";
-    ExpiryLate, "expiry-late", [10, 12], "a silent broker has the grace twice";
-    DownKeepsRotation, "down-keeps-rotation", [11, 17], "a broker that said goodbye stays in the rotation";
-    DownIgnored, "down-ignored", [12, 11], "a goodbye is ignored";
-    DownOfAnyone, "down-of-anyone", [12, 11], "a goodbye counts whoever of an address says it";
-    RejoinIgnored, "rejoin-ignored", [12], "a departed broker that is announced again stays departed";
+    GraceSkipped, "grace-skipped", [9, 12], "a silent broker expires after its interval, without the grace period";
+    HeardNotProlonged, "heard-not-prolonged", [9, 12], "an announcement does not extend the lifetime of a known broker";
+    LivenessNotRearmed, "liveness-not-rearmed", [10, 12], "an expiry timer that fired early is not set again";
+    ExpiryLate, "expiry-late", [10, 12], "a silent broker gets twice the grace period";
+    DownKeepsRotation, "down-keeps-rotation", [11, 17], "a withdrawn broker stays in the rotation";
+    DownIgnored, "down-ignored", [12, 11], "a `down` announcement is ignored";
+    DownOfAnyone, "down-of-anyone", [12, 11], "a `down` from any announcer of an address counts, not just from the newest";
+    RejoinIgnored, "rejoin-ignored", [12], "a departed broker that is announced again does not rejoin";
     SecondAddressIgnored, "second-address-ignored", [12], "a known GUID at a new address is ignored";
-    OtherFleetHeard, "other-fleet-heard", [13, 12], "announcements of another fleet's name are believed";
-    MalformedProlongs, "malformed-prolongs", [13, 12, 10], "a malformed datagram prolongs every broker by a minute";
-    NetworkUnchecked, "network-unchecked", [14, 13, 12], "announced addresses outside the allowed networks are dialled";
-    HostNameDialled, "host-name-dialled", [14, 13, 12], "announced host names are dialled although they are not allowed";
-    FullTableGrows, "full-table-grows", [15, 13, 12, 41], "a full fleet accepts newcomers";
-    // ---- choosing a broker ----
-    RunForGood, "run-for-good", [16], "whoever has got a message gets all that follow";
-    RotationRestarts, "rotation-restarts", [16], "the rotation starts at its first broker with every burst";
-    UnkeyedByHash, "unkeyed-by-hash", [16], "messages without a key are placed as if all had the same";
-    DrainKeepsRotation, "drain-keeps-rotation", [17], "a broker that is being emptied stays in the rotation";
-    RefusingKept, "refusing-kept", [17], "a connected broker that refuses everything stays in the rotation";
-    OnePerFlush, "one-per-flush", [18, 38], "each burst places one operation";
-    RoomForgotten, "room-forgotten", [18, 16], "a lane that has room again is not put back into the rotation";
+    OtherFleetHeard, "other-fleet-heard", [13, 12], "announcements with another fleet's name are accepted";
+    MalformedProlongs, "malformed-prolongs", [13, 12, 10], "a malformed datagram extends every broker's lifetime by a minute";
+    NetworkUnchecked, "network-unchecked", [14, 13, 12], "the client connects to announced addresses outside the allowed networks";
+    HostNameDialled, "host-name-dialled", [14, 13, 12], "the client connects to announced host names although they are not allowed";
+    FullTableGrows, "full-table-grows", [15, 13, 12, 41], "a full fleet accepts new brokers";
+    // ---- routing ----
+    RunForGood, "run-for-good", [16], "the broker that received a message also receives all later ones";
+    RotationRestarts, "rotation-restarts", [16], "the rotation restarts at its first broker with every burst";
+    UnkeyedByHash, "unkeyed-by-hash", [16], "unkeyed messages are routed as if they all had the same key";
+    DrainKeepsRotation, "drain-keeps-rotation", [17], "a draining broker stays in the rotation";
+    RefusingKept, "refusing-kept", [17], "a connected broker that refuses every command stays in the rotation";
+    OnePerFlush, "one-per-flush", [18, 38], "each flush routes only one operation";
+    RoomForgotten, "room-forgotten", [18, 16], "a connection that has capacity again does not return to the rotation";
     // ---- consuming ----
-    ClaimNever, "claim-never", [19], "what other consumers left pending is never claimed";
-    ReaderNotRedialled, "reader-not-redialled", [19], "a lost reader connection is not opened again";
-    GroupPerProcess, "group-per-process", [20, 19], "each process reads under a group of its own";
-    ClaimOwnInHand, "claim-own-in-hand", [20, 29], "recovery after a lost read claims back what is in hand or acknowledged already";
-    LostAckIsTold, "lost-ack-is-told", [20, 45], "an acknowledgement whose answer was lost counts as done";
+    ClaimNever, "claim-never", [19], "entries that other consumers left pending are never claimed";
+    ReaderNotRedialled, "reader-not-redialled", [19], "a lost read connection is not reopened";
+    GroupPerProcess, "group-per-process", [20, 19], "each process reads with its own consumer group";
+    ClaimOwnInHand, "claim-own-in-hand", [20, 29], "recovery after a lost read reclaims entries that are in flight or already done";
+    LostAckIsTold, "lost-ack-is-told", [20, 45], "an acknowledgement whose reply was lost counts as confirmed";
     AckAtDelivery, "ack-at-delivery", [21, 1], "a message is acknowledged when it is delivered";
-    BatchIndex, "batch-index", [21, 1, 20], "a delivery shows the next entry of its batch";
-    ReleaseAcks, "release-acks", [21, 1], "a message that is given back is acknowledged";
-    ClaimAlive, "claim-alive", [26], "entries of consumers that are alive are claimed";
-    LimitOffByOne, "limit-off-by-one", [27], "a message is delivered once more than the limit";
-    BackoffHalved, "backoff-halved", [28], "a retry comes after half its delay";
-    RetryNotDue, "retry-not-due", [28], "retries are due at once";
-    RetryNever, "retry-never", [28, 19], "retries that are due are never moved";
+    BatchIndex, "batch-index", [21, 1, 20], "a delivery carries the next entry of its batch";
+    ReleaseAcks, "release-acks", [21, 1], "a released message is acknowledged";
+    ClaimAlive, "claim-alive", [26], "entries are claimed from live consumers";
+    LimitOffByOne, "limit-off-by-one", [27], "a message is delivered once more than the limit allows";
+    BackoffHalved, "backoff-halved", [28], "a retry is due after half its delay";
+    RetryNotDue, "retry-not-due", [28], "retries are due immediately";
+    RetryNever, "retry-never", [28, 19], "due retries are never moved to the retry stream";
     RetryStreamUnread, "retry-stream-unread", [19, 28, 48], "retry streams are never read";
-    AttemptForgotten, "attempt-forgotten", [27, 28], "a retry does not say which attempt it is";
-    ScheduledAtOnce, "scheduled-at-once", [53], "a message that is to wait is stored at once";
-    ScheduledUnmoved, "scheduled-unmoved", [53, 19], "scheduled messages that are due are never moved";
-    RetryForAll, "retry-for-all", [52], "retries that are due are moved to the partition, where every group gets them";
-    RetryAsRelease, "retry-as-release", [28, 27], "a retry is given back at once and does not count";
-    CapOnAll, "cap-on-all", [1, 19], "of a topic without a cap the newest ten messages of a partition are kept";
-    CapHalved, "cap-halved", [35], "half as many messages are kept as a topic's cap allows";
-    CreditNotReserved, "credit-not-reserved", [29], "a read reserves no credit for what it brings";
-    CreditLeaked, "credit-leaked", [29, 41, 19], "an answered read keeps its credit";
+    AttemptForgotten, "attempt-forgotten", [27, 28], "a retry does not record its attempt number";
+    ScheduledAtOnce, "scheduled-at-once", [53], "a scheduled message is stored without its delay";
+    ScheduledUnmoved, "scheduled-unmoved", [53, 19], "due scheduled messages are never moved to their partition";
+    RetryForAll, "retry-for-all", [52], "due retries are moved to the partition, where every group reads them";
+    RetryAsRelease, "retry-as-release", [28, 27], "a retry is released immediately and not counted as an attempt";
+    CapOnAll, "cap-on-all", [1, 19], "a topic without a cap keeps only the newest ten messages of each partition";
+    CapHalved, "cap-halved", [35], "a topic keeps half as many messages as its cap allows";
+    CreditNotReserved, "credit-not-reserved", [29], "a read reserves no credit for the entries that it fetches";
+    CreditLeaked, "credit-leaked", [29, 41, 19], "a completed read keeps its reserved credit";
     CreditFreedTwice, "credit-freed-twice", [29, 41], "a verdict frees the credit of two messages";
-    OrphansForgotten, "orphans-forgotten", [45, 19], "what a lost read took is forgotten, and no survey explains it";
-    ReadLossForgotten, "read-loss-forgotten", [45], "what a lost read took is left to the surveys";
-    RetryOrphanDropped, "retry-orphan-dropped", [45], "a retry whose answer was lost is not put away again";
+    OrphansForgotten, "orphans-forgotten", [45, 19], "entries fetched by a lost read are never recovered, even by a claim scan";
+    ReadLossForgotten, "read-loss-forgotten", [45], "entries fetched by a lost read are recovered only by a claim scan";
+    RetryOrphanDropped, "retry-orphan-dropped", [45], "a retry is not scheduled again after its reply was lost";
     // ---- exclusive partitions ----
-    TakeoverSkipped, "takeover-skipped", [22, 45, 19], "new messages of a partition are read before what is pending there is taken over";
-    NextAtOnce, "next-at-once", [22], "the next of a line is handed out at once";
-    BlockPasses, "block-passes", [22], "a retry that blocks lets pass what is behind it";
-    AckUnasked, "ack-unasked", [25], "messages are acknowledged without asking who has the partition";
-    OldVerdictSent, "old-verdict-sent", [25], "what is said of a message whose partition was lost is said when it is back";
-    FencedIsTold, "fenced-is-told", [25], "a verdict that came too late is told as one that took effect";
-    LapseUnnoticed, "lapse-unnoticed", [46, 22, 25], "what has arrived is handed out before anybody looks whether its partition was lost";
-    ReleasedInHand, "released-in-hand", [51], "a partition is given up without looking at what is in hand";
-    // ---- what is kept ----
-    NameWithPending, "name-with-pending", [36, 1, 19], "the script deletes a consumer with what is pending under its name";
-    TrimAll, "trim-all", [47, 1], "the script trims everything, whoever has not done with it";
+    TakeoverSkipped, "takeover-skipped", [22, 45, 19], "a new owner reads new messages before it claims the partition's pending ones";
+    NextAtOnce, "next-at-once", [22], "the next message of an ordering queue is delivered without waiting";
+    BlockPasses, "block-passes", [22], "later messages overtake a blocking retry";
+    AckUnasked, "ack-unasked", [25], "messages are acknowledged without checking partition ownership";
+    OldVerdictSent, "old-verdict-sent", [25], "a verdict from before a partition was lost is sent once it is reacquired";
+    FencedIsTold, "fenced-is-told", [25], "a fenced verdict is reported as effective";
+    LapseUnnoticed, "lapse-unnoticed", [46, 22, 25], "fetched messages are delivered before the lease is checked for expiry";
+    ReleasedInHand, "released-in-hand", [51], "a partition is released without checking for messages in flight";
+    // ---- retention ----
+    NameWithPending, "name-with-pending", [36, 1, 19], "the script deletes a consumer that has pending entries";
+    TrimAll, "trim-all", [47, 1], "the script trims all entries, including unacknowledged ones";
     // ---- leases: the member ----
-    BeliefTooLong, "belief-too-long", [24, 23], "a lease is believed for its whole time from the answer on";
-    BeliefByTimer, "belief-by-timer", [23, 24], "a lease is believed until a timer ends it, however late that fires";
-    NewestUntold, "newest-untold", [23], "a member does not tell the newest token it has seen";
-    ReleaseBelieved, "release-believed", [23], "a partition that is released is believed until the answer";
-    SameAfterLapse, "same-after-lapse", [49], "after a lapse a member still agrees with the server's generation";
-    SequenceRestarts, "sequence-restarts", [49], "a member counts its ticks anew on each connection";
-    SurplusKept, "surplus-kept", [49], "a member keeps what is more than its share";
-    DeafStays, "deaf-stays", [49], "a member that reads nothing stays in line";
-    HoldingsForgotten, "holdings-forgotten", [50], "a member that loses its connection gives up what it holds";
-    ReleaseBeforeDrain, "release-before-drain", [51], "a partition is released while its messages are in hand";
+    BeliefTooLong, "belief-too-long", [24, 23], "a member counts the lease TTL from the reply instead of the request";
+    BeliefByTimer, "belief-by-timer", [23, 24], "a member treats a lease as valid until its timer fires, however late";
+    NewestUntold, "newest-untold", [23], "a member does not send the newest token that it has seen";
+    ReleaseBelieved, "release-believed", [23], "a member treats a released partition as its own until the reply arrives";
+    SameAfterLapse, "same-after-lapse", [49], "after its lease expires, a member still claims to match the server's generation";
+    SequenceRestarts, "sequence-restarts", [49], "a member restarts its tick sequence on each connection";
+    SurplusKept, "surplus-kept", [49], "a member keeps more partitions than its share";
+    DeafStays, "deaf-stays", [49], "a member whose reads have stopped keeps its membership";
+    HoldingsForgotten, "holdings-forgotten", [50], "a member gives up its partitions when it loses its connection";
+    ReleaseBeforeDrain, "release-before-drain", [51], "a partition is released while its messages are in flight";
     // ---- leases: the script ----
-    SequenceUnchecked, "sequence-unchecked", [23], "the script executes a tick that comes after a later one";
-    GraceIgnored, "grace-ignored", [23], "the script grants at once what it may have granted before a restart";
+    SequenceUnchecked, "sequence-unchecked", [23], "the script executes a tick that arrives after a newer one";
+    GraceIgnored, "grace-ignored", [23], "after a restart, the script grants partitions without a grace period";
     LossUnnoticed, "loss-unnoticed", [23], "the script does not notice that one of its keys is gone";
-    ShareUnasked, "share-unasked", [23], "the script grants what somebody else owns";
+    ShareUnasked, "share-unasked", [23], "the script grants a partition that another member owns";
     StepUnnoticed, "step-unnoticed", [49], "the script does not notice that the server's clock went back";
     ShareRoundedUp, "share-rounded-up", [49], "the script rounds each share up";
-    LateKept, "late-kept", [49], "the script forgets nobody";
-    TokenCounts, "token-counts", [46], "a token is one more than the last that the server remembers";
+    LateKept, "late-kept", [49], "the script never removes expired members";
+    TokenCounts, "token-counts", [46], "a token is the server's last token plus one";
     TokenByClock, "token-by-clock", [46], "a token is the server's time";
-    PlaceByTime, "place-by-time", [50], "the place in line is given by the time of the last full tick";
-    OomStopsReads, "oom-stops-reads", [48, 19], "a broker whose memory is full is not read any more";
+    PlaceByTime, "place-by-time", [50], "members are ordered by the time of their last full tick";
+    OomStopsReads, "oom-stops-reads", [48, 19], "a broker whose memory is full is no longer read";
     // ---- list queues ----
-    ListDoneAtDelivery, "list-done-at-delivery", [30], "a message of a list queue is done with when it is delivered";
-    ListNotProlonged, "list-not-prolonged", [60], "messages of list queues are not held for longer than at first";
-    ListSweepNever, "list-sweep-never", [30], "what dead consumers of a list queue held is never put back";
-    ListCopied, "list-copied", [30], "the script that has a message of a list queue wait for its next try leaves it in hand, too";
-    ListNameCut, "list-name-cut", [30], "it is put back into the queue that the first two parts of the name say";
-    ListDeaf, "list-deaf", [61], "a consumer of a list queue that is told that a message is due waits for its next look";
-    ListDelayIgnored, "list-delay-ignored", [61], "a message to a list queue that is to wait is stored at once";
+    ListDoneAtDelivery, "list-done-at-delivery", [30], "a list message is removed when it is delivered";
+    ListNotProlonged, "list-not-prolonged", [60], "the hold on an in-flight list message is never extended";
+    ListSweepNever, "list-sweep-never", [30], "list messages held by dead consumers are never requeued";
+    ListCopied, "list-copied", [30], "the script that schedules a list retry also leaves the message in flight";
+    ListNameCut, "list-name-cut", [30], "a list message is requeued under the first two parts of its queue's name";
+    ListDeaf, "list-deaf", [61], "a list consumer ignores the notification that a message is due";
+    ListDelayIgnored, "list-delay-ignored", [61], "a delayed list message is stored without its delay";
 
-    // ---- requests and replies ----
-    AnswerToAnyCall, "answer-to-any-call", [32], "an answer resolves some call, and not the one that it names";
-    OneMinuteServed, "one-minute-served", [33], "a server looks for requests of this minute alone, by its own clock";
-    HeldForGood, "held-for-good", [34, 33], "a server waits for requests without having made the list that holds them";
-    SilentWhileStopping, "silent-while-stopping", [65], "a server that stops does not say that it lives, although it has requests in hand";
+    // ---- request-reply ----
+    AnswerToAnyCall, "answer-to-any-call", [32], "a reply resolves a different call from the one that it names";
+    OneMinuteServed, "one-minute-served", [33], "a server reads only the requests of the current minute on its own clock";
+    HeldForGood, "held-for-good", [34, 33], "a server waits for requests before it has created the list that holds them";
+    SilentWhileStopping, "silent-while-stopping", [65], "a stopping server sends no heartbeats although it has requests in flight";
     // ---- operators ----
-    TakenIsGone, "taken-is-gone", [62], "what is moved from a broker that is emptied is acknowledged before it is elsewhere";
-    MarkIgnored, "mark-ignored", [63], "whoever sends does not heed that a broker is being emptied";
-    PausedReads, "paused-reads", [64], "a paused group reads on";
-    // ---- hygiene ----
-    LeaseForGood, "lease-for-good", [34], "the script lets what it keeps about a group's leases stay for ever";
-    BackoffSkipped, "backoff-skipped", [37, 40], "a lost connection is dialled again at once";
-    ReaderDoubled, "reader-doubled", [37, 41], "a reader connection is opened although there is one";
-    FiresEarly, "fires-early", [38], "a timer fires up to 200 ms early if somebody asks";
-    OneTimerPerTimeout, "one-timer-per-timeout", [39], "one timer fires at a time, however many are due";
-    RenewSpins, "renew-spins", [40], "the renewal timer is due again a millisecond later";
-    BacklogBytesLeaked, "backlog-bytes-leaked", [41], "an operation that gives up or is cancelled keeps its bytes of the backlog";
-    ConnTimerLeaked, "conn-timer-leaked", [41], "a connection that ends leaves its timer behind";
-    StopNever, "stop-never", [42], "a shutdown has no end of its own and waits for answers that do not come";
-    StopsAtOnce, "stops-at-once", [42], "a shutdown does not wait for its grace";
-    WaitAfterStop, "wait-after-stop", [42], "a stopped engine still names the time of its next timer";
-    GlobalCounter, "global-counter", [43], "a counter of the whole process decides how long a dial may take";
+    TakenIsGone, "taken-is-gone", [62], "a drain acknowledges a message before it is stored on another broker";
+    MarkIgnored, "mark-ignored", [63], "producers ignore that a broker is draining";
+    PausedReads, "paused-reads", [64], "a paused group keeps reading";
+    // ---- resources and shutdown ----
+    LeaseForGood, "lease-for-good", [34], "the script sets no TTL on one of a group's lease keys";
+    BackoffSkipped, "backoff-skipped", [37, 40], "a lost connection is reopened without backoff";
+    ReaderDoubled, "reader-doubled", [37, 41], "a second read connection is opened";
+    FiresEarly, "fires-early", [38], "a timer fires up to 200 ms early if the engine is polled";
+    OneTimerPerTimeout, "one-timer-per-timeout", [39], "each timeout fires only one timer, however many are due";
+    RenewSpins, "renew-spins", [40], "the renewal timer fires every millisecond";
+    BacklogBytesLeaked, "backlog-bytes-leaked", [41], "an operation that times out or is cancelled keeps its backlog bytes";
+    ConnTimerLeaked, "conn-timer-leaked", [41], "a closed connection leaves its timer behind";
+    StopNever, "stop-never", [42], "a shutdown has no deadline and waits for replies that never come";
+    StopsAtOnce, "stops-at-once", [42], "a shutdown skips its grace period";
+    WaitAfterStop, "wait-after-stop", [42], "a stopped engine still returns a deadline";
+    GlobalCounter, "global-counter", [43], "a process-wide counter affects the connect timeout";
     // ---- the driver ----
-    DriverDropsDelivery, "driver-drops-delivery", [44, 19], "of the deliveries of one burst the driver hands out the last";
-    DriverSentUnreported, "driver-sent-unreported", [6, 2, 44], "the driver does not report what it has written";
+    DriverDropsDelivery, "driver-drops-delivery", [44, 19], "the driver passes on only the last delivery of a burst";
+    DriverSentUnreported, "driver-sent-unreported", [6, 2, 44], "the driver does not report the commands that it has written";
     // ---- permanent faults ----
     OutageKeepsCredit, "outage-keeps-credit", [66], "a verdict for an unavailable broker takes up all credit of its subscription";
     QuietNeverTrimmed, "quiet-never-trimmed", [67], "a stream is trimmed only after an acknowledgement";
@@ -292,7 +292,7 @@ pub struct NoSuchMutant;
 
 impl fmt::Display for NoSuchMutant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no planted fault has this name")
+        f.write_str("unknown mutant name")
     }
 }
 
@@ -337,14 +337,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_fault_changes_in_a_script_stands_there_once() {
+    fn each_patch_matches_its_script_exactly_once() {
         for patch in Mutant::ALL.iter().filter_map(|mutant| mutant.patch()) {
             assert_eq!(patch.script.text().matches(patch.from).count(), 1, "{}", patch.from);
         }
     }
 
     #[test]
-    fn every_invariant_of_the_core_has_a_fault_that_proves_it() {
+    fn every_invariant_has_a_mutant() {
         let proved: BTreeSet<u8> = Mutant::ALL.iter().map(|mutant| mutant.invariants()[0]).collect();
         let all: BTreeSet<u8> = (1..=68).collect();
         assert_eq!(proved, all);

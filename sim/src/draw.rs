@@ -35,7 +35,7 @@ pub fn run_extended(plan: &ExtendedPlan) -> (Trial, String) {
 }
 
 fn page(film: &Film, report: &Report) -> String {
-    let outcome = if report.is_ok() { "holds" } else { "fails" };
+    let outcome = if report.is_ok() { "passed" } else { "failed" };
     let title = format!("{} seed {}: {outcome}", text::escape(&report.scenario), report.seed);
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \

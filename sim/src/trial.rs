@@ -89,7 +89,7 @@ thread_local! {
 
 pub(crate) fn text_of(panic: &(dyn Any + Send)) -> String {
     let words = panic.downcast_ref::<&str>().copied();
-    let words = words.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without words");
+    let words = words.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("(no message)");
     format!("panicked{}: {words}", PLACE.with_borrow_mut(std::mem::take))
 }
 

@@ -28,7 +28,7 @@ pub(super) fn drawing(film: &Film, report: &Report) -> String {
     for (index, broker) in film.brokers.iter().enumerate().take(HOSTS) {
         canvas.begin_lane(&format!("broker {index}"));
         canvas.states(&broker.states);
-        canvas.marks(&broker.moments, &["stored", "given out", "acknowledged", "claimed", "dead letters"]);
+        canvas.marks(&broker.moments, &["stored", "delivered", "acknowledged", "claimed", "dead letters"]);
         canvas.faults(&report.plan, |fault| {
             fault.what.clone().broker_mut().map(|broker| *broker as usize) == Some(index)
         });
@@ -39,7 +39,7 @@ pub(super) fn drawing(film: &Film, report: &Report) -> String {
         for (broker, views) in service.views.iter().take(HOSTS) {
             canvas.views(*broker, views);
         }
-        canvas.marks(&service.moments, &["sent", "delivered", "handled", "to retry", "refused"]);
+        canvas.marks(&service.moments, &["sent", "delivered", "handled", "retried", "rejected"]);
         let hit = |fault: &Fault| {
             let mut what = fault.what.clone();
             what.broker_mut().is_none() && what.service_mut().map(|service| *service as usize) == Some(index)
@@ -102,9 +102,9 @@ impl Canvas {
         for (n, (from, to, phase)) in spans(phases, self.end).enumerate() {
             let name = match phase {
                 Phase::WarmUp => "warm-up",
-                Phase::Safety => "work and faults",
-                Phase::Liveness if self.scale.is_bent() => "healed (compressed)",
-                Phase::Liveness => "healed",
+                Phase::Safety => "workload and faults",
+                Phase::Liveness if self.scale.is_bent() => "recovery (compressed)",
+                Phase::Liveness => "recovery",
                 Phase::Quiesce => "shutdown",
                 Phase::End => continue,
             };
@@ -140,7 +140,7 @@ impl Canvas {
         self.rect((self.scale.x(0), self.scale.x(begins)), (y, 11.0), "downtime", "not started yet");
         for (from, to, state) in spans(states, self.end) {
             let (class, word) = match state {
-                State::Up => ("up", "runs"),
+                State::Up => ("up", "running"),
                 State::Down => ("downtime", "down"),
                 State::Paused => ("pause", "paused"),
                 State::Stopping => ("stopping", "stopping"),
@@ -157,7 +157,7 @@ impl Canvas {
         for (from, to, view) in spans(views, self.end) {
             let (class, word) = match view {
                 View::Unknown => continue,
-                View::Member => ("member", "is a member, not ready"),
+                View::Member => ("member", "is not ready"),
                 View::Ready => ("ready", "is ready"),
             };
             let title = format!("broker {broker} {word} from {} to {}", seconds(from), seconds(to));

@@ -8,7 +8,7 @@ fn a_page_stands_alone_and_says_what_happened() {
     plan.faults.push(Fault { at_ms: 3_100, for_ms: 500, what: Trouble::BrokerPause { broker: 0 } });
     let (trial, page) = run(plan);
     assert!(page.contains(&format!("{:016x}", trial.report.hash)));
-    for word in ["broker 0", "service 0", ">pause<", "Last transitions", "class=\"sent\"", "class=\"ready\""] {
+    for word in ["broker 0", "service 0", ">pause<", "End of the trace", "class=\"sent\"", "class=\"ready\""] {
         assert!(page.contains(word), "no {word}");
     }
     assert!(!page.contains("http") && !page.contains("<script") && !page.contains("url("));

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::invariants;
+use crate::oracle::Marks;
 use crate::plan::{Fault, FloodKind, Trouble, Way};
 use crate::report::Report;
 
@@ -27,8 +28,11 @@ pub(super) fn seconds(us: u64) -> String {
 
 pub(super) fn header(report: &Report) -> String {
     let plan = &report.plan;
-    let badge =
-        if report.is_ok() { "<span class=\"badge ok\">holds</span>" } else { "<span class=\"badge bad\">fails</span>" };
+    let badge = if report.is_ok() {
+        "<span class=\"badge ok\">passed</span>"
+    } else {
+        "<span class=\"badge bad\">failed</span>"
+    };
     let mut html = format!(
         "<h1>{} <span class=\"mono\">seed {}</span>{badge}</h1>\n<p class=\"facts\"><b>{}</b> simulated · <b>{}</b> \
          events · trace hash <b class=\"mono\">{:016x}</b> · {} brokers, {} services, {} messages, {} faults",
@@ -43,7 +47,7 @@ pub(super) fn header(report: &Report) -> String {
         plan.faults.len(),
     );
     if let Some(mutant) = &plan.knobs.mutant {
-        let _ = write!(html, " · planted fault <b>{}</b>", escape(mutant));
+        let _ = write!(html, " · mutant <b>{}</b>", escape(mutant));
     }
     html.push_str("</p>\n");
     for violation in &report.violations {
@@ -60,16 +64,16 @@ pub(super) fn header(report: &Report) -> String {
 }
 
 pub(super) fn details(report: &Report) -> String {
-    let mut html = String::from("<h2>Last transitions</h2>\n<pre>");
+    let mut html = String::from("<h2>End of the trace</h2>\n<pre>");
     for line in &report.tail {
         html.push_str(&escape(line));
         html.push('\n');
     }
     html.push_str("</pre>\n");
     html.push_str(&faults(report));
-    let _ = write!(html, "<h2>Marks</h2>\n<details><summary>what happened how often</summary><table>");
+    let _ = write!(html, "<h2>Coverage</h2>\n<details><summary>Situations reached in this run</summary><table>");
     for (name, hits) in report.marks.iter() {
-        let _ = write!(html, "<tr><td>{}</td><td class=\"n\">{hits}</td></tr>", escape(name));
+        let _ = write!(html, "<tr><td>{}</td><td class=\"n\">{hits}</td></tr>", escape(Marks::describe(name)));
     }
     html.push_str("</table></details>\n");
     html
@@ -81,8 +85,8 @@ fn faults(report: &Report) -> String {
         return "<h2>Faults</h2>\n<p class=\"facts\">none</p>\n".to_string();
     }
     let mut html = String::from(
-        "<h2>Faults</h2>\n<table><tr><th class=\"n\">#</th><th class=\"n\">from</th><th class=\"n\">for</th>\
-         <th>where</th><th>what</th><th></th></tr>",
+        "<h2>Faults</h2>\n<table><tr><th class=\"n\">#</th><th class=\"n\">start</th><th class=\"n\">duration</th>\
+         <th>host</th><th>fault</th><th></th></tr>",
     );
     for (n, fault) in plan.faults.iter().enumerate() {
         let reached = fault.at_ms * 1000 <= report.simulated_us;
@@ -118,8 +122,8 @@ pub(super) fn trouble(what: &Trouble) -> String {
         Trouble::ServiceCrash { machine, .. } | Trouble::BrokerCrash { machine, .. } => {
             if *machine { "machine crash" } else { "crash" }.to_string()
         }
-        Trouble::ServiceStop { grace_ms, .. } => format!("stop, grace {grace_ms} ms"),
-        Trouble::BrokerStop { .. } => "stop".to_string(),
+        Trouble::ServiceStop { grace_ms, .. } => format!("shutdown, grace {grace_ms} ms"),
+        Trouble::BrokerStop { .. } => "shutdown".to_string(),
         Trouble::ServicePause { .. } | Trouble::BrokerPause { .. } => "pause".to_string(),
         Trouble::ServiceStep { by_ms, .. } | Trouble::BrokerStep { by_ms, .. } => format!("clock {by_ms:+} ms"),
         Trouble::BrokerSlow { times, .. } => format!("slow ×{times}"),
@@ -127,8 +131,8 @@ pub(super) fn trouble(what: &Trouble) -> String {
         Trouble::BrokerFull { .. } => "memory full".to_string(),
         Trouble::BrokerReplica { .. } => "replica".to_string(),
         Trouble::BrokerMisconf { .. } => "refuses writes".to_string(),
-        Trouble::BrokerCrowded { .. } => "no connections".to_string(),
-        Trouble::BrokerDrain { .. } => "being emptied".to_string(),
+        Trouble::BrokerCrowded { .. } => "connection limit".to_string(),
+        Trouble::BrokerDrain { .. } => "draining".to_string(),
         Trouble::ScriptFlush { .. } => "SCRIPT FLUSH".to_string(),
         Trouble::FlushAll { .. } => "FLUSHALL".to_string(),
         Trouble::Trim { keep, .. } => format!("trimmed to {keep}"),
@@ -141,15 +145,15 @@ pub(super) fn trouble(what: &Trouble) -> String {
             };
             format!("services {} {arrow} brokers {}", list(services), list(brokers))
         }
-        Trouble::Reset { service, .. } => format!("reset by service {service}"),
-        Trouble::ResetOne { service, .. } => format!("one reset by service {service}"),
-        Trouble::AnnouncerSilent { .. } => "not announced".to_string(),
-        Trouble::AnnouncerDown { .. } => "goodbye".to_string(),
+        Trouble::Reset { service, .. } => format!("connections of service {service} reset"),
+        Trouble::ResetOne { service, .. } => format!("one connection of service {service} reset"),
+        Trouble::AnnouncerSilent { .. } => "announcer silent".to_string(),
+        Trouble::AnnouncerDown { .. } => "announces down".to_string(),
         Trouble::AnnouncerTwo { .. } => "two GUIDs".to_string(),
-        Trouble::AnnouncerInterval { interval_ms, .. } => format!("interval {interval_ms} ms"),
+        Trouble::AnnouncerInterval { interval_ms, .. } => format!("announce interval {interval_ms} ms"),
         Trouble::ForgedDown { .. } => "forged down".to_string(),
         Trouble::Readdressed { .. } => "second address".to_string(),
-        Trouble::Flood { per_second, kind } => format!("{} {per_second}/s", kind_name(*kind)),
+        Trouble::Flood { per_second, kind } => format!("flood: {}, {per_second}/s", kind_name(*kind)),
         Trouble::UdpLoss { parts } => format!("datagram loss {} %", parts / 10_000),
     }
 }
@@ -157,10 +161,10 @@ pub(super) fn trouble(what: &Trouble) -> String {
 fn kind_name(kind: FloodKind) -> &'static str {
     match kind {
         FloodKind::Noise => "noise",
-        FloodKind::NearlyRight => "nearly right",
-        FloodKind::Newcomers => "newcomers",
-        FloodKind::Outside => "outsiders",
-        FloodKind::Aliases => "aliases",
+        FloodKind::NearlyRight => "near-valid announcements",
+        FloodKind::Newcomers => "new brokers",
+        FloodKind::Outside => "disallowed addresses",
+        FloodKind::Aliases => "GUID aliases",
     }
 }
 

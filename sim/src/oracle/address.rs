@@ -40,7 +40,7 @@ impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.v4() {
             Some(v4) => v4.fmt(f),
-            None => f.write_str("an address that is not of IPv4"),
+            None => f.write_str("a non-IPv4 address"),
         }
     }
 }

@@ -46,12 +46,14 @@ impl Oracle for Broadcasting {
         let Some(owed) = scene.ledger.ears.owed() else { return };
         let (item, entry, broker) = (owed.lying.item, owed.lying.id, owed.broker);
         let (number, what) = match owed.lying.gone {
-            None => (31, "and has not heard it long after everything healed"),
-            Some(Gone::Trimmed | Gone::Forgotten) => (59, "it was trimmed before that, and nobody says so"),
+            None => (31, "but was still not delivered long after all faults healed"),
+            Some(Gone::Trimmed | Gone::Forgotten) => {
+                (59, "but was trimmed before it was read, and no gap was reported")
+            }
         };
         verdict.fail(number, scene.at, Host::Service(owed.service), || {
             format!(
-                "{item} (entry {entry} of broker {broker}) was published while listener {} listened, {what}",
+                "{item} (entry {entry} on broker {broker}) was published while subscriber {} was subscribed, {what}",
                 owed.ear
             )
         });
@@ -75,7 +77,7 @@ impl Broadcasting {
         if *length > most {
             let length = *length;
             verdict.fail(35, seen.at, seen.host, || {
-                format!("{length} messages of channel {channel} lie there; its cap allows {most}")
+                format!("the broker holds {length} messages of channel {channel}; the cap allows {most}")
             });
         }
     }
@@ -83,14 +85,14 @@ impl Broadcasting {
     fn hears(&mut self, service: u32, heard: &Broadcast, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(item) = heard.item.filter(|_| heard.intact) else {
             return verdict.fail(5, seen.at, seen.host, || {
-                format!("a listener is given entry {} with a body that nobody has published", heard.entry)
+                format!("a subscriber received entry {} with a body that was never published", heard.entry)
             });
         };
         let ears = &scene.ledger.ears;
         let Some(state) = ears.get(service, heard.ear) else { return };
         // The ledger has counted it already.
         if state.heard.get(&item).is_some_and(|times| *times > 1) {
-            verdict.fail(58, seen.at, seen.host, || format!("listener {} hears {item} again", heard.ear));
+            verdict.fail(58, seen.at, seen.host, || format!("subscriber {} received {item} twice", heard.ear));
         }
         let Some(broker) = heard.broker else { return };
         // What was published earlier may come again from a broker that has lost its place.
@@ -102,7 +104,7 @@ impl Broadcasting {
         let last = self.last.entry((service, heard.ear, broker)).or_insert(place);
         if *last > place {
             verdict.fail(58, seen.at, seen.host, || {
-                format!("listener {} hears {item} after what broker {broker} stored later", heard.ear)
+                format!("subscriber {} received {item} after a message that broker {broker} stored later", heard.ear)
             });
         }
         *last = place;

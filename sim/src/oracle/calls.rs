@@ -56,12 +56,13 @@ impl Oracle for Calling {
             }
             (Host::Service(service), What::Requested(call)) => match call {
                 Some(call) => self.requested(service, *call, seen, verdict),
-                None => verdict.fail(32, seen.at, seen.host, || "a request that nobody has made is served".to_string()),
+                None => verdict
+                    .fail(32, seen.at, seen.host, || "a server received a request that was never sent".to_string()),
             },
             (Host::Service(service), What::CallEnded { number, end }) => {
                 let Some(call) = self.open.remove(&(service, *number)) else {
                     return verdict.fail(32, seen.at, seen.host, || {
-                        format!("call {number} ends as {end:?}, and has ended already or never began")
+                        format!("call {number} ended as {end:?}, but it had already ended or never started")
                     });
                 };
                 self.judge((service, *number), &call, *end, seen, verdict);
@@ -74,7 +75,7 @@ impl Oracle for Calling {
         if let Some(((service, number), call)) = self.open.iter().find(|(_, call)| call.at + CALM_MS * 1_000 < scene.at)
         {
             let ms = (scene.at - call.at) / 1_000;
-            let text = || format!("call {number} has neither an answer nor an error after {ms} ms");
+            let text = || format!("call {number} has neither a reply nor an error after {ms} ms");
             verdict.fail(32, scene.at, Host::Service(*service), text);
         }
     }
@@ -91,7 +92,7 @@ impl Calling {
         if !self.troubled && self.graces.get(&first).is_none_or(|until| seen.at < *until) {
             verdict.fail(65, seen.at, seen.host, || {
                 format!(
-                    "call {} of service {} was served by service {}, which may still have it",
+                    "call {} from service {} was delivered again while service {} may still be handling it",
                     call.1, call.0, first.0
                 )
             });
@@ -101,11 +102,12 @@ impl Calling {
     fn judge(&self, who: (u32, u64), call: &Call, end: CallEnd, seen: &Seen, verdict: &mut Verdict) {
         let number = who.1;
         match end {
-            CallEnd::Answered(of) if of != Some(who) => {
-                verdict.fail(32, seen.at, seen.host, || format!("call {number} has the answer to {of:?}"))
-            }
+            CallEnd::Answered(of) if of != Some(who) => verdict
+                .fail(32, seen.at, seen.host, || format!("call {number} received the reply to (service, call) {of:?}")),
             CallEnd::Answered(_) | CallEnd::Failed if !self.served.contains_key(&who) => {
-                verdict.fail(32, seen.at, seen.host, || format!("call {number} is answered, and nobody has seen it"));
+                verdict.fail(32, seen.at, seen.host, || {
+                    format!("call {number} received a reply, but no server received the request")
+                });
             }
             CallEnd::Answered(_) | CallEnd::Failed => verdict.mark("a call was answered"),
             CallEnd::Ambiguous => verdict.mark("a call ended with its broker"),
@@ -115,10 +117,12 @@ impl Calling {
         let calm = self.healed_at.is_some_and(|healed| call.at > healed + CALM_MS * 1_000);
         if calm && call.patient && !matches!(end, CallEnd::Answered(_) | CallEnd::Failed) {
             verdict.fail(33, seen.at, seen.host, || {
-                let (seen_by, to) = (if self.served.contains_key(&who) { "was served" } else { "lay unseen" }, call.to);
+                let (seen_by, to) =
+                    (if self.served.contains_key(&who) { "was served" } else { "was not served" }, call.to);
                 let ms = (seen.at - call.at) / 1_000;
                 format!(
-                    "call {number} of service {to} {seen_by}, and ended after {ms} ms as {end:?}; nothing was wrong"
+                    "call {number} to service {to} {seen_by} and ended as {end:?} after {ms} ms, although no fault \
+                     was active"
                 )
             });
         }

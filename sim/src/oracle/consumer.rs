@@ -12,6 +12,7 @@ use flota_core::reply::StreamId;
 use flota_core::script::{FREE, Script};
 
 use super::hands::{HandState, Spot, Who, group_number};
+use super::track::command_name;
 use super::{Ledger, Oracle, Scene, Verdict};
 use crate::broker::{Change, msgpack};
 use crate::plan::Fidelity;
@@ -70,7 +71,7 @@ impl Oracle for Consuming {
                 if let Some(id) = stream.entries.keys().filter(in_time).find(never) {
                     let spot = Spot { broker: *broker, key: key.clone(), id: *id };
                     verdict.fail(19, scene.at, Host::Broker(*broker), || {
-                        format!("{spot} is stored and was never delivered in group g{group}; every entry must be")
+                        format!("{spot} is stored but was never delivered to group g{group}")
                     });
                 }
             }
@@ -200,15 +201,15 @@ impl Consuming {
         let mut mine = scene.ledger.hands.at(&moved.spot).filter(|hand| hand.who == to);
         let Some(last) = mine.next_back() else { return };
         let what = if last.is_held() {
-            "it has it in hand"
+            "the entry is still in flight"
         } else if last.says(Given::Done) && last.answered.is_none() && scene.plan.fidelity == Fidelity::Fast {
             // A runner asks for no answers.
-            "it has settled it as done, and that is on its way"
+            "its acknowledgement is pending"
         } else {
             return;
         };
         verdict.fail(20, scene.at, Host::Broker(moved.spot.broker), || {
-            format!("{to} claimed {} back from its own name although {what}; it will be handled twice", moved.spot)
+            format!("{to} reclaimed {} from itself although {what}; it will be handled twice", moved.spot)
         });
     }
 
@@ -228,7 +229,7 @@ impl Consuming {
             Some(Word::Ack(_)) if verdicts.any(|hand| hand.says(Given::Done)) => return,
             // 56 and 57 say whether it may be passed over.
             Some(Word::Ack(_) | Word::Script(Script::Retry)) if scene.plan.knobs.dedupe => return,
-            Some(Word::Ack(_)) => "no handler has said that it is done",
+            Some(Word::Ack(_)) => "no handler reported it as done",
             Some(Word::Script(Script::Claim | Script::Dead | Script::Retry)) if entry.is_none() => {
                 return verdict.mark("pending entry without a body acknowledged");
             }
@@ -241,9 +242,9 @@ impl Consuming {
                     hand.says(Given::Reject) || (last && hand.says(Given::Retry))
                 };
                 match copy {
-                    None => "the script made no dead letter of it",
+                    None => "the script did not copy it to the dead-letter stream",
                     Some(_) if script == Script::Dead && !verdicts.any(refused) => {
-                        "no handler has refused it, nor asked for one retry too many"
+                        "no handler rejected it or exhausted its retries"
                     }
                     Some(at) => {
                         copies.remove(at);
@@ -259,18 +260,22 @@ impl Consuming {
                 let kept = self.kept.entry(spot.broker).or_default();
                 let copy = kept.iter().position(|copy| *copy == item);
                 match copy {
-                    None => "the script put no copy of it away",
-                    Some(_) if !verdicts.any(|hand| hand.says(Given::Retry)) => "no handler has asked for a retry",
+                    None => "the script did not schedule a retry",
+                    Some(_) if !verdicts.any(|hand| hand.says(Given::Retry)) => "no handler requested a retry",
                     Some(at) => {
                         kept.remove(at);
                         return;
                     }
                 }
             }
-            _ => "what was executed may not acknowledge anything",
+            _ => "this command must not acknowledge entries",
         };
-        verdict
-            .fail(21, scene.at, host, || format!("{spot} was acknowledged in group g{group} by {running:?}: {wrong}"));
+        verdict.fail(21, scene.at, host, || {
+            format!(
+                "{spot} was acknowledged in group g{group} by {command}, but {wrong}",
+                command = command_name(running)
+            )
+        });
     }
 
     // ---- services ----
@@ -296,7 +301,7 @@ impl Consuming {
         if consumer.held > consumer.in_flight {
             verdict.fail(29, scene.at, Host::Service(service), || {
                 let (held, most) = (consumer.held, consumer.in_flight);
-                format!("{} holds {held} messages; it may hold {most}", hand.who)
+                format!("{} has {held} messages in flight; the limit is {most}", hand.who)
             });
         }
         let acked = self.acked.get(&(hand.spot.clone(), hand.group)).copied();
@@ -306,7 +311,10 @@ impl Consuming {
         {
             verdict.fail(20, scene.at, Host::Service(service), || {
                 let (spot, group) = (&hand.spot, hand.group);
-                format!("{spot} was acknowledged in group g{group} at {acked} us, given out again at {taken} us and delivered; an acknowledgement is final")
+                format!(
+                    "{spot} was acknowledged in group g{group} at {acked} us, but was read again at {taken} us and \
+                     delivered"
+                )
             });
         }
     }
@@ -321,7 +329,10 @@ impl Consuming {
             Settled::Fenced => verdict.mark("acknowledgement of an entry that was elsewhere already"),
             Settled::Ok if !self.settled.contains(&(hand.spot.clone(), hand.group)) => {
                 verdict.fail(20, scene.at, Host::Service(service), || {
-                    format!("{} was told that {} is acknowledged; the broker never did it", hand.who, hand.spot)
+                    format!(
+                        "{} was told that {} is acknowledged, but the broker never acknowledged it",
+                        hand.who, hand.spot
+                    )
                 });
             }
             _ => {}
@@ -347,7 +358,10 @@ fn check_idle(moved: &Moved<'_>, from: &Bytes, claims: bool, scene: &Scene<'_>, 
     let (from, to) = (String::from_utf8_lossy(from), String::from_utf8_lossy(moved.consumer));
     if !claims || idle_ms < least {
         verdict.fail(26, scene.at, Host::Broker(spot.broker), || {
-            format!("{spot} went from {from} to {to} after {idle_ms} ms of silence; it must be silent for {least} ms and be claimed")
+            format!(
+                "{spot} moved from {from} to {to} after {idle_ms} ms idle; only a claim may move it, and only after \
+                 {least} ms"
+            )
         });
     }
     let Some(from) = Who::named(from.as_bytes()) else { return };

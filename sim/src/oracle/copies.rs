@@ -35,8 +35,7 @@ impl Oracle for Copies {
                     && let Some(until) = expires_at(&hand.spot, scene)
                     && until + SLACK_US < seen.at
                 {
-                    verdict
-                        .fail(56, seen.at, seen.host, || format!("{} was handed out after it had expired", hand.spot));
+                    verdict.fail(56, seen.at, seen.host, || format!("{} was delivered after it expired", hand.spot));
                 }
             }
             (Host::Service(service), What::Settled { hand: id, verdict: Given::Done, live: true }) => {
@@ -56,7 +55,10 @@ impl Oracle for Copies {
                     }
                 } else if again {
                     verdict.fail(57, seen.at, seen.host, || {
-                        format!("{} is a copy of {item}, which group g{} has handled before", hand.spot, hand.group)
+                        format!(
+                            "{} is a duplicate of {item}, which group g{} had already handled",
+                            hand.spot, hand.group
+                        )
                     });
                 }
             }
@@ -87,9 +89,9 @@ impl Copies {
         }
         match expires_at(spot, scene) {
             Some(until) if until <= seen.at + SLACK_US / 10 => verdict.mark("a message expired"),
-            Some(_) => verdict.fail(56, seen.at, seen.host, || format!("{spot} was passed over before it expired")),
+            Some(_) => verdict.fail(56, seen.at, seen.host, || format!("{spot} was skipped before it expired")),
             None => verdict.fail(57, seen.at, seen.host, || {
-                format!("{spot} was acknowledged in group g{group}, which has not handled any copy of it")
+                format!("{spot} was acknowledged in group g{group}, which handled neither it nor a duplicate")
             }),
         }
     }

@@ -53,11 +53,10 @@ impl Oracle for Driving {
                 self.services.insert(service, Drive { idle_from: seen.at, ..Drive::default() });
             }
             What::Audited(Err(text)) => {
-                verdict
-                    .fail(41, seen.at, host, || format!("the engine counted itself, and it does not add up: {text}"));
+                verdict.fail(41, seen.at, host, || format!("the engine's self-audit failed: {text}"));
             }
             What::Rerun { inputs, differs: Some((at, text)) } => verdict.fail(43, seen.at, host, || {
-                format!("fed with the same {inputs} inputs, a fresh engine differs after input {at}: {text}")
+                format!("replaying the same {inputs} inputs on a fresh engine diverged after input {at}: {text}")
             }),
             What::Rerun { differs: None, .. } => verdict.mark("recorded inputs gave the same outputs again"),
             what => {
@@ -92,7 +91,10 @@ impl Drive {
             What::Early { wait, after, outputs } => {
                 if *outputs > 0 || after != wait {
                     verdict.fail(38, scene.at, host, || {
-                        format!("called before {wait:?}, with nothing due, it gave {outputs} outputs and waits until {after:?}; it must do nothing")
+                        format!(
+                            "handle_timeout before the deadline {wait:?} must have no effect, but it produced \
+                             {outputs} outputs and the deadline {after:?}"
+                        )
                     });
                 }
                 self.wait = Some(*after);
@@ -118,15 +120,16 @@ impl Drive {
         let now = turn.now;
         let Some(wait) = turn.wait.filter(|wait| *wait <= now) else { return };
         let text = if time_passed {
-            "although time has passed until then"
+            "although it has just handled a timeout"
         } else if !self.hastens && self.wait.is_some_and(|before| before.is_none_or(|before| before > now)) {
-            "although nothing was due before its input"
+            "although no timer was due before the input"
         } else {
             return;
         };
         verdict.fail(39, scene.at, host, || {
             format!(
-                "at {} us of its clock it wants to be called at {} us, {text}; it must do it at once or later",
+                "at {} us on its own clock the engine returned the deadline {} us, {text}; a deadline must be in the \
+                 future",
                 now.0, wait.0
             )
         });
@@ -148,7 +151,7 @@ impl Drive {
         if self.idle_timeouts > most {
             let idle = self.idle_timeouts;
             verdict.fail(40, scene.at, host, || {
-                format!("{idle} times within a second it was called because it wanted to be and did nothing; {most} is the most")
+                format!("the engine requested {idle} timeouts without output in one second; the limit is {most}")
             });
         }
         let held: u64 = scene
@@ -161,7 +164,7 @@ impl Drive {
         if turn.outputs > most {
             let outputs = turn.outputs;
             verdict.fail(40, scene.at, host, || {
-                format!("one turn with {} inputs gave {outputs} outputs; {most} is the most", turn.inputs)
+                format!("one turn with {} inputs produced {outputs} outputs; the limit is {most}", turn.inputs)
             });
         }
     }

@@ -15,6 +15,7 @@ use super::consumer::is_recovering;
 use super::copies::{SLACK_US, expires_at};
 use super::hands::{HandState, Spot, Who, group_number};
 use super::owners::{Owner, partition_of};
+use super::track::command_name;
 use super::{Oracle, Scene, Verdict};
 use crate::broker::Change;
 use crate::plan::{Exclusive, Fidelity, Order, Trouble};
@@ -157,14 +158,20 @@ impl Owning {
             Some(Word::Script(Script::Claim)) => &[],
             _ => {
                 return verdict.fail(25, scene.at, Host::Broker(spot.broker), || {
-                    format!("{spot} was acknowledged by {running:?}, which does not ask who has the partition")
+                    format!(
+                        "{spot} was acknowledged by {command}, which does not check partition ownership",
+                        command = command_name(running)
+                    )
                 });
             }
         };
         let host = Host::Broker(spot.broker);
         let Some(owner) = scene.ledger.owners.at(&spot, group).copied() else {
             return verdict.fail(25, scene.at, host, || {
-                format!("{spot} was acknowledged in group g{group} by {running:?}, and nobody owned its partition")
+                format!(
+                    "{spot} was acknowledged in group g{group} by {command} while its partition had no owner",
+                    command = command_name(running)
+                )
             });
         };
         let own = |hand: &HandState| hand.who == owner.who && hand.token == Some(owner.token);
@@ -172,7 +179,11 @@ impl Owning {
         if !says.is_empty() && !hands.at(&spot).any(|hand| own(hand) && said(hand)) {
             verdict.fail(25, scene.at, host, || {
                 let Owner { who, token, .. } = owner;
-                format!("{spot} was acknowledged in group g{group} by {running:?} while its partition was {who}'s under token {token}; no verdict was given under that token, and what is said under an older one must change nothing")
+                format!(
+                    "{spot} was acknowledged in group g{group} by {command} while {who} owned its partition with \
+                     token {token}; no verdict was given under that token, and older verdicts must have no effect",
+                    command = command_name(running)
+                )
             });
         }
         self.acked.entry((spot, group)).or_default().insert(owner.token);
@@ -209,9 +220,9 @@ impl Owning {
         let by = String::from_utf8_lossy(by);
         let number = if is_free { 25 } else { 26 };
         verdict.fail(number, scene.at, host, || {
-            let owner = owner.map_or_else(|| "nobody".to_string(), |owner| owner.who.to_string());
+            let owner = owner.map_or_else(|| "no consumer".to_string(), |owner| owner.who.to_string());
             let to = String::from_utf8_lossy(to);
-            format!("{spot} went to {to} in group g{group} by {by}, whose partition it is not: that has {owner}")
+            format!("{by} moved {spot} to {to} in group g{group}, but {owner} owns the partition")
         });
     }
 
@@ -230,7 +241,10 @@ impl Owning {
         if line.token < *newest && line.token > leapt {
             verdict.fail(46, scene.at, host, || {
                 let (spot, token) = (&hand.spot, line.token);
-                format!("{spot} came with token {token}, after a message of its partition had come with {newest}")
+                format!(
+                    "{spot} was delivered with token {token} after a message of its partition was delivered with \
+                     token {newest}"
+                )
             });
         }
         *newest = line.token.max(*newest);
@@ -261,7 +275,7 @@ impl Owning {
         if let Some(other) = with {
             verdict.fail(22, scene.at, host, || {
                 let (spot, other) = (&hand.spot, &other.spot);
-                format!("{spot} was handed out while {other}, which is in one line with it, was still in hand")
+                format!("{spot} was delivered while {other}, from the same ordering queue, was in flight")
             });
         }
         if let Some(blocks) = past.blocks.take()
@@ -270,13 +284,13 @@ impl Owning {
             && expires_at(&blocks, scene).is_none_or(|until| until > scene.at + SLACK_US / 10)
         {
             verdict.fail(22, scene.at, host, || {
-                format!("{} was handed out although {blocks} waits for its retry, and blocks", hand.spot)
+                format!("{} was delivered although {blocks} blocks its ordering queue until its retry", hand.spot)
             });
         }
         if !retry && !strayed {
             if id < past.last {
                 verdict.fail(22, scene.at, host, || {
-                    format!("{} was handed out after {}, which is behind it in its line", hand.spot, past.last)
+                    format!("{} was delivered after {}, which comes later in its ordering queue", hand.spot, past.last)
                 });
             }
             past.last = past.last.max(id);
@@ -305,7 +319,7 @@ impl Owning {
         if *result == Settled::Ok && takes_effect && !acked.is_some_and(|tokens| tokens.contains(&line.token)) {
             verdict.fail(25, scene.at, Host::Service(service), || {
                 let (who, spot, token) = (hand.who, &hand.spot, line.token);
-                format!("{who} was told that its verdict on {spot} took effect; under its token {token} it never did")
+                format!("{who} was told that its verdict on {spot} took effect, but it never did under token {token}")
             });
         }
     }
@@ -334,7 +348,7 @@ fn check_release(broker: u32, owner: &Owner, partition: u32, scene: &Scene<'_>, 
     };
     if let Some(hand) = hands.left(owner.who).find(keeps) {
         verdict.fail(51, scene.at, Host::Broker(broker), || {
-            format!("{} gave partition {partition} up while it had {} in hand", owner.who, hand.spot)
+            format!("{} released partition {partition} while {} was in flight", owner.who, hand.spot)
         });
     }
 }
@@ -352,7 +366,7 @@ fn check_move(broker: u32, stream: &Bytes, scene: &Scene<'_>, verdict: &mut Verd
     if owner.is_none_or(|owner| Some(owner.who.service) != by) {
         verdict.fail(28, scene.at, Host::Broker(broker), || {
             let key = String::from_utf8_lossy(stream);
-            format!("a retry was moved to {key} by somebody who does not have that partition")
+            format!("a retry was moved to {key} by a service that does not own the partition")
         });
     }
 }

@@ -119,7 +119,7 @@ impl Who {
 
 impl std::fmt::Display for Who {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "subscription {} of service {}'s process {}", self.number, self.service, self.life)
+        write!(f, "subscription {} of service {} (process {})", self.number, self.service, self.life)
     }
 }
 

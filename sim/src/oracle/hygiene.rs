@@ -126,7 +126,7 @@ impl Process {
             What::Turn { outputs, wait, .. } if self.stopped => {
                 if wait.is_some() || (self.silent && *outputs > 0) {
                     verdict.fail(42, scene.at, Host::Service(service), || {
-                        format!("it has stopped, and then it gave {outputs} outputs and waits until {wait:?}; it must be silent")
+                        format!("the engine has stopped, but it produced {outputs} outputs and the deadline {wait:?}")
                     });
                 }
                 self.silent = true;
@@ -146,7 +146,10 @@ impl Process {
             + ending;
         if open > most {
             verdict.fail(37, scene.at, Host::Service(service), || {
-                format!("{open} connections to {to} at once; one for commands and one for each of its subscriptions make {most}")
+                format!(
+                    "{open} connections to {to} are open; the limit is {most}: one for commands and one for each \
+                     subscription"
+                )
             });
         }
         while self.dialled.front().is_some_and(|(at, _)| scene.at - at > 1_000_000) {
@@ -166,7 +169,7 @@ impl Process {
         let count = dials.len();
         if count > most {
             verdict.fail(37, scene.at, Host::Service(service), || {
-                format!("{to} was dialled {count} times within a second; with backoff it is at most {most}")
+                format!("{count} connection attempts to {to} in one second; the backoff allows at most {most}")
             });
         }
     }
@@ -188,7 +191,7 @@ impl Process {
         if let Some(hand) = hand {
             verdict.fail(42, scene.at, Host::Service(service), || {
                 let (grace, spot) = (stopping.grace_us, &hand.spot);
-                format!("it stopped {passed} us after it was asked to, and a handler still had {spot}; its grace is {grace} us")
+                format!("the service stopped {passed} us into a grace period of {grace} us while {spot} was in flight")
             });
         }
     }
@@ -198,7 +201,9 @@ impl Process {
         if scene.at > stopping.until && !paused && !self.stopped {
             let (since, until) = (stopping.since, stopping.until);
             verdict.fail(42, scene.at, Host::Service(service), || {
-                format!("it was asked to stop at {since} us and has not stopped; it must have by {until} us")
+                format!(
+                    "the shutdown began at {since} us and had to end by {until} us, but the service is still running"
+                )
             });
         }
     }

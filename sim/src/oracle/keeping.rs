@@ -43,7 +43,7 @@ impl Oracle for Keeping {
             Change::ConsumerGone { key, group, consumer, pending: 1.. } if !is_recovering(scene.ledger, broker) => {
                 verdict.fail(36, scene.at, Host::Broker(broker), || {
                     let [key, group, consumer] = [key, group, consumer].map(|name| String::from_utf8_lossy(name));
-                    format!("{consumer} was deleted from group {group} of {key} with what is pending under its name")
+                    format!("{consumer} was deleted from group {group} of {key} while it had pending entries")
                 });
             }
             _ => {}
@@ -66,10 +66,10 @@ impl Keeping {
         let absent = registered.into_iter().flatten().find(|group| !stream.groups.contains_key(*group));
         let needs = stream.groups.iter().find(|(_, state)| id > state.last || state.pending.contains_key(&id));
         let (group, why) = match (absent, needs) {
-            (Some(group), _) => (group, "is registered and not there yet"),
+            (Some(group), _) => (group, "is registered but not yet created on this stream"),
             // What a cap removes is another matter.
             (None, Some(_)) if is_capped => return,
-            (None, Some((group, _))) => (group, "has not done with it"),
+            (None, Some((group, _))) => (group, "has not acknowledged it"),
             (None, None) => return,
         };
         verdict.fail(47, scene.at, Host::Broker(broker), || {

@@ -234,7 +234,7 @@ impl Ledger {
         let mut waiting = self.waiting.iter().filter(|((broker, _), bucket)| there(*broker) && !bucket.is_empty());
         if let Some(((broker, key), bucket)) = waiting.next() {
             let (key, count) = (String::from_utf8_lossy(key), bucket.len());
-            return Some((*broker, format!("{count} messages still wait in {key}")));
+            return Some((*broker, format!("{count} messages are still waiting in {key}")));
         }
         self.streams.iter().filter(|((broker, _), _)| there(*broker)).find_map(|((broker, key), stream)| {
             stream.partition.as_ref()?;

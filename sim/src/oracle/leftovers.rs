@@ -12,7 +12,7 @@ impl Oracle for Leftovers {
         let (Host::Broker(_), What::Keeps(key)) = (seen.host, &seen.what) else { return };
         if !std::str::from_utf8(key).is_ok_and(is_lasting) {
             verdict.fail(34, seen.at, seen.host, || {
-                format!("{} never expires; it would be there when nobody is", String::from_utf8_lossy(key))
+                format!("{} has no TTL, so it would outlive the processes that use it", String::from_utf8_lossy(key))
             });
         }
     }

@@ -98,7 +98,7 @@ impl Oracle for Queueing {
 
     fn late(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         if let Some((broker, text)) = scene.ledger.queues.unfinished() {
-            verdict.fail(30, scene.at, Host::Broker(broker), || format!("{text}, long after everything healed"));
+            verdict.fail(30, scene.at, Host::Broker(broker), || format!("{text}, long after all faults healed"));
         }
     }
 }
@@ -122,14 +122,14 @@ impl Queueing {
         for (broker, item) in std::mem::take(&mut self.arrived) {
             let places = self.lay.iter().filter(|((of, _), items)| *of == broker && items.contains(&item)).count();
             if places > stores(scene, broker, item).max(1) {
-                verdict.fail(30, at, Host::Broker(broker), || format!("{item} lies in {places} places at once"));
+                verdict.fail(30, at, Host::Broker(broker), || format!("{item} is stored in {places} places at once"));
             }
         }
         for (broker, item) in std::mem::take(&mut self.missing) {
             let is_kept = !is_at_most_once(scene.plan, item);
             if is_kept && !self.done.contains(&(broker, item)) && !scene.ledger.queues.lies(broker, item) {
                 verdict.fail(30, at, Host::Broker(broker), || {
-                    format!("{item} is gone from every list of its queue, and nobody has said that it is done")
+                    format!("{item} is in no list of its queue, but no handler reported it as done")
                 });
             }
         }
@@ -145,7 +145,7 @@ impl Queueing {
         if let Some(((_, at), (since, _))) = rung.find(|(_, (since, _))| seen.at - since > AT_ONCE_US) {
             let ms = (seen.at - since) / 1_000;
             verdict.fail(61, seen.at, seen.host, || {
-                format!("{at} has said that a message is due, and {ms} ms later nobody has asked for it")
+                format!("{at} signalled that a message is due, but {ms} ms later the consumer has not asked for it")
             });
         }
     }
@@ -153,7 +153,7 @@ impl Queueing {
     fn taken(&mut self, mail: &Mail, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(item) = mail.item.filter(|_| mail.intact) else {
             return verdict
-                .fail(5, seen.at, seen.host, || "a list queue gives out a body that nobody pushed".to_string());
+                .fail(5, seen.at, seen.host, || "a list queue delivered a body that was never pushed".to_string());
         };
         let work = scene.plan.work.get(item.0 as usize);
         let accepted = scene.ledger.items.get(item.0 as usize).and_then(|state| state.accepted);
@@ -162,7 +162,10 @@ impl Queueing {
             // Each side counts whole milliseconds.
             if waited + 3_000 < delay_ms * 1_000 {
                 verdict.fail(61, seen.at, seen.host, || {
-                    format!("{item} comes {} ms after it was pushed; it was to wait for {delay_ms} ms", waited / 1_000)
+                    format!(
+                        "{item} was delivered {} ms after it was pushed; its delay is {delay_ms} ms",
+                        waited / 1_000
+                    )
                 });
             }
         }
@@ -182,7 +185,7 @@ impl Queueing {
         if let Some((service, state)) = held.filter(|_| stores(scene, broker, item) < 2) {
             verdict.fail(60, seen.at, seen.host, || {
                 let ms = (seen.at - state.at) / 1_000;
-                format!("{item} is taken, and service {service} has had it in hand for {ms} ms")
+                format!("{item} was delivered again although it has been in flight at service {service} for {ms} ms")
             });
         }
     }

@@ -8,6 +8,7 @@ mod broadcast;
 mod calls;
 mod consumer;
 mod copies;
+mod coverage;
 mod ears;
 mod engine;
 mod exclusive;
@@ -232,7 +233,7 @@ impl Judge {
         self.ledger.see(seen);
         self.lines.see(seen);
         if let What::Gap(command) = &seen.what {
-            self.verdict.fail(0, seen.at, seen.host, || format!("the model broker lacks {command}"));
+            self.verdict.fail(0, seen.at, seen.host, || format!("the model broker does not implement {command}"));
         }
         let scene = Scene { at: seen.at, plan, ledger: &self.ledger, lines: &self.lines };
         for oracle in &mut self.oracles {
@@ -260,7 +261,7 @@ impl Judge {
         }
         let scene = Scene { at, plan, ledger: &self.ledger, lines: &self.lines };
         if let Some((item, service)) = self.ledger.unresolved() {
-            let text = || format!("message {} was accepted and is not resolved long after everything healed", item.0);
+            let text = || format!("m{} was accepted but is still unresolved long after all faults healed", item.0);
             self.verdict.fail(4, at, Host::Service(service), text);
         }
         if let Some((broker, text)) = self.ledger.unfinished() {

@@ -69,7 +69,7 @@ impl Oracle for Operating {
                 && !self.emptied.contains(&broker)
             {
                 verdict.fail(63, scene.at, Host::Broker(broker), || {
-                    "an operator wants it empty, and it is not, long after everything healed".to_string()
+                    "the drain has not finished long after all faults healed".to_string()
                 });
             }
         }
@@ -91,7 +91,7 @@ impl Oracle for Operating {
             let topic = scene.plan.work.get(item.0 as usize).map(|work| work.topic);
             if let Some(group) = groups(scene.plan, topic).find(|group| !self.handled.contains(&(item, *group))) {
                 verdict.fail(62, scene.at, Host::World, || {
-                    format!("{item} is neither handled by group g{group} nor a dead letter, and lies nowhere")
+                    format!("{item} is lost: group g{group} did not handle it and it is not a dead letter")
                 });
             }
         }
@@ -105,7 +105,9 @@ impl Operating {
                 verdict.mark("a broker was emptied");
                 self.emptied.insert(broker);
                 if let Some((_, text)) = scene.ledger.unfinished_at(|at| at == broker) {
-                    verdict.fail(63, seen.at, Host::Broker(broker), || format!("it is said to be empty, and {text}"));
+                    verdict.fail(63, seen.at, Host::Broker(broker), || {
+                        format!("the drain reported the broker as empty, but {text}")
+                    });
                 }
             }
             Operated::Paused(topic, group) => {
@@ -128,7 +130,7 @@ impl Operating {
         if self.faults == 0 && seen.at > (*since).max(self.troubled_at) + hears_us {
             let (topic, group, ms) = (consume.topic, consume.group, (seen.at - since) / 1_000);
             verdict.fail(64, seen.at, seen.host, || {
-                format!("group g{group} of t{topic} is paused for {ms} ms, and is given a message")
+                format!("group g{group} of t{topic} received a message {ms} ms after it was paused")
             });
         }
     }
@@ -138,7 +140,7 @@ impl Operating {
             matches!(change, Change::Added { .. } | Change::Field { value: Some(_), .. } if is_message(change));
         if stores && self.emptied.contains(&broker) {
             verdict.fail(63, seen.at, seen.host, || {
-                "a message is stored there, and it was said to be empty and given nothing any more".to_string()
+                "a message was stored after the drain reported the broker as empty".to_string()
             });
         }
     }
@@ -149,7 +151,9 @@ impl Operating {
         }
         match change {
             Change::Acked { key, id, .. } if self.at_both == 0 && lies_there(scene, broker, key, *id) => {
-                verdict.fail(62, seen.at, seen.host, || format!("{id} is acknowledged there before it is elsewhere"));
+                verdict.fail(62, seen.at, seen.host, || {
+                    format!("entry {id} was acknowledged on the draining broker before it was copied")
+                });
             }
             Change::Added { .. } | Change::Field { value: Some(_), .. } if is_message(change) => {
                 verdict.mark("a message was moved to another broker");
@@ -164,7 +168,7 @@ impl Operating {
         if self.at_both > PAGE * (1 + self.interruptions) {
             let (messages, times) = (self.at_both, self.interruptions);
             verdict.fail(62, seen.at, seen.host, || {
-                format!("{messages} messages are at two places, after {times} interruptions")
+                format!("{messages} messages are stored on two brokers after {times} interruptions")
             });
         }
     }

@@ -138,7 +138,7 @@ impl Ordering {
             let home = *self.homes.entry(key).or_insert(broker);
             if home != broker {
                 verdict.fail(54, seen.at, seen.host, || {
-                    format!("{item} has a key that never moves, and whose messages are stored on broker {home}")
+                    format!("{item} was stored here, but its key is pinned to broker {home}")
                 });
             }
         }
@@ -149,7 +149,7 @@ impl Ordering {
         } else if strict || !self.refused.contains(&item) {
             let later = last.1;
             verdict.fail(54, seen.at, seen.host, || {
-                format!("{item} is stored after {later}, which was sent later by the same process with the same key")
+                format!("{item} was stored after {later}, which the same process sent later with the same key")
             });
         }
     }
@@ -223,8 +223,8 @@ impl Sender {
         if is_member && !has_come && now + TURN_US < since + REHOME_US {
             verdict.fail(55, seen.at, seen.host, || {
                 format!(
-                    "{item} goes to {to} and the last one of its key went to {before}, which has been away for {}; it \
-                     waits for {}",
+                    "{item} was sent to {to}, but its key's broker {before} has been unavailable for only {}; a key \
+                     must wait {} before it moves",
                     seconds(now - since),
                     seconds(REHOME_US)
                 )

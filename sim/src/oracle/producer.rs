@@ -123,8 +123,8 @@ impl Producer {
                 if let Some(before) = sent.on.filter(|before| scene.lines.get(*before).is_some()) {
                     verdict.fail(6, seen.at, seen.host, || {
                         format!(
-                            "{item} is written to line {} while it is still unanswered on line {}: it may be stored twice; \
-                             only a closed connection allows a repetition",
+                            "{item} was written to connection {} while still unanswered on connection {}, so it may \
+                             be stored twice; a send may be repeated only after its connection closes",
                             line.0, before.0
                         )
                     });
@@ -175,9 +175,9 @@ impl Producer {
         let once = scene.plan.work.get(item.0 as usize).is_some_and(|work| work.at_most_once);
         let doubt = self.item(item).is_some_and(|sent| sent.doubt);
         if once || !doubt {
-            let why = if once { "it may be stored at most once" } else { "no connection that carried it was lost" };
+            let why = if once { "its policy is at-most-once" } else { "no connection that carried it was lost" };
             verdict.fail(6, at, host, || {
-                format!("{item} is stored {} times ({}), and {why}", state.stores.len(), places(state))
+                format!("{item} was stored {} times ({}), but {why}", state.stores.len(), places(state))
             });
         } else {
             verdict.mark("a message was stored twice");
@@ -194,7 +194,7 @@ fn untrue(item: Item, state: &ItemState, error: &OpError, at: u64, host: Host, v
     };
     if !state.stores.is_empty() {
         verdict.fail(invariant, at, host, || {
-            format!("{item} is reported as {said} (\"{error}\"), and it was stored: {}", places(state))
+            format!("{item} was reported as {said} (\"{error}\"), but it was stored: {}", places(state))
         });
     }
 }
@@ -225,7 +225,7 @@ impl Producer {
             What::Submitted { accepted: Err(Reject::BacklogFull), .. } => verdict.mark("the backlog was full"),
             What::Done { item, result } => self.done(service, *item, result, seen, scene, verdict),
             What::Stray => verdict.fail(4, seen.at, seen.host, || {
-                "an operation is resolved that was resolved before, or never accepted; each resolves once".to_string()
+                "the engine resolved an operation that was already resolved or never accepted".to_string()
             }),
             What::Stopped => self.stopped(service, seen, scene, verdict),
             What::Turn { .. } => self.overdue(service, seen.at, scene, verdict),
@@ -250,12 +250,12 @@ impl Producer {
         let wrong = match state.accepted {
             None => Some("it was never accepted"),
             Some((_, life)) if life != sender.life => Some("it was accepted by an earlier process"),
-            Some(_) if sent.dones > 1 => Some("it was resolved before"),
-            Some(_) if sender.stopped => Some("its process had said that it has stopped"),
+            Some(_) if sent.dones > 1 => Some("it had already been resolved"),
+            Some(_) if sender.stopped => Some("its process had already reported that it stopped"),
             Some(_) => None,
         };
         if let Some(wrong) = wrong {
-            verdict.fail(4, seen.at, seen.host, || format!("{item} is resolved, and {wrong}; each resolves once"));
+            verdict.fail(4, seen.at, seen.host, || format!("{item} was resolved, but {wrong}"));
         }
         match result {
             Ok(place) => stored_at(item, state, *place, seen, verdict),
@@ -284,7 +284,7 @@ impl Producer {
         if waited < promised {
             verdict.fail(7, seen.at, seen.host, || {
                 format!(
-                    "{item} gives up for want of a broker after {} by its own clock; it may wait for {}",
+                    "{item} failed for lack of a broker after {} by the service's clock; it must wait {}",
                     seconds(waited),
                     seconds(promised)
                 )
@@ -293,8 +293,8 @@ impl Producer {
         if self.is_late(service, item, seen.at, scene) == Some(true) {
             verdict.fail(7, seen.at, seen.host, || {
                 format!(
-                    "{item} gives up for want of a broker after {} by its own clock, no broker could be sent to all the \
-                     time, and it may wait for {}",
+                    "{item} failed only after {} by the service's clock, with no broker available the whole time; the \
+                     limit is {}",
                     seconds(waited),
                     seconds(promised)
                 )
@@ -340,8 +340,8 @@ impl Producer {
             let waited = mono_us(scene.plan, service, at).saturating_sub(mono_us(scene.plan, service, accepted));
             verdict.fail(7, at, Host::Service(service), || {
                 format!(
-                    "{item} has been waiting for {} by its own clock, no broker could be sent to all the time, and it \
-                     may wait for {}",
+                    "{item} has waited {} by the service's clock, with no broker available the whole time; the limit \
+                     is {}",
                     seconds(waited),
                     seconds(scene.plan.knobs.send_init_ms * 1_000)
                 )
@@ -362,7 +362,7 @@ impl Producer {
                 && state.accepted.is_some_and(|(_, life)| life == sender.life)
         };
         if let Some(at) = scene.ledger.items.iter().position(|state| open(&state)) {
-            verdict.fail(4, seen.at, seen.host, || format!("the process has stopped, and m{at} is not resolved"));
+            verdict.fail(4, seen.at, seen.host, || format!("the process has stopped, but m{at} is unresolved"));
         }
     }
 }
@@ -371,7 +371,7 @@ impl Producer {
 fn stored_at(item: Item, state: &ItemState, place: Place, seen: &Seen, verdict: &mut Verdict) {
     if state.stores.is_empty() {
         verdict.fail(1, seen.at, seen.host, || {
-            format!("{item} is reported as stored as {}, and no broker ever added it", place.entry)
+            format!("{item} was reported as stored with id {}, but no broker stored it", place.entry)
         });
     }
     let right = |(broker, entry, _): &(u32, StreamId, u64)| place.broker == Some(*broker) && place.entry == *entry;
@@ -379,21 +379,21 @@ fn stored_at(item: Item, state: &ItemState, place: Place, seen: &Seen, verdict: 
         verdict.fail(8, seen.at, seen.host, || {
             let broker = place.broker.map_or_else(|| "an unknown broker".to_string(), |b| format!("broker {b}"));
             let really = if state.stores.is_empty() { "nowhere".to_string() } else { places(state) };
-            format!("{item} is reported as {} on {broker}, and it was stored: {really}", place.entry)
+            format!("{item} was reported as {} on {broker}, but it was stored: {really}", place.entry)
         });
     }
 }
 
 fn delivered(given: &Delivered, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
     let what = match given.item {
-        None => "has a body that names no message".to_string(),
-        Some(item) if !given.intact => format!("has not the body that was submitted as {item}"),
-        Some(item) if accepted_at(scene, item).is_none() => format!("is {item}, which nobody ever sent"),
+        None => "has a body that matches no message".to_string(),
+        Some(item) if !given.intact => format!("differs from the body that was sent as {item}"),
+        Some(item) if accepted_at(scene, item).is_none() => format!("is {item}, which was never sent"),
         Some(_) => return,
     };
     verdict.fail(5, seen.at, seen.host, || {
         format!(
-            "delivery {}.{} (entry {} of partition {}) {what}; each delivered body is one that was submitted, byte for byte",
+            "delivery {}.{} (entry {} of partition {}) {what}",
             given.hand.life, given.hand.number, given.entry, given.partition
         )
     });
@@ -482,8 +482,8 @@ impl Producer {
                         verdict.fail(35, at, Host::Broker(broker), || {
                             let key = String::from_utf8_lossy(key);
                             format!(
-                                "{item} (entry {id} of {key}) is removed, {undone} has not acknowledged it, and {kept} \
-                                 newer ones are kept; the cap is {cap}"
+                                "{item} (entry {id} of {key}) was removed although {undone} has not acknowledged it \
+                                 and only {kept} newer entries remain; the cap is {cap}"
                             )
                         });
                     }
@@ -528,8 +528,8 @@ impl Producer {
             {
                 verdict.fail(1, scene.at, Host::World, || {
                     format!(
-                        "{item} was refused by its handlers, {} groups have acknowledged it and {} copies are among the \
-                         dead letters; each refusal leaves a copy",
+                        "{item} was rejected by its handlers and acknowledged by {} groups, but has only {} dead \
+                         letters; each rejection must leave one",
                         state.acks.len(),
                         state.dead
                     )
@@ -538,8 +538,8 @@ impl Producer {
             if state.acks.is_empty() && state.dead == 0 && !self.forgotten.contains(&item) && !lying.contains(&item) {
                 verdict.fail(1, scene.at, Host::World, || {
                     format!(
-                        "{item} was reported as stored ({} on {:?}) at {}; it is not acknowledged, not a dead letter, not \
-                         forgotten by a crash and not there any more",
+                        "{item} was reported as stored ({} on broker {:?}) at {}, but is gone; it was not \
+                         acknowledged, dead-lettered or lost in a crash",
                         place.entry,
                         place.broker,
                         seconds(*done_at)
@@ -562,8 +562,8 @@ impl Producer {
                 for (id, item) in entries.filter(|(id, item)| passed(id, item)) {
                     verdict.fail(1, scene.at, Host::Broker(*broker), || {
                         format!(
-                            "{item} (entry {id} of {}) lies before the position {} of group {}, is not pending there and \
-                             was never acknowledged: the group will never see it",
+                            "{item} (entry {id} of {}) is behind the position {} of group {} but is neither pending \
+                             nor acknowledged, so the group will never receive it",
                             String::from_utf8_lossy(key),
                             state.last,
                             String::from_utf8_lossy(group)
@@ -586,7 +586,7 @@ fn removed(broker: u32, at: u64, key: &Bytes, id: StreamId, item: Item, scene: &
     if let Some(undone) = undone(broker, key, item, scene) {
         verdict.fail(1, at, Host::Broker(broker), || {
             let key = String::from_utf8_lossy(key);
-            format!("{item} (entry {id} of {key}) is removed, and {undone} has not acknowledged it")
+            format!("{item} (entry {id} of {key}) was removed although {undone} has not acknowledged it")
         });
     }
 }
@@ -600,7 +600,7 @@ fn undone(broker: u32, key: &Bytes, item: Item, scene: &Scene<'_>) -> Option<Str
             let undone = groups.keys().find(|group| !state.acks.contains_key(*group))?;
             Some(format!("group {}", String::from_utf8_lossy(undone)))
         }
-        _ if state.acks.is_empty() => Some("nobody".to_string()),
+        _ if state.acks.is_empty() => Some("a consumer".to_string()),
         _ => None,
     }
 }

@@ -145,7 +145,10 @@ impl Progress {
             if scene.at.saturating_sub(since) > most {
                 verdict.fail(29, scene.at, Host::Service(service), || {
                     let passed = (scene.at - since) / 1000;
-                    format!("nothing is in hand, and for {passed} ms it has asked broker {broker} for nothing on a connection of a subscription; credit that nothing holds must be used")
+                    format!(
+                        "the service has free credit and no messages in flight, but has not read from broker {broker} \
+                         for {passed} ms"
+                    )
                 });
             }
         }
@@ -180,7 +183,11 @@ impl Progress {
         if scene.at.saturating_sub(since) > most && consumer.held < consumer.in_flight {
             verdict.fail(45, scene.at, Host::Broker(spot.broker), || {
                 let (passed, known) = ((scene.at - since) / 1000, last.map(|(given, _)| given));
-                format!("{spot} is pending under {who} and in nobody's hand (last verdict: {known:?}); {passed} ms of quiet have passed, {} ms must do", most / 1000)
+                format!(
+                    "{spot} is pending under {who} but not in flight (last verdict: {known:?}) after {passed} ms \
+                     without faults; the limit is {} ms",
+                    most / 1000
+                )
             });
         }
     }
@@ -214,7 +221,11 @@ impl Progress {
         if scene.at.saturating_sub(since) > most && consumer.held < consumer.in_flight {
             verdict.fail(45, scene.at, Host::Broker(spot.broker), || {
                 let passed = (scene.at - since) / 1000;
-                format!("{spot} is pending under {from} and in nobody's hand; {who} has its partition, and {passed} ms of quiet have passed, {} ms must do", most / 1000)
+                format!(
+                    "{spot} is pending under {from}, and the partition's owner, {who}, has not delivered it after \
+                     {passed} ms without faults; the limit is {} ms",
+                    most / 1000
+                )
             });
         }
     }
@@ -238,7 +249,10 @@ impl Progress {
         if scene.at.saturating_sub(since) > most {
             verdict.fail(48, scene.at, Host::Broker(spot.broker), || {
                 let passed = (scene.at - since) / 1000;
-                format!("memory is full there, and {spot}, which {who} has done with, is not acknowledged after {passed} ms; consuming must go on")
+                format!(
+                    "the broker's memory is full, and {spot} is still unacknowledged {passed} ms after {who} finished \
+                     it"
+                )
             });
         }
     }
@@ -266,9 +280,7 @@ impl Progress {
             if scene.at.saturating_sub(since) > most {
                 verdict.fail(48, scene.at, Host::Broker(spot.broker), || {
                     let passed = (scene.at - since) / 1000;
-                    format!(
-                        "memory is full there, and {spot} is not read by {who} after {passed} ms; consuming must go on"
-                    )
+                    format!("the broker's memory is full, and {who} has not read {spot} after {passed} ms")
                 });
             }
         }

@@ -91,7 +91,7 @@ impl Queues {
             for (key, items) in keys.iter().filter(|(key, _)| !key.ends_with(b":rejected")) {
                 if let Some(first) = items.iter().find(waits) {
                     let (key, count) = (String::from_utf8_lossy(key), items.iter().filter(waits).count());
-                    return Some((broker, format!("{first} and {} others still lie in {key}", count - 1)));
+                    return Some((broker, format!("{first} and {} other messages are still in {key}", count - 1)));
                 }
             }
         }

@@ -89,7 +89,7 @@ impl Oracle for Retrying {
                 if delivered.attempt > most {
                     let (entry, n) = (delivered.entry, delivered.attempt);
                     verdict.fail(27, scene.at, Host::Service(service), || {
-                        format!("entry {entry} was delivered for the {n}th time; after {most} it must be a dead letter")
+                        format!("entry {entry} was delivered as attempt {n}; it must be dead-lettered after {most}")
                     });
                 }
             }
@@ -125,7 +125,10 @@ impl Oracle for Retrying {
                     verdict.fail(28, scene.at, Host::Broker(*broker), || {
                         let (due, bucket, item) =
                             (put.delay_ms, String::from_utf8_lossy(bucket), String::from_utf8_lossy(item));
-                        format!("{item} of {bucket} was due after {due} ms; {elapsed} ms later nobody has moved it")
+                        format!(
+                            "retry {item} in {bucket} was due after {due} ms, but has not been moved after {elapsed} \
+                             ms"
+                        )
                     });
                 }
             }
@@ -153,7 +156,7 @@ impl Retrying {
         if asked.len() as u32 > most {
             let tried = asked.len();
             verdict.fail(27, scene.at, Host::Service(service), || {
-                format!("{} was tried {tried} times; it may be tried {most} times", hand.spot)
+                format!("{} was attempted {tried} times; the limit is {most}", hand.spot)
             });
         }
     }
@@ -179,7 +182,10 @@ impl Retrying {
                 if owner.is_some_and(|owner| owner.as_bytes() != group.as_ref()) {
                     verdict.fail(52, scene.at, Host::Broker(broker), || {
                         let group = String::from_utf8_lossy(group);
-                        format!("group {group} was given entry {id} of {}, which is another's", key_name(key))
+                        format!(
+                            "group {group} received entry {id} of {}, the retry stream of another group",
+                            key_name(key)
+                        )
                     });
                 }
                 let (Some(group), Some(from)) = (group_number(group), from) else { return };
@@ -217,14 +223,15 @@ impl Retrying {
         let attempt = number(&fields, b"attempt").unwrap_or(0);
         let asked: Vec<&HandState> = scene.ledger.hands.at(&spot).filter(|hand| hand.says(Given::Retry)).collect();
         if asked.is_empty() {
-            return verdict.fail(28, scene.at, host, || format!("{spot} waits for a retry that no handler asked for"));
+            return verdict
+                .fail(28, scene.at, host, || format!("a retry of {spot} was scheduled, but no handler requested one"));
         }
         let before = scene.ledger.streams.get(&(broker, spot.key.clone()));
         let before = before.and_then(|stream| stream.entries.get(&spot.id)).map_or(0, |entry| entry.attempt - 1);
         let ours = asked.into_iter().find(|hand| before + hand.deliveries + 1 == attempt);
         let Some(hand) = ours else {
             return verdict.fail(27, scene.at, host, || {
-                format!("the retry of {spot} will be attempt {attempt}; no delivery of it was the one before that")
+                format!("the retry of {spot} is numbered attempt {attempt}, which follows none of its deliveries")
             });
         };
         let delay_ms = delay_ms(&scene.plan.knobs, before + hand.deliveries);
@@ -245,7 +252,7 @@ impl Retrying {
         if moved.filter(is_it).count() == 0 {
             verdict.fail(28, scene.at, Host::Broker(broker), || {
                 let (item, bucket) = (String::from_utf8_lossy(item), String::from_utf8_lossy(bucket));
-                format!("{item} was taken out of {bucket} and went nowhere: its retry is lost")
+                format!("retry {item} is lost: it was removed from {bucket} but not added to a stream")
             });
         }
     }
@@ -261,7 +268,7 @@ impl Retrying {
         self.moved.entry(broker).or_default().push(fields.to_vec());
         if parse_partition(name).is_some() {
             return verdict.fail(52, scene.at, host, || {
-                format!("attempt {attempt} of a message was moved to {name}, where every group sees it")
+                format!("attempt {attempt} of a message was moved to {name}, which every group reads")
             });
         }
         let waits = scene.ledger.waiting.iter().filter(|((of, bucket), _)| *of == broker && belongs(bucket, name));
@@ -272,7 +279,7 @@ impl Retrying {
             .and_then(|(bucket, item, _)| self.put_away.get(&(broker, bucket.clone(), item.clone(), attempt)).cloned());
         let Some(put) = put else {
             return verdict.fail(28, scene.at, host, || {
-                format!("attempt {attempt} of a message came to {name}, and nobody had put it away")
+                format!("attempt {attempt} of a message was added to {name}, but no retry was scheduled")
             });
         };
         let elapsed = self.elapsed_ms(broker, &put, scene.at);
@@ -280,7 +287,10 @@ impl Retrying {
         // The server counts whole milliseconds.
         if elapsed + 1 < delay {
             return verdict.fail(28, scene.at, host, || {
-                format!("attempt {attempt} of a message came to {name} after {elapsed} ms of the server's time; it was due after {delay} ms")
+                format!(
+                    "attempt {attempt} of a message was added to {name} after {elapsed} ms of server time; it was due \
+                     after {delay} ms"
+                )
             });
         }
         verdict.mark("retry due and delivered again");
@@ -333,9 +343,7 @@ impl Retrying {
         *copies += 1;
         if *copies > 1 {
             let group = String::from_utf8_lossy(group);
-            verdict.fail(27, scene.at, host, || {
-                format!("{spot} became a dead letter of group {group} for the {copies}th time; once is enough")
-            });
+            verdict.fail(27, scene.at, host, || format!("{spot} was dead-lettered {copies} times for group {group}"));
         }
         let Some(group) = group_number(group) else { return };
         let attempts = number(fields, b"dead-attempts");
@@ -345,7 +353,7 @@ impl Retrying {
         }
         if attempts.is_none_or(|n| n < most) {
             verdict.fail(27, scene.at, host, || {
-                format!("{spot} became a dead letter after {attempts:?} deliveries; it may have {most}")
+                format!("{spot} was dead-lettered after {attempts:?} deliveries; {most} are allowed")
             });
         }
         let failed =
@@ -367,7 +375,10 @@ impl Retrying {
         let excused = most < SUSPICION_NEEDS || sources.iter().any(is_excused);
         if !excused && !sources.iter().any(|source| scene.ledger.hands.at(source).any(failed)) {
             verdict.fail(27, scene.at, host, || {
-                format!("{spot} became a dead letter of group g{group}; none of its handlers failed, and it was never alone in the hands of one that fell silent, or on its way there")
+                format!(
+                    "{spot} was dead-lettered for group g{group}, but no handler failed on it, and it was never the \
+                     only suspected poison message of a consumer that stopped responding"
+                )
             });
         }
     }
@@ -429,7 +440,7 @@ fn check_release(spot: &Spot, from: &Bytes, scene: &Scene<'_>, verdict: &mut Ver
         && taken.is_none_or(|taken| taken <= at)
     {
         verdict.fail(28, scene.at, Host::Broker(spot.broker), || {
-            format!("{who} gave {spot} back although its handler asked for a retry, which has to wait")
+            format!("{who} released {spot} although its handler requested a retry, which must be delayed")
         });
     }
 }

@@ -142,10 +142,7 @@ impl Routing {
         let known_for = mono_us(scene.plan, service, seen.at).saturating_sub(mono_us(scene.plan, service, *since));
         if known_for > HEARD_US {
             verdict.fail(17, seen.at, seen.host, || {
-                format!(
-                    "{item} is sent to broker {broker}, which has been saying for {} that it is being emptied",
-                    seconds(known_for)
-                )
+                format!("{item} was sent to broker {broker}, which has been draining for {}", seconds(known_for))
             });
         }
     }
@@ -196,20 +193,17 @@ impl Sender {
         if !there.iter().any(|standing| standing.ready && !standing.leaving) {
             verdict.fail(17, seen.at, seen.host, || {
                 let state = match there.first() {
-                    None => "is no member of its fleet",
-                    Some(standing) if standing.leaving => "has left its fleet",
+                    None => "is not in the fleet",
+                    Some(standing) if standing.leaving => "has left the fleet",
                     Some(_) => "is not ready",
                 };
-                format!(
-                    "{item} is sent to {}, which {state} by the service's own events; it goes to a ready member",
-                    wire.to
-                )
+                format!("{item} was sent to {}, which {state} according to the service's own events", wire.to)
             });
             return;
         }
         if there.iter().all(|standing| standing.draining) {
             verdict.fail(17, seen.at, seen.host, || {
-                format!("{item} is sent to {}, which is being emptied by the service's own events", wire.to)
+                format!("{item} was sent to {}, which is draining according to the service's own events", wire.to)
             });
             return;
         }
@@ -231,7 +225,7 @@ impl Sender {
                 self.originals_used.insert(original);
             } else if to == address_of(clone) && self.originals_used.contains(&original) {
                 verdict.fail(17, seen.at, seen.host, || {
-                    format!("{item} is sent to {to}, a clone of broker {original}, which is in use")
+                    format!("{item} was sent to {to}, a clone of broker {original}, which is in use")
                 });
             }
         }
@@ -250,8 +244,8 @@ impl Sender {
         {
             verdict.fail(17, seen.at, seen.host, || {
                 format!(
-                    "{item} is sent to {to}, whose memory is full, {} after the last one; a full \
-                     broker gets one message in {}",
+                    "{item} was sent to {to}, whose memory is full, {} after the previous probe; probes must be {} \
+                     apart",
                     seconds(now - last),
                     seconds(PROBE_US)
                 )
@@ -278,8 +272,8 @@ impl Sender {
         {
             verdict.fail(16, seen.at, seen.host, || {
                 format!(
-                    "{to} has got {most} messages without a key and {} has got {} since the set of ready brokers last \
-                     changed; they may differ by {apart}",
+                    "{to} has received {most} unkeyed messages and {} has received {} since the set of ready brokers \
+                     changed; the counts may differ by at most {apart}",
                     least.address,
                     count(least.address)
                 )
@@ -320,7 +314,7 @@ impl Sender {
         if let Some(standing) = able(service, scene).find(has_room) {
             verdict.fail(18, at, Host::Service(service), || {
                 format!(
-                    "the turn ends and {} messages wait ({item} among them), and {} is ready and has room for them",
+                    "the turn ended with {} messages waiting (including {item}) although {} is ready and has capacity",
                     self.unplaced.len(),
                     standing.address
                 )

@@ -88,7 +88,9 @@ impl Oracle for Scheduling {
                 if elapsed > put.delay_ms {
                     verdict.fail(53, scene.at, Host::Broker(*broker), || {
                         let (due, bucket) = (put.delay_ms, String::from_utf8_lossy(bucket));
-                        format!("a message in {bucket} was due after {due} ms; {elapsed} ms later nobody has moved it")
+                        format!(
+                            "a message in {bucket} was due after {due} ms, but has not been moved after {elapsed} ms"
+                        )
                     });
                 }
             }
@@ -125,7 +127,7 @@ impl Scheduling {
         }
         if scene.ledger.hands.running(broker) != Some(Word::Script(Script::Move)) {
             return verdict.fail(53, scene.at, host, || {
-                format!("{item} was stored at once; it has to wait for {} ms", delay_ms(item, scene))
+                format!("{item} was stored immediately despite its delay of {} ms", delay_ms(item, scene))
             });
         }
         let Some(id) = field(fields, b"id") else { return };
@@ -134,17 +136,16 @@ impl Scheduling {
         let again = self.moved.get(&broker).is_some_and(|moved| moved.contains(id));
         let put = found.and_then(|bucket| self.put.get(&(broker, bucket.clone(), id.clone())).copied());
         let Some(put) = put.filter(|_| !again) else {
-            return verdict.fail(53, scene.at, host, || format!("{item} was moved to its partition, and did not wait"));
+            return verdict.fail(53, scene.at, host, || {
+                format!("{item} was moved to its partition, but it was not scheduled or was already moved")
+            });
         };
         self.moved.entry(broker).or_default().push(id.clone());
         let elapsed = self.elapsed_ms(broker, &put, scene.at);
         // Sender, server and this oracle count whole milliseconds: each may leave out a part of one.
         if elapsed + 3 < put.delay_ms {
             return verdict.fail(53, scene.at, host, || {
-                format!(
-                    "{item} was moved after {elapsed} ms of the server's time; it was due after {} ms",
-                    put.delay_ms
-                )
+                format!("{item} was moved after {elapsed} ms of server time; it was due after {} ms", put.delay_ms)
             });
         }
         verdict.mark("scheduled message due and moved");
@@ -155,7 +156,7 @@ impl Scheduling {
         if !self.moved.get(&broker).is_some_and(|moved| moved.contains(id)) {
             verdict.fail(53, scene.at, Host::Broker(broker), || {
                 let (id, bucket) = (String::from_utf8_lossy(id), String::from_utf8_lossy(bucket));
-                format!("{id} was taken out of {bucket} and went nowhere: it is lost")
+                format!("{id} is lost: it was removed from {bucket} but not added to its partition")
             });
         }
     }

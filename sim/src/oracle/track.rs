@@ -29,6 +29,11 @@ pub(super) fn seconds(us: u64) -> String {
     format!("{}.{:03} s", us / 1_000_000, us / 1_000 % 1_000)
 }
 
+/// Names the command that a broker is executing, for a violation message.
+pub(super) fn command_name(command: Option<Word>) -> String {
+    command.map_or_else(|| "no command".to_string(), |command| command.to_string())
+}
+
 /// The connections of all services, and what the last observation meant for them.
 #[derive(Default)]
 pub(crate) struct Lines {

@@ -46,7 +46,7 @@ impl AnyScenario {
     pub fn description(self) -> &'static str {
         match self {
             Self::Basic(scenario) => scenario.what(),
-            Self::Permanent => "faults that never heal: dead broker, full memory, refused reads, cloned store",
+            Self::Permanent => "faults that never heal: dead broker, full memory, refused reads, clone",
         }
     }
 

@@ -1,12 +1,15 @@
-//! Formats observations as lines of a trace.
+//! Observations as lines for people.
 
 use std::fmt;
 
-use super::{Host, Item, Seen, What};
+use flota_core::output::BrokerChange;
+
+use super::{Hand, Host, Item, Line, Operated, Owned, Phase, Seen, What, Word};
+use crate::broker::{Change, Why};
+use crate::world;
 
 impl Seen {
-    /// Whether the observation is shown in traces and failure reports. Routine events, such as engine turns and socket
-    /// writes, are left out.
+    /// Whether it says something a reader of the last lines wants to know: not every turn and byte.
     #[must_use]
     pub fn is_transition(&self) -> bool {
         !matches!(
@@ -55,56 +58,205 @@ impl fmt::Display for Seconds {
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for Word {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Done { item, result: Ok(place) } => match place.broker {
-                Some(broker) => write!(f, "done {item}: stored on broker {broker} as {}", place.entry),
-                None => write!(f, "done {item}: stored as {}", place.entry),
-            },
-            Self::Done { item, result: Err(error) } => write!(f, "done {item}: {error}"),
-            Self::Submitted { item, accepted: Ok(()) } => write!(f, "send {item}"),
-            Self::Submitted { item, accepted: Err(why) } => write!(f, "send {item} refused: {why}"),
-            Self::Delivered(given) => {
-                let item = given.item.map_or_else(|| "an unknown message".to_string(), |item| item.to_string());
-                write!(f, "delivered {item} ({} of broker ", given.entry)?;
-                match given.broker {
-                    Some(broker) => write!(f, "{broker}")?,
-                    None => f.write_str("?")?,
-                }
-                write!(f, ", delivery count {}) as job {}.{}", given.deliveries, given.hand.life, given.hand.number)
-            }
-            Self::Settled { hand, verdict, live } => {
-                let stale = if *live { "" } else { " (no longer in flight)" };
-                write!(f, "settle job {}.{}: {verdict:?}{stale}", hand.life, hand.number)
-            }
-            Self::Answered { hand, result } => write!(f, "job {}.{} settlement: {result:?}", hand.life, hand.number),
-            Self::Started(hand) => write!(f, "handler starts for job {}.{}", hand.life, hand.number),
-            Self::Fenced(hand) => write!(f, "job {}.{} is fenced", hand.life, hand.number),
-            Self::Partition(owned) => {
-                let (topic, group, partition, token) = (&owned.topic, &owned.group, owned.partition, owned.token);
-                let change = if owned.mine { "acquired" } else { "lost" };
-                write!(f, "{group} of {topic}: partition {partition} of broker ")?;
-                match owned.broker {
-                    Some(broker) => write!(f, "{broker} {change} #{token}"),
-                    None => write!(f, "? {change} #{token}"),
-                }
-            }
-            Self::Broadcast(heard) => {
-                let item = heard.item.map_or_else(|| "an unknown message".to_string(), |item| item.to_string());
-                write!(f, "subscriber {} receives {item} ({} of broker {:?})", heard.ear, heard.entry, heard.broker)
-            }
-            Self::Fleet { id, address, change } => write!(f, "{id:?} at {address}: {change:?}"),
-            Self::Dialled { line, to, .. } => write!(f, "open connection {} to {to}", line.0),
-            Self::Connected(line) => write!(f, "connection {} established", line.0),
-            Self::Closed { line, why } => write!(f, "connection {} closed: {:?}, {}", line.0, why.reason, why.detail),
-            Self::HungUp(line) => write!(f, "close connection {}", line.0),
-            Self::Executed { line, command, refused: None } => write!(f, "connection {}: {command:?}", line.0),
-            Self::Executed { line, command, refused: Some(code) } => {
-                write!(f, "connection {}: {command:?} refused: {code}", line.0)
-            }
-            Self::Changed(change) => write!(f, "  {change:?}"),
-            other => write!(f, "{other:?}"),
+            // Besides `XADD`, this stands for the commands and scripts that store scheduled and list messages.
+            Self::Add(Some(item)) => write!(f, "store {item}"),
+            Self::Add(None) => f.write_str("store a message"),
+            Self::Ack(_) => f.write_str("XACK"),
+            Self::ReadGroup => f.write_str("XREADGROUP"),
+            Self::Read => f.write_str("XREAD"),
+            Self::Script(script) => write!(f, "script {script:?}"),
+            Self::Auth => f.write_str("authenticate"),
+            Self::Other(name) => f.write_str(name),
         }
     }
+}
+
+impl fmt::Display for What {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = lifecycle(self).or_else(|| messaging(self)).or_else(|| patterns(self)).or_else(|| network(self));
+        match text {
+            Some(text) => f.write_str(&text),
+            // Engine internals, which only a custom watcher prints.
+            None => write!(f, "{self:?}"),
+        }
+    }
+}
+
+/// Describes phases, faults, operator actions, and the starts and stops of processes.
+fn lifecycle(what: &What) -> Option<String> {
+    Some(match what {
+        What::Phase(Phase::WarmUp) => "phase: warm-up".into(),
+        What::Phase(Phase::Safety) => "phase: workload and faults".into(),
+        What::Phase(Phase::Liveness) => "phase: recovery".into(),
+        What::Phase(Phase::Quiesce) => "phase: shutdown".into(),
+        What::Phase(Phase::End) => "phase: end".into(),
+        What::FaultBegins(fault) => format!("fault {fault} begins"),
+        What::FaultEnds(fault) => format!("fault {fault} ends"),
+        What::Born(life) | What::Up(life) => format!("process {life} started"),
+        What::Died(life) => format!("process {life} killed"),
+        What::Down => "process ended".into(),
+        What::Stopping { grace_us } => format!("shutting down, grace period {} ms", grace_us / 1_000),
+        What::Stopped => "stopped".into(),
+        What::Paused => "paused".into(),
+        What::Resumed => "resumed".into(),
+        What::Forgot(u64::MAX) => "all data lost".into(),
+        What::Forgot(0) => "data reloaded".into(),
+        What::Forgot(writes) => format!("data reloaded without the last {writes} writes"),
+        What::Operated(Operated::Emptied(broker)) => format!("drained broker {broker}"),
+        What::Operated(Operated::Paused(topic, group)) => format!("paused group g{group} of t{topic}"),
+        What::Operated(Operated::Resuming(topic, group)) => format!("resuming group g{group} of t{topic}"),
+        What::Operated(Operated::Replayed(count)) => format!("replayed {count} dead letters"),
+        What::Warned(warning) => format!("warning: {warning:?}"),
+        What::Audited(Err(text)) => format!("engine audit failed: {text}"),
+        What::Rerun { inputs, differs: None } => format!("replayed {inputs} inputs with the same outputs"),
+        What::Rerun { differs: Some((input, text)), .. } => format!("replay diverged after input {input}: {text}"),
+        _ => return None,
+    })
+}
+
+/// Describes sends, and the consumption of topics.
+fn messaging(what: &What) -> Option<String> {
+    Some(match what {
+        What::Submitted { item, accepted: Ok(()) } => format!("send {item}"),
+        What::Submitted { item, accepted: Err(why) } => format!("send {item} rejected: {why}"),
+        What::Cancelled { item, live: true } => format!("cancel {item}"),
+        What::Cancelled { item, live: false } => format!("cancel {item} (already resolved)"),
+        What::Done { item, result: Ok(at) } => format!("{item} stored as {} on {}", at.entry, broker(at.broker)),
+        What::Done { item, result: Err(error) } => format!("send {item} failed: {error}"),
+        What::Stray => "result for an unknown operation".into(),
+        What::Subscribed(consumer) => format!("consumer {consumer} subscribed"),
+        What::Unsubscribing(consumer) => format!("consumer {consumer} unsubscribing"),
+        What::Unsubscribed(consumer) => format!("consumer {consumer} unsubscribed"),
+        What::Delivered(given) => {
+            let (id, item, on) = (delivery(given.hand), message(given.item), broker(given.broker));
+            format!("{id}: {item}, entry {} on {on}, delivery count {}", given.entry, given.deliveries)
+        }
+        What::Started(hand) => format!("{}: handler started", delivery(*hand)),
+        What::Settled { hand, verdict, live: true } | What::Parted { hand, verdict } => {
+            format!("{}: verdict {verdict:?}", delivery(*hand))
+        }
+        What::Settled { hand, verdict, live: false } => format!("{}: verdict {verdict:?} (stale)", delivery(*hand)),
+        What::Answered { hand, result } => format!("{}: receipt {result:?}", delivery(*hand)),
+        What::Overdue(hand) => format!("{}: handler timed out", delivery(*hand)),
+        What::Fenced(hand) => format!("{}: fenced", delivery(*hand)),
+        What::Partition(owned) => {
+            let Owned { topic, group, partition, token, .. } = &**owned;
+            let (change, on) = (if owned.mine { "acquired" } else { "lost" }, broker(owned.broker));
+            format!("group {group} {change} partition {partition} of {topic} on {on}, token {token}")
+        }
+        _ => return None,
+    })
+}
+
+/// Describes list queues, request-reply and broadcast.
+fn patterns(what: &What) -> Option<String> {
+    Some(match what {
+        What::Mail(mail) => {
+            format!("{}: {} from a list on {}", delivery(mail.hand), message(mail.item), broker(mail.broker))
+        }
+        What::Leaving(consumer) => format!("list consumer {consumer} unsubscribing"),
+        What::Rung(line) => format!("{}: notified that a list message is due", connection(*line)),
+        What::Called { number, to, .. } => format!("call {number} sent to service name {to}"),
+        What::CallEnded { number, end } => format!("call {number} ended: {end:?}"),
+        What::Requested(Some((service, number))) => format!("serving call {number} from service {service}"),
+        What::Requested(None) => "serving an unknown request".into(),
+        What::Listening(subscriber) => format!("subscriber {subscriber} subscribed"),
+        What::Unlistening(subscriber) => format!("subscriber {subscriber} unsubscribed"),
+        What::Broadcast(got) => {
+            format!(
+                "subscriber {} received {}, entry {} on {}",
+                got.ear,
+                message(got.item),
+                got.entry,
+                broker(got.broker)
+            )
+        }
+        What::Missed(gap) => format!("subscriber {}: gap after {} on {}", gap.ear, gap.after, broker(gap.broker)),
+        _ => return None,
+    })
+}
+
+/// Describes fleet membership, connections and the commands that brokers execute.
+fn network(what: &What) -> Option<String> {
+    Some(match what {
+        What::Fleet { address, change, .. } => match change {
+            BrokerChange::Unready(why) => format!("broker at {address} not ready: {:?}, {}", why.reason, why.detail),
+            BrokerChange::Expired { silent_ms } => format!("broker at {address} expired after {silent_ms} ms"),
+            change => format!("broker at {address} {}", format!("{change:?}").to_lowercase()),
+        },
+        What::Dialled { line, to, .. } => format!("{}: connecting to {to}", connection(*line)),
+        What::Connected(line) => format!("{}: connected", connection(*line)),
+        What::Accepted(line) => format!("{}: accepted", connection(*line)),
+        What::Closed { line, why } => format!("{}: lost: {:?}, {}", connection(*line), why.reason, why.detail),
+        What::HungUp(line) | What::Dropped(line) => format!("{}: closed", connection(*line)),
+        What::Stuck(line) => format!("{}: send buffer full", connection(*line)),
+        What::Executed { line, command, refused: None } => format!("{}: {command}", connection(*line)),
+        What::Executed { line, command, refused: Some(code) } => {
+            format!("{}: {command} refused with {code}", connection(*line))
+        }
+        What::Changed(change) => format!("  {}", data_change(change)),
+        What::Keeps(key) => format!("  {}: created without a TTL", text(key)),
+        What::Gap(command) => format!("command not modelled: {command}"),
+        _ => return None,
+    })
+}
+
+/// Describes a change to a broker's data.
+fn data_change(change: &Change) -> String {
+    let (key, what) = match change {
+        Change::Added { key, id, fields } => (key, format!("added {id} ({})", message(world::item_in(fields)))),
+        Change::Removed { key, id, why: Why::Trimmed } => (key, format!("trimmed {id}")),
+        Change::Removed { key, id, why: Why::Deleted } => (key, format!("deleted {id}")),
+        Change::Pending { key, group, id, consumer, from, idle_ms, deliveries } => {
+            let from = from.as_ref().map_or(String::new(), |from| format!(", from {} after {idle_ms} ms", text(from)));
+            (key, format!("{id} pending in {} for {}{from}, delivery count {deliveries}", text(group), text(consumer)))
+        }
+        Change::Acked { key, group, id, .. } => (key, format!("{id} acknowledged in {}", text(group))),
+        Change::Dropped { key, group, id, .. } => {
+            (key, format!("{id} dropped from the pending list of {}", text(group)))
+        }
+        Change::Group { key, group, at: Some(id) } => (key, format!("group {} set to {id}", text(group))),
+        Change::Group { key, group, at: None } => (key, format!("group {} deleted", text(group))),
+        Change::ConsumerGone { key, group, consumer, pending } => {
+            (key, format!("consumer {} deleted from {} with {pending} pending", text(consumer), text(group)))
+        }
+        Change::Field { key, field, value: Some(value) } => {
+            (key, format!("field {} set to \"{}\"", text(field), text(value)))
+        }
+        Change::Field { key, field, value: None } => (key, format!("field {} deleted", text(field))),
+        Change::Queue { key, messages } => {
+            let items: Vec<String> = messages.iter().map(|body| message(world::item_pushed(body))).collect();
+            (key, format!("holds [{}]", items.join(", ")))
+        }
+        Change::HashGone { key } | Change::StreamGone { key } => (key, "deleted".into()),
+    };
+    format!("{}: {what}", text(key))
+}
+
+/// Shows bytes on one line, cut to a length that keeps message bodies from flooding the trace.
+fn text(bytes: &[u8]) -> String {
+    const MAX_BYTES: usize = 100;
+    match bytes.get(..MAX_BYTES).filter(|_| bytes.len() > MAX_BYTES) {
+        Some(start) => format!("{}...", start.escape_ascii()),
+        None => bytes.escape_ascii().to_string(),
+    }
+}
+
+fn delivery(hand: Hand) -> String {
+    format!("delivery {}.{}", hand.life, hand.number)
+}
+
+fn message(item: Option<Item>) -> String {
+    item.map_or_else(|| "unknown body".into(), |item| item.to_string())
+}
+
+fn broker(index: Option<u32>) -> String {
+    index.map_or_else(|| "an unknown broker".into(), |index| format!("broker {index}"))
+}
+
+fn connection(line: Line) -> String {
+    if line == Line::OPERATOR { "operator".into() } else { format!("connection {}", line.0) }
 }

@@ -1,4 +1,4 @@
-//! The command line, as it is declared.
+//! The command-line arguments and their help.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -8,132 +8,197 @@ use flota_core::mutant::Mutant;
 use flota_sim::plan::{Fidelity, Plan};
 use flota_sim::scenario::AnyScenario;
 
-/// A deterministic simulator for Flota: the same seed is the same run.
+/// Test Flota in a deterministic simulation of brokers, services, networks and clocks
+///
+/// A scenario and a seed generate a plan: the hosts, messages and faults of one run. The same plan always produces the
+/// same run, and Flota's invariants are checked at every event.
 #[derive(Debug, Parser)]
-#[command(name = "flota-sim", version, propagate_version = true, max_term_width = 100)]
-#[command(after_help = "Exit codes: 0 everything held, 1 something did not, 2 wrong usage, 130 interrupted.")]
+#[command(name = "flota-sim", version, propagate_version = true, max_term_width = 100, after_help = HELP)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// Every subcommand.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run seeds of a scenario, or a saved plan
+    /// Run seeds of a scenario, or a saved plan, and check the invariants
+    ///
+    /// A failure shows the violated invariant, the last 40 lines of the trace, and the commands that reproduce, shrink
+    /// and draw the run. The summary counts how often the runs reached rare situations. With 100 seeds or more, counts
+    /// below the scenario's minimums also fail the command, unless --full, --minutes or --mutant is given.
+    #[command(after_help = RUN_HELP)]
     Run(RunArgs),
-    /// Print the plan of a seed as JSON
+    /// Print the plan of a seed as JSON, without running it
+    ///
+    /// The plan lists the hosts, settings, messages and faults of the run. You can edit it and pass it to `flota-sim run
+    /// --plan`.
+    #[command(after_help = PLAN_HELP)]
     Plan(PlanArgs),
-    /// Make a failing plan small
+    /// Reduce a failing plan to a small one that violates the same invariant
+    ///
+    /// Removes messages, faults and hosts for as long as the run still fails. Ctrl-C stops early and saves the smallest
+    /// plan so far. The exit code is 1 if the plan fails, and 0 if there is nothing to shrink.
+    #[command(after_help = SHRINK_HELP)]
     Shrink(ShrinkArgs),
-    /// Plant each fault there is and see that the invariant it breaks is noticed
+    /// Check that the invariants catch each mutant, a deliberate bug in Flota
+    ///
+    /// Runs seeds with each mutant until the invariant that it targets is violated; a panic alone does not count. The
+    /// exit code is 1 if a mutant is not caught. Each run lasts 0.5 simulated minutes, or 1.5 in the scenario
+    /// `operator`. Mutants named driver-* run with --full.
+    #[command(after_help = MUTANTS_HELP)]
     Mutants(MutantArgs),
-    /// List the scenarios
+    /// List the scenarios and their default durations
+    #[command(after_help = SCENARIOS_HELP)]
     Scenarios,
 }
 
-/// What to run.
+const HELP: &str = "\
+Examples:
+  # List the scenarios, then run 200 seeds of one
+  flota-sim scenarios
+  flota-sim run swarm --seeds 0..200
+
+  # See what a failure looks like, by enabling a deliberate bug
+  flota-sim run calm --seed 0 --mutant ack-at-delivery
+
+Exit codes: 0 passed, 1 failed, 2 invalid usage, 130 interrupted.";
+
+const RUN_HELP: &str = "\
+Examples:
+  # Run seeds 0 to 199 and save the plan of the first failure
+  flota-sim run swarm --seeds 0..200 --save failed.json
+
+  # Replay a saved plan and write its whole trace
+  flota-sim run --plan failed.json --trace trace.txt
+
+  # Draw one run
+  flota-sim run churn --seed 7 --html run.html";
+
+const PLAN_HELP: &str = "\
+Examples:
+  # Print the plan of a 30-second run
+  flota-sim plan churn --seed 7 --minutes 0.5";
+
+const SHRINK_HELP: &str = "\
+Examples:
+  # Shrink a failing seed, then draw the result
+  flota-sim shrink calm --seed 0 --mutant ack-at-delivery --out small.json
+  flota-sim run --plan small.json --html small.html
+
+  # Shrink a saved plan
+  flota-sim shrink --plan failed.json --out small.json";
+
+const MUTANTS_HELP: &str = "\
+Examples:
+  # Check every mutant
+  flota-sim mutants
+
+  # Check one mutant, then replay the scenario and seed that the table shows
+  flota-sim mutants --only ack-at-delivery
+  flota-sim run swarm --seed 0 --minutes 0.5 --mutant ack-at-delivery";
+
+const SCENARIOS_HELP: &str = "\
+Examples:
+  flota-sim scenarios";
+
+/// The arguments that select a plan, shared by `run` and `shrink`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct What {
-    /// A scenario: see `flota-sim scenarios`
+    /// The scenario that generates the plan; see `flota-sim scenarios`
     #[arg(value_parser = scenario, required_unless_present = "plan")]
     pub(crate) scenario: Option<AnyScenario>,
-    /// A saved plan instead of a scenario
+    /// Use a saved plan instead of a scenario
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scenario", "minutes"])]
     pub(crate) plan: Option<PathBuf>,
-    /// Minutes of work and faults, simulated; each scenario has its usual ones
+    /// Simulated minutes of workload and faults, such as 0.5 [default: set by the scenario]
     #[arg(long, value_name = "MINUTES", value_parser = minutes)]
     pub(crate) minutes: Option<u64>,
-    /// Plant a fault: see `flota-sim mutants`
+    /// Enable a mutant, a deliberate bug in Flota; see `flota-sim mutants`
     #[arg(long, value_name = "NAME", value_parser = mutant)]
     pub(crate) mutant: Option<Mutant>,
-    /// Run the real driver and client, not the engine alone
+    /// Simulate the real driver and client as well as the engine
     #[arg(long)]
     pub(crate) full: bool,
 }
 
 impl What {
-    /// The plan in the fidelity that is wanted; a saved plan may want full by itself.
+    /// Applies `--full` to `plan`. A saved plan that already has full fidelity keeps it.
     pub(crate) fn in_fidelity(&self, plan: Plan) -> Plan {
         if self.full { Plan { fidelity: Fidelity::Full, ..plan } } else { plan }
     }
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "With --json there is a line per seed, in the order of the seeds, and a last one that sums up.")]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) what: What,
-    /// One seed
+    /// Run one seed
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "plan"], required_unless_present_any = ["seeds", "plan"])]
     pub(crate) seed: Option<u64>,
-    /// Seeds from A up to, but without, B
+    /// Run the seeds from A up to, but not including, B
     #[arg(long, value_name = "A..B", value_parser = seeds, conflicts_with = "plan")]
     pub(crate) seeds: Option<Range<u64>>,
-    /// Write a line of JSON per seed, and a last one
+    /// Print one JSON line per seed, in seed order, then a summary line
     #[arg(long)]
     pub(crate) json: bool,
-    /// Draw the run as a page; for one seed
+    /// Write an HTML page with a timeline of the run (not with --seeds)
     #[arg(long, value_name = "FILE", conflicts_with = "seeds")]
     pub(crate) html: Option<PathBuf>,
-    /// Write every transition of the run to a file; for one seed
+    /// Write the whole trace of the run as text (not with --seeds)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "html"])]
     pub(crate) trace: Option<PathBuf>,
-    /// Save the plan; of several seeds, that of the first that fails
+    /// Save the plan as JSON; with --seeds, save the plan of the first failure
     #[arg(long, value_name = "FILE")]
     pub(crate) save: Option<PathBuf>,
-    /// How many runs at a time; as many as there are cores unless given
+    /// Number of runs in parallel [default: one per core]
     #[arg(long, value_name = "N")]
     pub(crate) jobs: Option<usize>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct PlanArgs {
-    /// A scenario: see `flota-sim scenarios`
+    /// The scenario that generates the plan; see `flota-sim scenarios`
     #[arg(value_parser = scenario)]
     pub(crate) scenario: AnyScenario,
-    /// Its seed
+    /// The seed of the plan
     #[arg(long, value_name = "N")]
     pub(crate) seed: u64,
-    /// Minutes of work and faults, simulated
+    /// Simulated minutes of workload and faults, such as 0.5 [default: set by the scenario]
     #[arg(long, value_name = "MINUTES", value_parser = minutes)]
     pub(crate) minutes: Option<u64>,
-    /// Plant a fault
+    /// Enable a mutant, a deliberate bug in Flota; see `flota-sim mutants`
     #[arg(long, value_name = "NAME", value_parser = mutant)]
     pub(crate) mutant: Option<Mutant>,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "An interrupt ends it early: what was reached by then is saved.")]
 pub(crate) struct ShrinkArgs {
     #[command(flatten)]
     pub(crate) what: What,
     /// The seed that fails
     #[arg(long, value_name = "N", conflicts_with = "plan", required_unless_present = "plan")]
     pub(crate) seed: Option<u64>,
-    /// Where to save the small plan; standard output unless given
+    /// Write the shrunk plan to FILE [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
-    /// A sentence to save with it: what it found
+    /// A description of the bug, saved in the plan [default: the violation message]
     #[arg(long, value_name = "TEXT")]
     pub(crate) comment: Option<String>,
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Each fault is caught when the first of its invariants does not hold; a panic alone does not count. Runs are of half a
-minute: `flota-sim run SCENARIO --seed N --minutes 0.5 --mutant NAME` is the run that the table names (1.5 of `operator`).")]
 pub(crate) struct MutantArgs {
-    /// Seeds of each scenario that are tried until the fault is noticed; 16 times as many of the first
+    /// Seeds to try per scenario; the scenario most likely to catch the mutant gets 16 times as many
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) seeds: u64,
-    /// Only this one; may be repeated
+    /// Check only this mutant; may be repeated
     #[arg(long, value_name = "NAME", value_parser = mutant)]
     pub(crate) only: Vec<Mutant>,
-    /// Write a line of JSON per fault
+    /// Print one JSON line per mutant, including its description
     #[arg(long)]
     pub(crate) json: bool,
-    /// How many at a time; as many as there are cores unless given
+    /// Number of mutants checked in parallel [default: one per core]
     #[arg(long, value_name = "N")]
     pub(crate) jobs: Option<usize>,
 }
@@ -141,32 +206,32 @@ pub(crate) struct MutantArgs {
 fn scenario(name: &str) -> Result<AnyScenario, String> {
     AnyScenario::named(name).ok_or_else(|| {
         let names: Vec<&str> = AnyScenario::all().map(AnyScenario::name).collect();
-        format!("there are {}", names.join(", "))
+        format!("unknown scenario; expected one of: {}", names.join(", "))
     })
 }
 
 fn mutant(name: &str) -> Result<Mutant, String> {
     if cfg!(not(feature = "mutants")) {
-        return Err("this build has no planted faults: build it with the feature `mutants`".to_string());
+        return Err("this build has no mutants; rebuild with the `mutants` feature".to_string());
     }
     name.parse().map_err(|error: flota_core::mutant::NoSuchMutant| error.to_string())
 }
 
-/// `3..17`: without its end.
+/// Parses a half-open range such as `3..17`.
 fn seeds(text: &str) -> Result<Range<u64>, String> {
-    let wrong = || "expected two numbers, like 0..200; the second is not run itself".to_string();
+    let wrong = || "expected a range such as 0..200 (the end is exclusive)".to_string();
     let (from, to) = text.split_once("..").ok_or_else(wrong)?;
     let range = from.parse().map_err(|_| wrong())?..to.parse().map_err(|_| wrong())?;
-    if range.is_empty() { Err("that is no seed at all".to_string()) } else { Ok(range) }
+    if range.is_empty() { Err("the range is empty (the end is exclusive)".to_string()) } else { Ok(range) }
 }
 
-/// Minutes, with decimals; in milliseconds.
+/// Parses minutes, which may have decimals, into milliseconds.
 fn minutes(text: &str) -> Result<u64, String> {
     let minutes: f64 = text.parse().map_err(|_| "expected a number of minutes".to_string())?;
     if (0.05..=10_000.0).contains(&minutes) {
         return Ok((minutes * 60_000.0).round() as u64);
     }
-    Err("expected something from 0.05 to 10000 minutes".to_string())
+    Err("expected 0.05 to 10000 minutes".to_string())
 }
 
 #[cfg(test)]
@@ -177,6 +242,32 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_has_examples_that_parse() {
+        let mut commands = vec![Cli::command()];
+        while let Some(command) = commands.pop() {
+            let name = command.get_name();
+            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let section = help.strip_prefix("Examples:\n").unwrap_or_else(|| panic!("{name} has no Examples section"));
+            let examples = section.lines().filter_map(|line| line.strip_prefix("  "));
+            let mut shows_command = false;
+            for line in examples {
+                assert!(line.len() <= 98, "help wraps at 100 columns: {line}");
+                if !line.starts_with('#') {
+                    assert!(line.starts_with("flota-sim "), "{line}");
+                    // `--mutant` and `--only` are refused in a build without mutants.
+                    let unavailable = cfg!(not(feature = "mutants")) && line.contains("mutant");
+                    if let Err(error) = Cli::try_parse_from(line.split_whitespace()) {
+                        assert!(unavailable, "{line}: {error}");
+                    }
+                    shows_command |= line.split_whitespace().take(2).any(|word| word == name);
+                }
+            }
+            assert!(shows_command, "no example shows {name}");
+            commands.extend(command.get_subcommands().cloned());
+        }
     }
 
     #[test]

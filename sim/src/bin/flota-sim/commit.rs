@@ -1,6 +1,6 @@
-//! Which code this is.
+//! Identifies the build in failure reports.
 
-/// The version, and the commit if whoever built it said so.
+/// Returns the version, and the commit if `FLOTA_COMMIT` was set at build time.
 pub(crate) fn version() -> String {
     let version = env!("CARGO_PKG_VERSION");
     option_env!("FLOTA_COMMIT")

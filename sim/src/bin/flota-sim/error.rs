@@ -1,4 +1,4 @@
-//! How a command ends.
+//! Command results and their exit codes.
 
 use std::fmt;
 use std::io::{self, IsTerminal};
@@ -8,34 +8,34 @@ use crate::output::Style;
 
 pub(crate) type Outcome = Result<End, Failure>;
 
-/// A command that did what it was asked to.
+/// The result of a command that had no usage or I/O error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Everything held.
+    /// Every check passed.
     Holds,
-    /// Something did not hold.
+    /// At least one check failed.
     Fails,
-    /// Interrupted before it was done.
+    /// A signal stopped the command early.
     Interrupted,
 }
 
-/// What was tried, what came of it, and what to do next.
+/// A usage or I/O error, with an optional remedy.
 #[derive(Debug)]
 pub(crate) struct Failure {
     message: String,
     hint: Option<String>,
     usage: bool,
-    /// Nobody reads the output any more: that is no failure.
+    /// The reader closed the pipe, as `head` does. The command then exits successfully.
     unheard: bool,
 }
 
 impl Failure {
-    /// What was asked for cannot be.
+    /// An error in the arguments or in a plan file. The exit code is 2.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self { message: message.into(), hint: None, usage: true, unheard: false }
     }
 
-    /// Something with a file or standard output.
+    /// An error reading or writing a file or standard output. The exit code is 1.
     pub(crate) fn io(what: impl fmt::Display, error: &io::Error) -> Self {
         let unheard = error.kind() == io::ErrorKind::BrokenPipe;
         Self { message: format!("{what}: {error}"), hint: None, usage: false, unheard }

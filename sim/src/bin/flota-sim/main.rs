@@ -1,4 +1,4 @@
-//! The `flota-sim` command: runs seeds, reproduces and shrinks what fails, draws a run.
+//! The `flota-sim` command: runs seeds, replays and shrinks failures, and draws runs.
 
 mod args;
 mod commit;
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Nobody is left to be told that this cannot be said.
+            // If the usage error cannot be printed, there is nowhere to report that.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }

@@ -1,4 +1,4 @@
-//! `flota-sim mutants`: an oracle that nobody has ever seen fail is no evidence.
+//! `flota-sim mutants`: shows that each oracle can fail.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -20,11 +20,11 @@ use crate::{plans, pool};
 
 pub(crate) fn run(args: &MutantArgs) -> Outcome {
     if cfg!(not(feature = "mutants")) {
-        return Err(Failure::usage("this build has no planted faults").hint("build it with the feature `mutants`"));
+        return Err(Failure::usage("this build has no mutants").hint("rebuild with the `mutants` feature"));
     }
     let all: Vec<Mutant> = if args.only.is_empty() { Mutant::ALL.to_vec() } else { args.only.clone() };
     let stop = pool::interrupt();
-    let mut progress = Progress::over(all.len() as u64, "planted faults");
+    let mut progress = Progress::over(all.len() as u64, "mutants");
     let style = Style::for_stream(io::stdout().is_terminal());
     let (mut caught, mut missed) = (0, 0);
     if !args.json {
@@ -53,35 +53,35 @@ pub(crate) fn run(args: &MutantArgs) -> Outcome {
     })
 }
 
-const HEADING: &str = "invariant  planted fault                 runs  scenario   seed  also broken";
+const HEADING: &str = "invariant  mutant                        runs  scenario   seed  also violated";
 
-/// A run that has broken something goes on for so many events, to see what else breaks: some faults spin.
+/// A run continues after its first violation to find others. This limit ends it, because some mutants spin.
 const MOST_EVENTS: u64 = 600_000;
 
-/// Half a minute of work and faults: many short runs see more than a few long ones.
+/// The duration of the workload. Many short runs find more than a few long ones.
 const FOR_MS: u64 = 30_000;
 
-/// The scenario that a fault is most likely to show in is tried for so many times as many seeds: any change to a
-/// scenario draws other runs, and a fault that shows in one of ten must not pass for unnoticed by bad luck.
+/// The seed multiplier for the scenario most likely to catch a mutant. Any change to a scenario generates different
+/// runs, and a mutant that shows in one run of ten must not survive by chance.
 const AT_HOME: u64 = 16;
 
-/// Both fidelities agree where nothing goes wrong.
+/// The invariant that both fidelities give the same outcomes without faults.
 const AGREE: u8 = 44;
 
-/// What came of one planted fault.
+/// The result for one mutant.
 #[derive(Serialize)]
 struct Row {
     invariant: u8,
     mutant: &'static str,
     what: &'static str,
     caught: bool,
-    /// Runs until it was noticed, or in all.
+    /// The number of runs until the mutant was caught, or in total if it was not.
     runs: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     scenario: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     seed: Option<u64>,
-    /// Other invariants that did not hold, in the run that noticed it or in any.
+    /// The other invariants violated in the run that caught the mutant, or in any run if none did.
     others: BTreeSet<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
     panic: Option<String>,
@@ -89,7 +89,7 @@ struct Row {
     simulated_us: u64,
 }
 
-/// Runs seeds until the invariant that a fault proves does not hold.
+/// Runs seeds until the invariant that `mutant` targets is violated.
 fn hunt(mutant: Mutant, seeds: u64, stop: &AtomicBool) -> Row {
     let target = mutant.invariants().first().copied().unwrap_or_default();
     let mut row = Row {
@@ -113,7 +113,8 @@ fn hunt(mutant: Mutant, seeds: u64, stop: &AtomicBool) -> Row {
             if stop.load(Ordering::Relaxed) {
                 return row;
             }
-            // No broker is said to be empty before everybody must have heard of it.
+            // A drain reports a broker as empty only after every producer must have learned of it, which needs a longer
+            // run.
             let for_ms = if scenario == Scenario::Operator.into() { 3 * FOR_MS } else { FOR_MS };
             let mut plan = plans::draw(scenario, seed, Some(for_ms), Some(mutant));
             if mutant.is_in_driver() {
@@ -138,7 +139,7 @@ fn hunt(mutant: Mutant, seeds: u64, stop: &AtomicBool) -> Row {
     row
 }
 
-/// The lease machine runs by itself, in short schedules of its own.
+/// Checks a lease mutant. The lease machine runs without an engine, in its own short schedules.
 fn hunt_lease(mutant: Mutant, row: Row) -> Row {
     const SEEDS: u64 = 300;
     let hunt = lease::hunt(mutant, SEEDS);
@@ -153,19 +154,19 @@ fn hunt_lease(mutant: Mutant, row: Row) -> Row {
     }
 }
 
-/// Everything that a run breaks.
+/// Runs a plan and returns every invariant that it violates.
 fn in_one(plan: &ExtendedPlan) -> (Report, BTreeSet<u8>) {
     let report = Trial::extended(plan, to_the_end).report;
     let broken = report.violations.iter().map(|violation| violation.invariant).collect();
     (report, broken)
 }
 
-/// … and whether it comes out differently with engines alone.
+/// Like [`in_one`], but runs the plan without faults in both fidelities and compares the outcomes.
 fn in_both(plan: Plan) -> (Report, BTreeSet<u8>) {
     let compared = fidelity::compare(&fidelity::without_faults(plan), to_the_end);
     let differs = compared.fast.is_ok() && !compared.differences().is_empty();
     let report = compared.full;
-    // What is cut off has not come out at all.
+    // A run that hit the event limit has no outcomes to compare.
     let differs = differs && report.events < MOST_EVENTS;
     let broken = report.violations.iter().map(|violation| violation.invariant);
     let broken = broken.chain(differs.then_some(AGREE)).collect();
@@ -186,7 +187,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
     }
 }
 
-/// Where a fault is most likely to show, then everywhere else that runs fast.
+/// Lists the scenario most likely to catch `mutant`, then the other fast scenarios.
 fn basic_scenarios(mutant: Mutant) -> Vec<Scenario> {
     let first: &[Scenario] = match mutant {
         Mutant::GlobalCounter | Mutant::FiresEarly => &[Scenario::Calm],

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::error::Failure;
 
-/// Writes text to standard output at once.
+/// Writes text to standard output and flushes it.
 pub(crate) fn write(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())
@@ -32,7 +32,7 @@ pub(crate) fn file(path: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(|error| Failure::io(format!("cannot write {}", path.display()), &error))
 }
 
-/// A duration as people say it.
+/// Formats a duration in at most two units, such as `3 min 20 s`.
 pub(crate) fn span(duration: Duration) -> String {
     let seconds = duration.as_secs();
     match seconds {
@@ -44,7 +44,7 @@ pub(crate) fn span(duration: Duration) -> String {
     }
 }
 
-/// Colours, where somebody sees them.
+/// Colours text if the output is a terminal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Style {
     colour: bool,
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_read_like_speech() {
+    fn durations_show_at_most_two_units() {
         let said: Vec<String> =
             [450, 2_500, 200_000, 18_120_000, 273_600_000].map(Duration::from_millis).map(span).into();
         assert_eq!(said, ["450 ms", "2.5 s", "3 min 20 s", "5 h 2 min", "3 d 4 h"]);

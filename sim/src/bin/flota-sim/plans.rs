@@ -1,4 +1,4 @@
-//! Plans: drawn, read, written.
+//! Generating, reading and writing plans.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -29,20 +29,20 @@ pub(crate) fn scenarios() -> Outcome {
     Ok(End::Holds)
 }
 
-/// The plan of a seed.
+/// Generates the plan of a seed.
 pub(crate) fn draw(scenario: AnyScenario, seed: u64, for_ms: Option<u64>, mutant: Option<Mutant>) -> ExtendedPlan {
     let mut plan = scenario.draw(seed, for_ms.unwrap_or(scenario.usual_ms()));
     plan.plan.knobs.mutant = mutant.map(|mutant| mutant.name().to_string());
     plan
 }
 
-/// A saved plan; with a fault planted if one is named.
+/// Reads a saved plan. `mutant`, if given, replaces the plan's mutant.
 pub(crate) fn read(path: &Path, mutant: Option<Mutant>) -> Result<ExtendedPlan, Failure> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error))?;
     let mut plan: ExtendedPlan = serde_json::from_str(&text).map_err(|error| {
-        Failure::usage(format!("{} is no plan: {error}", path.display()))
-            .hint("`flota-sim plan SCENARIO --seed N` prints one")
+        Failure::usage(format!("{} is not a valid plan: {error}", path.display()))
+            .hint("create a plan with `flota-sim plan SCENARIO --seed N`")
     })?;
     if let Some(mutant) = mutant {
         plan.plan.knobs.mutant = Some(mutant.name().to_string());
@@ -50,13 +50,13 @@ pub(crate) fn read(path: &Path, mutant: Option<Mutant>) -> Result<ExtendedPlan, 
     if let Some(name) = &plan.plan.knobs.mutant
         && (cfg!(not(feature = "mutants")) || name.parse::<Mutant>().is_err())
     {
-        let text = format!("{} plants the fault {name}, which this build lacks", path.display());
+        let text = format!("{} enables the mutant \"{name}\", which this build does not have", path.display());
         return Err(Failure::usage(text));
     }
     Ok(plan)
 }
 
-/// A plan as a file: with a sentence on what it found, if there is one.
+/// Serializes a plan, with an optional comment that describes its failure.
 pub(crate) fn to_json(plan: &ExtendedPlan, comment: Option<&str>) -> String {
     #[derive(Serialize)]
     struct Saved<'a> {
@@ -71,7 +71,7 @@ pub(crate) fn to_json(plan: &ExtendedPlan, comment: Option<&str>) -> String {
     text
 }
 
-/// The rest of a command line that names the same plan.
+/// Returns the command-line arguments that select the same plan again.
 pub(crate) fn named(what: &What, seed: u64) -> String {
     let mut words = match (&what.plan, what.scenario) {
         (Some(path), _) => format!("--plan {}", path.display()),

@@ -1,4 +1,4 @@
-//! Many jobs over all cores, their results in order.
+//! Runs jobs in parallel and delivers their results in order.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -9,9 +9,9 @@ use std::thread;
 
 use crate::error::Failure;
 
-/// Does every job; `each` gets their results in the order of their numbers. After `stop`, no further job begins.
+/// Runs every job and passes the results to `each` in job order. No job starts after `stop` is set or `each` fails.
 ///
-/// Threads take the next number from one counter, so that a long job holds nobody up. An error of `each` ends it.
+/// Threads take the next job from a shared counter, so a long job does not block the others.
 pub(crate) fn run<T: Send>(
     jobs: Range<u64>,
     threads: Option<usize>,
@@ -57,15 +57,15 @@ fn in_order<T>(
             due += 1;
         }
     }
-    // Interrupted: the numbers have gaps now.
+    // After an interrupt the job numbers may have gaps, so some results are still waiting.
     waiting.into_values().try_for_each(each)
 }
 
-/// Set by an interrupt. A second one ends the process at once.
+/// Returns a flag that SIGINT or SIGTERM sets. A second signal ends the process immediately.
 pub(crate) fn interrupt() -> Arc<AtomicBool> {
     let flag = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-        // Without a handler the signal ends the process, which is what was wanted, only with less said.
+        // If registration fails, the signal still ends the process, only without a summary.
         let _ = signal_hook::flag::register_conditional_shutdown(signal, 130, Arc::clone(&flag));
         let _ = signal_hook::flag::register(signal, Arc::clone(&flag));
     }

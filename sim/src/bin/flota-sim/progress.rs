@@ -1,4 +1,4 @@
-//! How far it has come, on a terminal.
+//! Progress bars.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Real time since something began.
+/// A stopwatch for real time.
 #[allow(clippy::disallowed_types, reason = "how fast it goes is real time")]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Watch(Instant);
@@ -23,7 +23,7 @@ impl Watch {
     }
 }
 
-/// A bar on a terminal's standard error; nothing elsewhere.
+/// A progress bar on standard error, hidden unless that is a terminal.
 pub(crate) struct Progress {
     bar: ProgressBar,
     since: Watch,
@@ -31,7 +31,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// A bar over so many of something.
+    /// Creates a bar for `length` items, labelled `what`.
     pub(crate) fn over(length: u64, what: &str) -> Self {
         let bar = if io::stderr().is_terminal() {
             ProgressBar::with_draw_target(Some(length), ProgressDrawTarget::stderr_with_hz(5))
@@ -45,7 +45,7 @@ impl Progress {
         Self { bar, since: Watch::start(), simulated_us: 0 }
     }
 
-    /// A line without an end in sight.
+    /// Creates a spinner, for work of unknown length.
     pub(crate) fn endless() -> Self {
         let progress = Self::over(0, "");
         if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
@@ -54,14 +54,14 @@ impl Progress {
         progress
     }
 
-    /// One more is done, which took so much simulated time.
+    /// Records one finished item and the simulated time that it covered.
     pub(crate) fn one(&mut self, simulated_us: u64) {
         self.simulated_us += simulated_us;
         let seconds = self.since.elapsed().as_secs_f64().max(0.001);
         self.bar.inc(1);
         let seeds = self.bar.position() as f64 / seconds;
         let speed = self.simulated_us as f64 / 1e6 / seconds;
-        self.bar.set_message(format!("{seeds:.1}/s, {speed:.0} simulated s per s,"));
+        self.bar.set_message(format!("{seeds:.1}/s, {speed:.0}x real time,"));
     }
 
     pub(crate) fn say(&self, text: String) {
@@ -69,7 +69,7 @@ impl Progress {
         self.bar.tick();
     }
 
-    /// Writes something to standard output that the bar must not run through.
+    /// Hides the bar while `write` prints to standard output.
     pub(crate) fn above<R>(&self, write: impl FnOnce() -> R) -> R {
         self.bar.suspend(write)
     }

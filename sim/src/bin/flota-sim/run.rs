@@ -42,7 +42,7 @@ pub(crate) fn run(args: &RunArgs) -> Outcome {
 }
 
 fn seeds(args: &RunArgs, stop: &AtomicBool, all: &mut Summary) -> Result<(), Failure> {
-    let Some(scenario) = args.what.scenario else { return Err(Failure::usage("there is nothing to run")) };
+    let Some(scenario) = args.what.scenario else { return Err(Failure::usage("no scenario or --plan given")) };
     let range = match (&args.seeds, args.seed) {
         (Some(range), _) => range.clone(),
         (None, seed) => seed.unwrap_or(0)..seed.unwrap_or(0).saturating_add(1),
@@ -52,7 +52,7 @@ fn seeds(args: &RunArgs, stop: &AtomicBool, all: &mut Summary) -> Result<(), Fai
     pool::run(range, args.jobs, stop, work, |run| all.take(args, run?))
 }
 
-/// A run, and how long it took.
+/// A finished run and its wall-clock duration.
 struct Timed {
     plan: ExtendedPlan,
     trial: Trial,
@@ -87,7 +87,7 @@ fn one(args: &RunArgs, mut plan: ExtendedPlan) -> Result<Timed, Failure> {
     Ok(Timed { plan, trial, wall: watch.elapsed() })
 }
 
-/// All runs together.
+/// The totals over all runs.
 struct Summary {
     runs: u64,
     failed: u64,
@@ -98,11 +98,11 @@ struct Summary {
     progress: Option<Progress>,
     style: Style,
     saved: bool,
-    /// How often each invariant failed first.
+    /// For each invariant, the number of runs in which it was the first violation.
     invariants: BTreeMap<u8, u64>,
 }
 
-/// More failures than this are told in a line each.
+/// The number of failures that are reported in full. Later ones get one line each.
 const IN_FULL: u64 = 3;
 
 impl Summary {
@@ -148,7 +148,7 @@ impl Summary {
             }
             Some(invariant) => {
                 let name = invariants::title(invariant);
-                let text = format!("{} seed {}: {name}\n", self.style.bad("fails"), report.seed);
+                let text = format!("{} {} seed {}: {name}\n", self.style.bad("FAIL"), report.scenario, report.seed);
                 self.above(|| output::write(&text))
             }
         }
@@ -160,9 +160,8 @@ impl Summary {
             return Ok(());
         }
         self.saved = true;
-        let comment = trial
-            .failure()
-            .map(|failure| format!("{} did not hold: {}", invariants::title(failure.invariant), failure.text));
+        let comment =
+            trial.failure().map(|failure| format!("{} failed: {}", invariants::title(failure.invariant), failure.text));
         output::file(path, &plans::to_json(plan, comment.as_deref()))
     }
 
@@ -173,7 +172,7 @@ impl Summary {
         }
     }
 
-    /// What should have happened more often: in batches of the scenarios as they are.
+    /// Returns the coverage marks that fell short. The minimums apply only to a scenario with its default settings.
     fn seldom(&self, args: &RunArgs) -> Vec<Seldom> {
         let what = &args.what;
         match what.scenario {
@@ -205,13 +204,13 @@ impl Summary {
         let speed = simulated.as_secs_f64() / wall.as_secs_f64().max(0.001);
         let runs = if self.runs == 1 { "1 run".to_string() } else { format!("{} runs", self.runs) };
         let outcome = match self.failed {
-            0 => self.style.good("everything held"),
+            0 => self.style.good("all passed"),
             failed => self.style.bad(&format!("{failed} failed")),
         };
         let mut text = if interrupted { "interrupted: ".to_string() } else { String::new() };
         let _ = writeln!(
             text,
-            "{runs}, {outcome}: {} simulated in {} ({speed:.0} times as fast), {} events",
+            "{runs}, {outcome}: {} simulated in {} ({speed:.0}x real time), {} events",
             output::span(simulated),
             output::span(wall),
             self.events
@@ -220,19 +219,22 @@ impl Summary {
             let _ = writeln!(text, "{times:>9}  {}", invariants::title(*invariant));
         }
         if self.marks.iter().next().is_some() {
-            let _ = writeln!(text, "{}", self.style.dim("     hits  what happens sometimes"));
+            let _ = writeln!(text, "{}", self.style.dim("     hits  coverage"));
         }
-        for (name, hits) in self.marks.iter() {
-            let _ = writeln!(text, "{hits:>9}  {name}");
+        let mut marks: Vec<_> = self.marks.iter().map(|(name, hits)| (Marks::describe(name), hits)).collect();
+        marks.sort_unstable();
+        for (description, hits) in marks {
+            let _ = writeln!(text, "{hits:>9}  {description}");
         }
         for Seldom { mark, hits, least } in seldom {
-            let _ = writeln!(text, "{}: {mark}: {hits} times, at least {least} were due", self.style.bad("too seldom"));
+            let (label, mark) = (self.style.bad("low coverage"), Marks::describe(mark));
+            let _ = writeln!(text, "{label}: {mark}: {hits} hits, expected at least {least}");
         }
         output::write(&text)
     }
 }
 
-/// Everything one needs to look into a failure.
+/// Formats a failure with its trace and the commands that investigate it.
 fn failure_in_full(args: &RunArgs, trial: &Trial, style: Style) -> String {
     let report = &trial.report;
     let mut text = String::new();
@@ -246,7 +248,8 @@ fn failure_in_full(args: &RunArgs, trial: &Trial, style: Style) -> String {
         let _ = writeln!(text, "{begin}{}", invariants::title(failure.invariant));
         let _ = writeln!(text, "  at {at:.6} s, {}: {}", failure.host, failure.text);
     }
-    let _ = writeln!(text, "{}", style.dim(&format!("  the last {} transitions:", report.tail.len())));
+    let _ =
+        writeln!(text, "{}", style.dim(&format!("  last {} trace lines (seconds, host, event):", report.tail.len())));
     for line in &report.tail {
         let _ = writeln!(text, "  {line}");
     }
@@ -254,7 +257,7 @@ fn failure_in_full(args: &RunArgs, trial: &Trial, style: Style) -> String {
     let _ = writeln!(text, "  trace hash {:016x} after {} events", report.hash, report.events);
     let _ = writeln!(text, "  reproduce  flota-sim run {plan}");
     let _ = writeln!(text, "  shrink     flota-sim shrink {plan} --out small.json");
-    let _ = writeln!(text, "  look at    flota-sim run {plan} --html run.html");
+    let _ = writeln!(text, "  draw       flota-sim run {plan} --html run.html");
     let _ = writeln!(text, "  {}", commit::version());
     text
 }
@@ -313,7 +316,7 @@ struct Last<'a> {
     simulated_ms: u64,
     wall_ms: u64,
     marks: BTreeMap<&'a str, u64>,
-    /// Hits, and how many there should have been at least.
+    /// For each mark that fell short: its hits and the expected minimum.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     seldom: BTreeMap<&'a str, [u64; 2]>,
 }

@@ -18,20 +18,21 @@ pub(crate) fn run(args: &ShrinkArgs) -> Outcome {
         (None, Some(scenario)) => {
             plans::draw(scenario, args.seed.unwrap_or_default(), args.what.minutes, args.what.mutant)
         }
-        (None, None) => return Err(Failure::usage("there is nothing to shrink")),
+        (None, None) => return Err(Failure::usage("no scenario or --plan given")),
     };
-    // Saved with it: the small plan fails only so.
+    // The fidelity is saved in the plan, because the shrunk plan may fail only in that fidelity.
     plan.plan = args.what.in_fidelity(plan.plan);
     let run = |plan: &ExtendedPlan| Trial::extended(plan, |_| {});
     let Some(target) = run(&plan).failed() else {
-        eprintln!("every invariant holds in this plan: there is nothing to shrink");
+        eprintln!("the plan passes, so there is nothing to shrink");
         return Ok(End::Holds);
     };
     let stop = pool::interrupt();
     let (progress, since) = (Progress::endless(), Watch::start());
     let (mut runs, mut best, before) = (0u64, Sizes::of(&plan).all, Sizes::of(&plan));
     let small = shrink_extended(plan, |candidate| {
-        // What is reached by an interrupt is kept: nothing fails any more after it, once the first run has.
+        // After an interrupt every candidate counts as passing, so the shrinker returns its best plan so far. The first
+        // run must still fail, because it sets the target invariant.
         if runs > 0 && stop.load(Ordering::Relaxed) {
             return None;
         }
@@ -46,7 +47,7 @@ pub(crate) fn run(args: &ShrinkArgs) -> Outcome {
     progress.end();
     let trial = run(&small);
     let text = trial.failure().map_or("", |failure| failure.text.as_str());
-    eprintln!("{} still does not hold: {text}", invariants::title(target));
+    eprintln!("the shrunk plan still fails with {}: {text}", invariants::title(target));
     eprintln!("before  {before}");
     eprintln!("after   {}", Sizes::of(&small));
     eprintln!("{runs} runs in {}", output::span(since.elapsed()));
@@ -62,7 +63,7 @@ pub(crate) fn run(args: &ShrinkArgs) -> Outcome {
     Ok(if stop.load(Ordering::Relaxed) { End::Interrupted } else { End::Fails })
 }
 
-/// How many of what a plan has.
+/// The size of a plan.
 struct Sizes {
     all: usize,
     brokers: usize,

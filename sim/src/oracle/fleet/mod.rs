@@ -84,7 +84,7 @@ impl Oracle for Fleet {
             What::Looked { before, after } if before != after => {
                 if let Some(why) = listener.refused.filter(|_| listener.model.is_some()) {
                     verdict.fail(13, seen.at, seen.host, || {
-                        format!("a datagram that is refused ({why}) changed the fleet; it may change counters only")
+                        format!("a rejected datagram ({why}) changed the fleet; it may change only counters")
                     });
                 }
             }
@@ -176,14 +176,14 @@ impl Listener {
                 Expiry::Early(us, true) => {
                     verdict.fail(9, seen.at, seen.host, || {
                         format!(
-                            "{address} expires {} before its time by this service's own clock; silence counts from the \
-                             interval of its last announcement plus 5.001 s",
+                            "{address} expired {} too early by the service's clock; a broker expires 5.001 s after \
+                             the interval of its last announcement",
                             seconds(us)
                         )
                     });
                     Ok(())
                 }
-                Expiry::Early(_, false) => Err("another address of it is alive, where it should go on"),
+                Expiry::Early(_, false) => Err("the broker has another live address and should have moved there"),
             },
             BrokerChange::Ready | BrokerChange::Unready(_) | BrokerChange::Restarted => Ok(()),
         };
@@ -197,9 +197,11 @@ impl Listener {
             let invariant = if refused.is_some() { 13 } else { 12 };
             verdict.fail(invariant, seen.at, seen.host, || match refused {
                 Some((reason, _)) => {
-                    format!("{address}: {change:?}, after a datagram for it that is refused ({reason}): {why}")
+                    format!(
+                        "{address} was reported as {change:?} after a rejected datagram for it ({reason}), but {why}"
+                    )
                 }
-                None => format!("{address}: {change:?}, and {why}"),
+                None => format!("{address} was reported as {change:?}, but {why}"),
             });
         }
         let members = scene.ledger.services.get(service as usize).map_or(0, |state| state.fleet.len());
@@ -214,13 +216,15 @@ impl Listener {
         self.lines += 1;
         let Some(model) = &mut self.model else { return };
         if !rules.allows(to.into()) {
-            verdict.fail(14, seen.at, seen.host, || format!("it dials {to}, which is outside of the allowed networks"));
+            verdict.fail(14, seen.at, seen.host, || {
+                format!("the service connected to {to}, outside the allowed networks")
+            });
         }
         if !model.dialled(to.into()) && scene.plan.fidelity == Fidelity::Fast {
             let text = to.to_string();
             let refused = self.refused_now.iter().any(|(_, datagram)| datagram.contains(&text));
             verdict.fail(if refused { 13 } else { 12 }, seen.at, seen.host, || {
-                format!("it dials {to}, which is no address of any member; nothing that was admitted announced it")
+                format!("the service connected to {to}, which no accepted announcement named")
             });
         }
     }
@@ -230,13 +234,13 @@ impl Listener {
         let Some(wire) = scene.lines.get(line) else { return };
         if word == Word::Auth && !rules.allows(wire.to) {
             verdict.fail(14, seen.at, seen.host, || {
-                format!("credentials go to {}, outside of the allowed networks", wire.to)
+                format!("credentials were sent to {}, outside the allowed networks", wire.to)
             });
         }
         let Word::Add(Some(item)) = word else { return };
         if self.model.as_ref().is_some_and(|model| model.has_withdrawn(wire.to)) {
             verdict.fail(11, seen.at, seen.host, || {
-                format!("{item} is sent to {}, which has said goodbye and has not been announced since", wire.to)
+                format!("{item} was sent to {}, which has withdrawn and has not been announced since", wire.to)
             });
         }
     }
@@ -248,14 +252,14 @@ impl Listener {
         if let Some((what, address)) = model.unpaid() {
             verdict.fail(12, seen.at, seen.host, || match what {
                 Owed::Announced => {
-                    format!("{address} was announced or configured, and the turn ends without a word of it")
+                    format!("{address} was announced or configured, but the turn ended without an Announced event")
                 }
-                Owed::Withdrawn => format!("{address} said goodbye, and the turn ends without a word of it"),
+                Owed::Withdrawn => format!("{address} announced `down`, but the turn ended without a Withdrawn event"),
             });
         }
         if let Some(address) = model.unexplained() {
             verdict.fail(12, seen.at, seen.host, || {
-                format!("{address} had left and is a member again, and nothing that was admitted announced it")
+                format!("{address} rejoined the fleet without an accepted announcement")
             });
         }
         let just_resumed = self.paused || (self.resumed_at > 0 && seen.at <= self.resumed_at + RESUMED_US);
@@ -269,7 +273,7 @@ impl Listener {
         match late {
             Some(Late::Alive(overdue)) => self.expired_late(&overdue, now_us, seen, verdict),
             Some(Late::Unmoved(address)) => verdict.fail(12, seen.at, seen.host, || {
-                format!("{address} has lapsed; its member is alive at another address and should go on there")
+                format!("{address} has expired, but the service did not move to the broker's other live address")
             }),
             None => {}
         }
@@ -281,8 +285,8 @@ impl Listener {
             let (lines, subs) = (self.lines, self.subs);
             verdict.fail(15, seen.at, seen.host, || {
                 format!(
-                    "{lines} connections are open to {members} brokers with {subs} subscriptions; each broker has one, and \
-                     one more for each subscription"
+                    "{lines} connections are open to {members} brokers for {subs} subscriptions; the limit per broker \
+                     is one, plus one for each subscription"
                 )
             });
         }
@@ -291,7 +295,7 @@ impl Listener {
     fn expired_late(&self, overdue: &Overdue, now_us: u64, seen: &Seen, verdict: &mut Verdict) {
         let text = || {
             format!(
-                "{} should have expired {} ago by this service's own clock, and is still a member",
+                "{} should have expired {} ago by the service's clock, but is still a member",
                 overdue.address,
                 seconds(overdue.late_us)
             )
@@ -301,7 +305,7 @@ impl Listener {
         if let Some(refused) = self.refused_us.filter(|refused| *refused >= overdue.last_up_us) {
             verdict.fail(13, seen.at, seen.host, || {
                 format!(
-                    "{}; a datagram that is refused was heard {} ago and may have prolonged it",
+                    "{}; a rejected datagram arrived {} ago and may have kept it alive",
                     text(),
                     seconds(now_us - refused)
                 )

@@ -478,12 +478,14 @@ impl Member {
 impl Model {
     /// Whether "it became a member" is right.
     pub(super) fn announced(&mut self, id: BrokerId, address: Address) -> Result<(), &'static str> {
-        let Some(label) = self.addresses.get(&address).copied() else { return Err("nothing admitted announced it") };
+        let Some(label) = self.addresses.get(&address).copied() else {
+            return Err("no accepted announcement named it");
+        };
         if self.pay(Owed::Announced, label) {
             self.ids.insert(id, label);
             return Ok(());
         }
-        let Some(member) = self.members.get_mut(label) else { return Err("nothing admitted announced it") };
+        let Some(member) = self.members.get_mut(label) else { return Err("no accepted announcement named it") };
         if member.state != State::Present && self.ids.get(&id) == Some(&label) {
             member.state = State::Present;
             member.down_us = None;
@@ -496,10 +498,10 @@ impl Model {
             self.apply_dials(dials);
         }
         if self.members.get(label).is_some_and(|member| member.in_use == Some(address)) {
-            return Err("it is a member already");
+            return Err("it is already a member");
         }
         // Another process than the member it was announced for.
-        let Some(split) = self.split(label, address) else { return Err("nothing admitted announced it") };
+        let Some(split) = self.split(label, address) else { return Err("no accepted announcement named it") };
         self.pay(Owed::Announced, split);
         self.ids.insert(id, split);
         Ok(())
@@ -507,19 +509,19 @@ impl Model {
 
     /// Whether "it said goodbye" is right.
     pub(super) fn withdrawn(&mut self, id: BrokerId) -> Result<(), &'static str> {
-        let Some(label) = self.ids.get(&id).copied() else { return Err("it never was a member") };
-        if self.pay(Owed::Withdrawn, label) { Ok(()) } else { Err("no goodbye of its newest announcer was heard") }
+        let Some(label) = self.ids.get(&id).copied() else { return Err("it was never a member") };
+        if self.pay(Owed::Withdrawn, label) { Ok(()) } else { Err("its newest announcer sent no `down`") }
     }
 
     /// Whether "it was silent for too long" is right; it has left then.
     pub(super) fn expired(&mut self, id: BrokerId, now_us: u64) -> Expiry {
-        let Some(label) = self.ids.get(&id).copied() else { return Expiry::Wrong("it never was a member") };
-        let Some(member) = self.members.get_mut(label) else { return Expiry::Wrong("it never was a member") };
+        let Some(label) = self.ids.get(&id).copied() else { return Expiry::Wrong("it was never a member") };
+        let Some(member) = self.members.get_mut(label) else { return Expiry::Wrong("it was never a member") };
         if member.state != State::Present {
-            return Expiry::Wrong("it had left already");
+            return Expiry::Wrong("it had already left");
         }
         if member.is_static() {
-            return Expiry::Wrong("it is configured, and never expires");
+            return Expiry::Wrong("a configured broker never expires");
         }
         let ends = member.places.keys().map(|address| (member.end_us(address), Some(address) == member.in_use));
         let latest = ends.max().unwrap_or((0, true));
@@ -530,8 +532,8 @@ impl Model {
 
     /// Whether "forgotten" is right: it has left, or is the same process as another member.
     pub(super) fn forgotten(&mut self, id: BrokerId, rules: &Rules) -> Result<(), &'static str> {
-        let Some(label) = self.ids.remove(&id) else { return Err("it never was a member") };
-        let Some(mut member) = self.members.remove(label) else { return Err("it never was a member") };
+        let Some(label) = self.ids.remove(&id) else { return Err("it was never a member") };
+        let Some(mut member) = self.members.remove(label) else { return Err("it was never a member") };
         self.owed.retain(|(_, owed)| *owed != label);
         if let Some(at_us) = member.look_us {
             self.looks.remove(&(at_us, label));

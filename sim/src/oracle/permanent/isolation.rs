@@ -91,7 +91,7 @@ impl Isolation {
         }
         if let Some(owed) = ledger.ears.owed_at(readable) {
             let text =
-                format!("listener {} has not received {} from broker {}", owed.ear, owed.lying.item, owed.broker);
+                format!("subscriber {} has not received {} from broker {}", owed.ear, owed.lying.item, owed.broker);
             return Some((Host::Service(owed.service), text));
         }
         let (broker, text) = ledger.unfinished_at(readable).or_else(|| ledger.queues.unfinished_at(readable))?;

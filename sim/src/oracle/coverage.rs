@@ -1,0 +1,114 @@
+//! The descriptions that reports show for coverage marks.
+
+use super::Marks;
+
+/// Each mark's name and description. The name is a key in the `--json` output, so it must not change.
+const DESCRIPTIONS: &[(&str, &str)] = &[
+    ("NOGROUP answered and the group made again", "a group was recreated after NOGROUP"),
+    ("NOSCRIPT answered and the script sent again", "a script was resent after NOSCRIPT"),
+    ("a broker expired with sends in flight", "a broker expired with sends in flight"),
+    ("a broker kept refusing read connections", "a broker kept refusing read connections"),
+    (
+        "a broker lost what a listener may not have heard",
+        "a broker lost messages that a subscriber may not have received",
+    ),
+    ("a broker said goodbye and was back within a second", "a broker withdrew and rejoined within a second"),
+    ("a broker stayed down", "a broker stayed down"),
+    ("a broker was emptied", "a broker was drained"),
+    ("a broker's memory stayed limited", "a broker's memory stayed limited"),
+    ("a call ended with its broker", "a call ended as ambiguous because its broker was lost"),
+    ("a call was answered", "a call was answered"),
+    ("a call was answered despite a permanent fault", "a call was answered despite a permanent fault"),
+    ("a cap removed what somebody had not handled", "a cap removed an unhandled message"),
+    ("a consumer was told that a message is due", "a list consumer was notified of a due message"),
+    ("a copy was not handled", "a duplicate was skipped"),
+    ("a damaged datagram was admitted", "a corrupted datagram was accepted"),
+    ("a full broker was probed", "a broker with full memory was probed"),
+    ("a full fleet refused a newcomer", "a full fleet rejected a new broker"),
+    ("a group was paused", "a group was paused"),
+    ("a key moved to another broker", "a key moved to another broker"),
+    ("a known GUID spoke for another address", "a known GUID announced another address"),
+    ("a lane was at its limit", "a connection reached its pipeline limit"),
+    ("a listener was trimmed past", "messages were trimmed before a subscriber read them"),
+    ("a message expired", "a message expired"),
+    ("a message in hand was fenced", "an in-flight message was fenced"),
+    ("a message that all had done with was trimmed", "an acknowledged message was trimmed"),
+    ("a message that had waited for its time was taken", "a delayed list message was delivered"),
+    ("a message was moved to another broker", "a message was moved to another broker"),
+    ("a message was stored twice", "a message was stored twice"),
+    ("a message was taken from its queue again", "a list message was redelivered"),
+    ("a permanent fault was reported", "a permanent fault was reported"),
+    ("a request was served again", "a request was redelivered"),
+    ("a send gave up", "a send failed for lack of a broker"),
+    ("a send waited and was placed", "a send waited for a broker and was then written"),
+    ("a store was cloned", "a store was cloned"),
+    ("a verdict came too late", "a verdict on an exclusive partition was fenced"),
+    ("acknowledgement of an entry that was elsewhere already", "an acknowledgement was fenced"),
+    ("an acknowledged stream was emptied", "a fully acknowledged stream was trimmed to empty"),
+    ("an ambiguous send was executed", "an ambiguous send was executed"),
+    ("an ambiguous send was not executed", "an ambiguous send was not executed"),
+    ("an answer came too late", "a call timed out after a server received it"),
+    ("another GUID spoke for a known address", "another GUID announced a known address"),
+    ("body trimmed while it was pending", "a pending entry was trimmed"),
+    ("claimed from a dead consumer", "an entry was claimed from a dead consumer"),
+    ("dead letters were replayed", "dead letters were replayed"),
+    ("delivery claimed while its handler still runs", "an entry was claimed while its handler was running"),
+    ("entry recovered by its own name", "a consumer reclaimed its own pending entry"),
+    (
+        "liveness entered with pending entries on two brokers",
+        "faults healed with entries pending on two or more brokers",
+    ),
+    ("one of many brokers got several messages", "a broker in a large fleet received several unkeyed messages"),
+    ("pending entry without a body acknowledged", "a trimmed pending entry was acknowledged"),
+    ("poison sent to the dead letters by a claim", "a claim dead-lettered a poison message"),
+    ("read by who had lost the partition", "a former owner read from a partition"),
+    ("recorded inputs gave the same outputs again", "replayed inputs gave the same outputs"),
+    ("released entry taken by another", "a released entry went to another consumer"),
+    ("retry due and delivered again", "a due retry was moved to its retry stream"),
+    ("scheduled message due and moved", "a due scheduled message was moved to its partition"),
+    ("short write", "a socket accepted only part of a write"),
+    ("suspect claimed to run alone", "a suspected poison message was claimed"),
+    ("taken over from a former owner", "an entry was claimed from a partition's former owner"),
+    ("the backlog was full", "the send backlog was full"),
+    ("two dials of one address raced", "two connection attempts to one address overlapped"),
+    ("unsubscribed while handlers were running", "a consumer unsubscribed while handlers were running"),
+];
+
+impl Marks {
+    /// Returns a plain description of the mark `name`, or `name` itself if no oracle records that mark.
+    #[must_use]
+    pub fn describe(name: &str) -> &str {
+        DESCRIPTIONS.iter().find(|(mark, _)| *mark == name).map_or(name, |(_, description)| description)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+    use std::path::Path;
+
+    use super::*;
+
+    /// Collects the string argument of every call to `Verdict::mark` in the source files under `path`.
+    fn collect_marks(path: &Path, marks: &mut BTreeSet<String>) {
+        if path.is_dir() {
+            return fs::read_dir(path).unwrap().for_each(|entry| collect_marks(&entry.unwrap().path(), marks));
+        }
+        let source = fs::read_to_string(path).unwrap();
+        // Spelled in two parts so that this line is not itself a match.
+        for call in source.split(concat!(".mark", "(")).skip(1) {
+            let literal = call.trim_start().strip_prefix('"').and_then(|rest| rest.split('"').next());
+            marks.insert(literal.expect("a mark is a string literal").to_string());
+        }
+    }
+
+    #[test]
+    fn the_table_describes_exactly_the_marks_that_oracles_record() {
+        let mut recorded = BTreeSet::new();
+        collect_marks(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracle"), &mut recorded);
+        let described: Vec<&str> = DESCRIPTIONS.iter().map(|(mark, _)| *mark).collect();
+        assert_eq!(described, recorded.iter().map(String::as_str).collect::<Vec<_>>());
+        assert_eq!(Marks::describe("a copy was not handled"), "a duplicate was skipped");
+    }
+}

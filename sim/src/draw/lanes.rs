@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::film::{Film, Mark, State, View};
-use super::scale::{LEFT, RIGHT, Scale, pack, spans};
+use super::scale::{LEFT, Scale, pack, spans};
 use super::text::{escape, is_instant, place, seconds, trouble};
 use crate::invariants;
 use crate::plan::{Fault, Plan};
@@ -17,10 +17,17 @@ const FAULT_ROWS: usize = 8;
 const FAULT_HEIGHT: f64 = 14.0;
 const MARKS_HEIGHT: f64 = 22.0;
 /// Of one broker's row in a service's lane.
-const VIEW_HEIGHT: f64 = 6.0;
+const VIEW_HEIGHT: f64 = 11.0;
 
-pub(super) fn drawing(film: &Film, report: &Report) -> String {
-    let scale = Scale::to(film.end, film.healed_at().unwrap_or(0));
+/// The SVG elements of a timeline, without the enclosing `<svg>` element.
+pub(super) struct Timeline {
+    pub(super) elements: String,
+    pub(super) height: f64,
+}
+
+/// Draws the legend and the lanes of a run, `width` units wide.
+pub(super) fn timeline(film: &Film, report: &Report, width: f64) -> Timeline {
+    let scale = Scale::to(film.end, film.healed_at().unwrap_or(0), width - 12.0);
     let canvas = |y| Canvas { svg: String::new(), y, scale, end: film.end };
     let (mut back, mut over) = (canvas(0.0), canvas(0.0));
     let mut canvas = canvas(56.0);
@@ -51,29 +58,33 @@ pub(super) fn drawing(film: &Film, report: &Report) -> String {
     back.phases(&film.phases, bottom);
     back.axis(bottom);
     over.moments_of_failure(report, bottom);
-    let width = RIGHT + 12.0;
+    canvas.y += 10.0;
     let left_out = film.brokers.len().saturating_sub(HOSTS) + film.services.len().saturating_sub(HOSTS);
-    let note =
-        if left_out == 0 { String::new() } else { format!("<p class=\"facts\">{left_out} hosts are not drawn</p>") };
-    format!(
-        "{LEGEND}<div class=\"scroll\"><svg viewBox=\"0 0 {width} {bottom:.0}\" role=\"img\" \
-         aria-label=\"the run over simulated time\">\n{}{}{}</svg></div>{note}\n",
-        back.svg, canvas.svg, over.svg
-    )
+    if left_out > 0 {
+        canvas.text(4.0, canvas.y + 10.0, "dim", &format!("{left_out} more hosts are not drawn"));
+        canvas.y += LEGEND_HEIGHT;
+    }
+    canvas.legend();
+    Timeline { elements: back.svg + &canvas.svg + &over.svg, height: canvas.y }
 }
 
-const LEGEND: &str = "<div class=\"legend\">\
-<span><i class=\"up\" style=\"background:var(--up)\"></i>runs</span>\
-<span><i style=\"background:var(--pause)\"></i>paused or stopping</span>\
-<span><i style=\"background:var(--down)\"></i>down</span>\
-<span><i style=\"background:var(--ready)\"></i>a service can use the broker</span>\
-<span><i style=\"background:var(--member)\"></i>it is a member, not ready</span>\
-<span><i style=\"background:var(--fault-soft);border:1px solid var(--fault)\"></i>fault</span>\
-<span><i style=\"background:var(--sent)\"></i>sent, stored</span>\
-<span><i style=\"background:var(--given)\"></i>delivered</span>\
-<span><i style=\"background:var(--acked)\"></i>handled, acknowledged</span>\
-<span><i style=\"background:var(--retried)\"></i>to retry, claimed</span>\
-<span><i style=\"background:var(--dead)\"></i>refused, dead letter</span></div>\n";
+/// The rows of the legend: a heading, then the CSS class and meaning of each colour.
+const LEGEND: [(&str, &[(&str, &str)]); 3] = [
+    ("process", &[("up", "running"), ("pause", "paused or stopping"), ("downtime", "down"), ("trouble", "fault")]),
+    ("sees broker", &[("ready", "ready"), ("member", "in the fleet, but not ready")]),
+    (
+        "messages",
+        &[
+            ("sent", "sent, stored"),
+            ("given", "delivered"),
+            ("acked", "acknowledged"),
+            ("retried", "retried, claimed"),
+            ("dead", "rejected, dead-lettered"),
+        ],
+    ),
+];
+const LEGEND_HEIGHT: f64 = 17.0;
+const LEGEND_COLUMN: f64 = 136.0;
 
 /// A drawing that grows downwards.
 struct Canvas {
@@ -96,6 +107,19 @@ impl Canvas {
 
     fn text(&mut self, x: f64, y: f64, class: &str, text: &str) {
         let _ = writeln!(self.svg, "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escape(text));
+    }
+
+    fn legend(&mut self) {
+        for (heading, entries) in LEGEND {
+            let y = self.y;
+            self.text(4.0, y + 10.0, "dim", heading);
+            for (column, (class, meaning)) in entries.iter().enumerate() {
+                let x = LEFT + column as f64 * LEGEND_COLUMN;
+                self.rect((x, x + 12.0), (y + 1.0, 10.0), class, meaning);
+                self.text(x + 17.0, y + 10.0, "dim", meaning);
+            }
+            self.y += LEGEND_HEIGHT;
+        }
     }
 
     fn phases(&mut self, phases: &[(u64, Phase)], bottom: f64) {
@@ -129,8 +153,8 @@ impl Canvas {
 
     fn begin_lane(&mut self, name: &str) {
         self.y += 8.0;
-        let y = self.y;
-        let _ = writeln!(self.svg, "<line class=\"edge\" x1=\"0\" y1=\"{y:.1}\" x2=\"{RIGHT}\" y2=\"{y:.1}\"/>");
+        let (y, right) = (self.y, self.scale.right());
+        let _ = writeln!(self.svg, "<line class=\"edge\" x1=\"0\" y1=\"{y:.1}\" x2=\"{right}\" y2=\"{y:.1}\"/>");
         self.y += 6.0;
         self.text(4.0, self.y + 10.0, "name", name);
     }
@@ -153,7 +177,7 @@ impl Canvas {
 
     fn views(&mut self, broker: u32, views: &[(u64, View)]) {
         let y = self.y;
-        self.text(LEFT - 20.0, y + VIEW_HEIGHT, "dim small", &format!("b{broker}"));
+        self.text(12.0, y + 8.0, "dim small", &format!("sees broker {broker}"));
         for (from, to, view) in spans(views, self.end) {
             let (class, word) = match view {
                 View::Unknown => continue,
@@ -161,14 +185,14 @@ impl Canvas {
                 View::Ready => ("ready", "is ready"),
             };
             let title = format!("broker {broker} {word} from {} to {}", seconds(from), seconds(to));
-            self.rect((self.scale.x(from), self.scale.x(to)), (y, VIEW_HEIGHT - 1.0), class, &title);
+            self.rect((self.scale.x(from), self.scale.x(to)), (y + 2.0, 6.0), class, &title);
         }
-        self.y += VIEW_HEIGHT + 1.5;
+        self.y += VIEW_HEIGHT;
     }
 
     /// Moments, counted in bins: a stack per bin, the tallest as high as the strip.
     fn marks(&mut self, moments: &[(u64, Mark)], names: &[&str; 5]) {
-        let mut bins = vec![[0u32; 5]; Scale::BINS];
+        let mut bins = vec![[0u32; 5]; self.scale.bins()];
         for (at, mark) in moments {
             if let Some(bin) = bins.get_mut(self.scale.bin(*at)) {
                 bin[*mark as usize] += 1;
@@ -176,6 +200,7 @@ impl Canvas {
         }
         let most = bins.iter().map(|bin| bin.iter().sum::<u32>()).max().unwrap_or(0).max(8);
         let (top, bottom) = (self.y, self.y + MARKS_HEIGHT);
+        self.text(12.0, bottom - 2.0, "dim small", "messages");
         for (n, bin) in bins.iter().enumerate() {
             let counts = bin.iter().zip(names).filter(|(count, _)| **count > 0);
             let said: Vec<String> = counts.map(|(count, name)| format!("{count} {name}")).collect();
@@ -229,7 +254,7 @@ impl Canvas {
             let title = format!("{}: {label}, {} to {until}", place(fault), seconds(fault.at_ms * 1000));
             self.rect((*from, *to), (y, FAULT_HEIGHT - 2.0), "trouble", &title);
             // A label that would leave the page ends where the page does.
-            let x = (from + 4.0).min(RIGHT - label.chars().count() as f64 * 5.4);
+            let x = (from + 4.0).min(self.scale.right() - label.chars().count() as f64 * 5.4);
             let inside = to - from > 8.0 + label.chars().count() as f64 * 5.4;
             self.text(x, y + 9.0, if inside { "fault" } else { "small" }, label);
         }
@@ -242,7 +267,7 @@ impl Canvas {
         let until = if is_instant(&fault.what) { from } else { fault.until_ms().min(plan.heal_at_ms) };
         let from_x = self.scale.x(from * 1000);
         if fault.for_ms == Fault::PERMANENT_MS {
-            return (from_x, RIGHT, trouble(&fault.what));
+            return (from_x, self.scale.right(), trouble(&fault.what));
         }
         (from_x, self.scale.x(until * 1000).max(from_x + 3.0), trouble(&fault.what))
     }
@@ -260,7 +285,7 @@ impl Canvas {
                 host => format!(", {host}"),
             };
             let label = format!("{}{host}", invariants::title(violation.invariant));
-            let x = (x + 4.0).min(RIGHT - label.chars().count() as f64 * 6.0);
+            let x = (x + 4.0).min(self.scale.right() - label.chars().count() as f64 * 6.0);
             self.text(x, 12.0, "moment", &label);
         }
     }

@@ -1,13 +1,17 @@
 //! From simulated time to places on the page.
 
-/// Where the time axis begins and ends, in units of the drawing.
+/// The x coordinate of time zero. Labels go to its left.
 pub(super) const LEFT: f64 = 92.0;
-pub(super) const RIGHT: f64 = 1_330.0;
+
+/// The approximate width of one histogram bar.
+const BIN_WIDTH: f64 = 4.12;
 
 /// The time axis. Little happens once everything is healed, which can take long: that part is compressed then.
 #[derive(Clone, Copy)]
 pub(super) struct Scale {
     end: u64,
+    /// The x coordinate of the end of the run.
+    right: f64,
     /// Where compression begins, in microseconds.
     bend: u64,
     /// … and on the page.
@@ -16,12 +20,16 @@ pub(super) struct Scale {
 
 impl Scale {
     /// An axis from zero to a moment; both in microseconds. What lies after `healed` takes a quarter of it at most.
-    pub(super) fn to(end: u64, healed: u64) -> Self {
+    pub(super) fn to(end: u64, healed: u64, right: f64) -> Self {
         let end = end.max(1);
         if healed > 0 && end > healed + healed / 3 {
-            return Self { end, bend: healed, bend_x: LEFT + (RIGHT - LEFT) * 0.75 };
+            return Self { end, right, bend: healed, bend_x: LEFT + (right - LEFT) * 0.75 };
         }
-        Self { end, bend: end, bend_x: RIGHT }
+        Self { end, right, bend: end, bend_x: right }
+    }
+
+    pub(super) fn right(&self) -> f64 {
+        self.right
     }
 
     pub(super) fn is_bent(&self) -> bool {
@@ -33,7 +41,7 @@ impl Scale {
         if at <= self.bend {
             return LEFT + (self.bend_x - LEFT) * at as f64 / self.bend as f64;
         }
-        self.bend_x + (RIGHT - self.bend_x) * (at - self.bend) as f64 / (self.end - self.bend) as f64
+        self.bend_x + (self.right - self.bend_x) * (at - self.bend) as f64 / (self.end - self.bend) as f64
     }
 
     /// The moment at a place.
@@ -41,7 +49,7 @@ impl Scale {
         if x <= self.bend_x {
             return ((x - LEFT) / (self.bend_x - LEFT) * self.bend as f64).max(0.0) as u64;
         }
-        self.bend + ((x - self.bend_x) / (RIGHT - self.bend_x) * (self.end - self.bend) as f64) as u64
+        self.bend + ((x - self.bend_x) / (self.right - self.bend_x) * (self.end - self.bend) as f64) as u64
     }
 
     /// Round moments, some in each part, in microseconds.
@@ -53,19 +61,22 @@ impl Scale {
         ticks
     }
 
-    /// The part of the axis that a moment falls into, of [`Self::BINS`].
+    /// The part of the axis that a moment falls into, of [`Self::bins`].
     pub(super) fn bin(&self, at: u64) -> usize {
-        let part = (self.x(at) - LEFT) / (RIGHT - LEFT);
-        ((part * Self::BINS as f64) as usize).min(Self::BINS - 1)
+        let part = (self.x(at) - LEFT) / (self.right - LEFT);
+        ((part * self.bins() as f64) as usize).min(self.bins() - 1)
     }
 
     /// Where a part begins on the page, and when, in microseconds.
     pub(super) fn bin_begins(&self, bin: usize) -> (f64, u64) {
-        let x = LEFT + (RIGHT - LEFT) * bin as f64 / Self::BINS as f64;
+        let x = LEFT + (self.right - LEFT) * bin as f64 / self.bins() as f64;
         (x, self.at(x))
     }
 
-    pub(super) const BINS: usize = 300;
+    /// The number of histogram bars.
+    pub(super) fn bins(&self) -> usize {
+        ((self.right - LEFT) / BIN_WIDTH) as usize
+    }
 }
 
 /// Round moments after one and up to another, about so many.
@@ -104,21 +115,23 @@ pub(super) fn pack(intervals: &[(f64, f64)]) -> Vec<usize> {
 mod tests {
     use super::*;
 
+    const RIGHT: f64 = 1_330.0;
+
     #[test]
     fn ticks_are_round_and_few() {
         for end in [1, 900_000, 3_000_000, 61_000_000, 400_000_000, 90_000_000_000] {
             for healed in [0, 60_000_000] {
-                let ticks = Scale::to(end, healed).ticks();
+                let ticks = Scale::to(end, healed, RIGHT).ticks();
                 assert!(!ticks.is_empty() && ticks.len() <= 30 && ticks.is_sorted(), "{end}: {ticks:?}");
             }
         }
-        assert_eq!(Scale::to(61_000_000, 0).ticks().get(1), Some(&10_000_000));
+        assert_eq!(Scale::to(61_000_000, 0, RIGHT).ticks().get(1), Some(&10_000_000));
     }
 
     #[test]
     fn what_comes_after_healing_takes_a_quarter() {
-        let scale = Scale::to(400, 50);
-        assert!(scale.is_bent() && !Scale::to(60, 50).is_bent());
+        let scale = Scale::to(400, 50, RIGHT);
+        assert!(scale.is_bent() && !Scale::to(60, 50, RIGHT).is_bent());
         assert_eq!((scale.x(0), scale.x(400), scale.x(999)), (LEFT, RIGHT, RIGHT));
         assert_eq!(scale.x(50), LEFT + (RIGHT - LEFT) * 0.75);
         assert!((1..=400).all(|at| scale.x(at) > scale.x(at - 1)));
@@ -126,7 +139,7 @@ mod tests {
 
     #[test]
     fn every_moment_has_a_bin() {
-        let scale = Scale::to(1_000_000, 100_000);
+        let scale = Scale::to(1_000_000, 100_000, RIGHT);
         assert_eq!((scale.bin(0), scale.bin(1_000_000), scale.bin(u64::MAX)), (0, 299, 299));
         for at in [0, 1, 99_999, 100_001, 777_777, 1_000_000] {
             let bin = scale.bin(at);

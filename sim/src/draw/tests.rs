@@ -8,7 +8,7 @@ fn a_page_stands_alone_and_says_what_happened() {
     plan.faults.push(Fault { at_ms: 3_100, for_ms: 500, what: Trouble::BrokerPause { broker: 0 } });
     let (trial, page) = run(plan);
     assert!(page.contains(&format!("{:016x}", trial.report.hash)));
-    for word in ["broker 0", "service 0", ">pause<", "End of the trace", "class=\"sent\"", "class=\"ready\""] {
+    for word in ["broker 0", "service 0", ">pause<", "End of the trace", " sent</title>", "broker 0 is ready from"] {
         assert!(page.contains(word), "no {word}");
     }
     assert!(!page.contains("http") && !page.contains("<script") && !page.contains("url("));
@@ -17,6 +17,20 @@ fn a_page_stands_alone_and_says_what_happened() {
         let opened = page.matches(&format!("<{element} ")).count() + page.matches(&format!("<{element}>")).count();
         assert_eq!(opened, page.matches(&format!("</{element}>")).count(), "{element}");
     }
+}
+
+#[test]
+fn an_image_stands_alone_and_shows_the_same_run() {
+    let mut plan = Scenario::Calm.draw(7, 3_000);
+    plan.scenario = "<by hand>".to_string();
+    plan.faults.push(Fault { at_ms: 3_100, for_ms: 500, what: Trouble::BrokerPause { broker: 0 } });
+    let (trial, image) = run_svg(&plan.clone().into());
+    assert_eq!(trial.report.hash, Trial::run(plan).report.hash);
+    assert!(image.starts_with("<svg xmlns=\"http://www.w3.org/2000/svg\"") && image.ends_with("</svg>\n"));
+    for text in ["&lt;by hand&gt; seed 7: passed", "1 fault)", "sees broker 0", ">pause<", ">acknowledged<"] {
+        assert!(image.contains(text), "no {text}");
+    }
+    assert!(!image.contains("<by hand>") && !image.contains("<div"));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::invariants;
 use crate::oracle::Marks;
-use crate::plan::{Fault, FloodKind, Trouble, Way};
+use crate::plan::{Fault, FloodKind, Plan, Trouble, Way};
 use crate::report::Report;
 
 /// Text inside of HTML.
@@ -26,6 +26,17 @@ pub(super) fn seconds(us: u64) -> String {
     format!("{}.{:03} s", us / 1_000_000, us / 1_000 % 1_000)
 }
 
+/// Counts the hosts, messages and faults of a plan.
+pub(super) fn sizes(plan: &Plan) -> String {
+    let counts = [
+        (plan.brokers.len(), "broker"),
+        (plan.services.len(), "service"),
+        (plan.work.len(), "message"),
+        (plan.faults.len(), "fault"),
+    ];
+    counts.map(|(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" })).join(", ")
+}
+
 pub(super) fn header(report: &Report) -> String {
     let plan = &report.plan;
     let badge = if report.is_ok() {
@@ -35,16 +46,13 @@ pub(super) fn header(report: &Report) -> String {
     };
     let mut html = format!(
         "<h1>{} <span class=\"mono\">seed {}</span>{badge}</h1>\n<p class=\"facts\"><b>{}</b> simulated · <b>{}</b> \
-         events · trace hash <b class=\"mono\">{:016x}</b> · {} brokers, {} services, {} messages, {} faults",
+         events · trace hash <b class=\"mono\">{:016x}</b> · {}",
         escape(&report.scenario),
         report.seed,
         seconds(report.simulated_us),
         report.events,
         report.hash,
-        plan.brokers.len(),
-        plan.services.len(),
-        plan.work.len(),
-        plan.faults.len(),
+        sizes(plan),
     );
     if let Some(mutant) = &plan.knobs.mutant {
         let _ = write!(html, " · mutant <b>{}</b>", escape(mutant));

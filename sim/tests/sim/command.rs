@@ -118,6 +118,15 @@ fn a_run_is_drawn_as_a_page() {
 }
 
 #[test]
+fn a_run_is_drawn_as_an_image() {
+    let path = file("run.svg");
+    let output = flota_sim(&format!("run calm --seed 1 --minutes 0.1 --svg {}", path.display()));
+    assert_eq!(code(&output), 0);
+    let image = std::fs::read_to_string(path).expect("the image");
+    assert!(image.starts_with("<svg ") && image.contains("broker 0"));
+}
+
+#[test]
 fn wrong_usage_says_so() {
     for words in [
         "",

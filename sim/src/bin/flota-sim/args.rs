@@ -145,6 +145,10 @@ pub(crate) struct RunArgs {
     /// Write an HTML page with a timeline of the run (not with --seeds)
     #[arg(long, value_name = "FILE", conflicts_with = "seeds")]
     pub(crate) html: Option<PathBuf>,
+    /// Write the timeline of the run as an SVG image (not with --seeds)
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "html", "trace"])]
+    pub(crate) svg: Option<PathBuf>,
+
     /// Write the whole trace of the run as text (not with --seeds)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "html"])]
     pub(crate) trace: Option<PathBuf>,

@@ -62,14 +62,19 @@ struct Timed {
 fn one(args: &RunArgs, mut plan: ExtendedPlan) -> Result<Timed, Failure> {
     let watch = Watch::start();
     plan.plan = args.what.in_fidelity(plan.plan);
-    let trial = match (&args.html, &args.trace) {
-        (None, None) => Trial::extended(&plan, |_| {}),
-        (Some(path), _) => {
+    let trial = match (&args.html, &args.svg, &args.trace) {
+        (None, None, None) => Trial::extended(&plan, |_| {}),
+        (Some(path), ..) => {
             let (trial, page) = draw::run_extended(&plan);
             output::file(path, &page)?;
             trial
         }
-        (None, Some(path)) => {
+        (None, Some(path), _) => {
+            let (trial, image) = draw::run_svg(&plan);
+            output::file(path, &image)?;
+            trial
+        }
+        (None, None, Some(path)) => {
             let lines = Rc::new(RefCell::new(String::new()));
             let said = Rc::clone(&lines);
             let trial = Trial::extended(&plan, |world| {

@@ -1,8 +1,11 @@
-//! Planted faults: one mistake each, of the kind a programmer makes, so that the simulator's oracles can be seen to fail.
+//! Mutants: deliberate bugs that show that the simulator's oracles can fail.
 //!
-//! An oracle that nobody has ever seen fail is no evidence. Each fault here changes one decision where the right one is
-//! made, and none of them crashes by itself. They exist only with the feature `mutants`, and even then an engine has one
-//! only if its configuration names it; without the feature every question after one is `false` at compile time.
+//! A check that has never failed may not check anything. Each mutant changes one decision, at the place where the
+//! engine or a script makes it, and none panics by itself. `flota-sim mutants` enables each in turn and expects the
+//! invariant that it targets to be violated.
+//!
+//! Mutants take effect only with the `mutants` feature, and only in an engine whose configuration names one. Without
+//! the feature, every check for a mutant is `false` at compile time.
 
 use core::fmt;
 use core::str::FromStr;
@@ -11,17 +14,17 @@ use crate::script::Script;
 
 macro_rules! mutants {
     ($($variant:ident, $name:literal, [$($invariant:literal),+], $what:literal;)*) => {
-        /// A planted fault.
+        /// A deliberate bug that can be enabled in an engine.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mutant {
             $(#[doc = $what] $variant,)*
         }
 
         impl Mutant {
-            /// Every one, in the order of the invariants they prove.
+            /// All mutants, grouped by the part of Flota that they affect.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Its name on a command line.
+            /// Returns the name used on the command line, such as `ack-at-delivery`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -29,7 +32,8 @@ macro_rules! mutants {
                 }
             }
 
-            /// The invariants it is meant to break. The first is the one it proves; the others may be noticed before it.
+            /// Returns the numbers of the invariants that the mutant violates. The first is its target; the others may
+            /// be violated earlier in a run.
             #[must_use]
             pub const fn invariants(self) -> &'static [u8] {
                 match self {
@@ -37,7 +41,7 @@ macro_rules! mutants {
                 }
             }
 
-            /// The mistake, in one line.
+            /// Returns a one-line description of the bug.
             #[must_use]
             pub const fn what(self) -> &'static str {
                 match self {
@@ -209,25 +213,25 @@ mutants! {
     StallUnreported, "stall-unreported", [68], "a lasting stall produces no warning";
 }
 
-/// What a mistake changes in a script: the text that stands there once, and what stands there instead.
+/// A mutant's change to a Lua script: one text substitution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patch {
-    /// The script.
+    /// The script to change.
     pub script: Script,
-    /// What is replaced.
+    /// The text to replace, which occurs exactly once in the script.
     pub from: &'static str,
-    /// By what.
+    /// The replacement.
     pub to: &'static str,
 }
 
 impl Mutant {
-    /// Whether it is in the lease machine or its script, which are run by themselves.
+    /// Returns whether the mutant is in the lease machine or its script, which the simulator tests without an engine.
     #[must_use]
     pub const fn is_in_lease(self) -> bool {
         (self as u8) >= (Self::BeliefTooLong as u8) && (self as u8) <= (Self::PlaceByTime as u8)
     }
 
-    /// What it changes in a script, for those that are there and not in the engine: whoever plays the server applies it.
+    /// Returns the script change, if the mutant is in a script and not in the engine. The simulated broker applies it.
     #[must_use]
     pub const fn patch(self) -> Option<Patch> {
         let (from, to) = match self {
@@ -273,7 +277,7 @@ impl Mutant {
         Some(Patch { script: Script::Tick, from, to })
     }
 
-    /// Whether it is in the driver, so that an engine that is driven by something else never shows it.
+    /// Returns whether the mutant is in the driver, so that only a full-fidelity run can catch it.
     #[must_use]
     pub const fn is_in_driver(self) -> bool {
         matches!(self, Self::DriverDropsDelivery | Self::DriverSentUnreported)
@@ -286,7 +290,7 @@ impl fmt::Display for Mutant {
     }
 }
 
-/// A name that is no planted fault's.
+/// The error for parsing an unknown mutant name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoSuchMutant;
 
@@ -306,7 +310,7 @@ impl FromStr for Mutant {
     }
 }
 
-/// A number that no two calls in a process get: what an engine must never depend on.
+/// Returns a different number on each call: the kind of process-wide state that an engine must not depend on.
 #[cfg(feature = "mutants")]
 pub(crate) fn global_count() -> u64 {
     use core::sync::atomic::{AtomicU64, Ordering};

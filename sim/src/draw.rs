@@ -1,7 +1,6 @@
-//! A run as one page to look at: time runs to the right, each host has a lane.
+//! Draws a run as a timeline with one lane per host, in an HTML page or an SVG image.
 //!
-//! `Film` collects what is seen while a run goes on; `page` draws it. The page needs nothing from anywhere: styles
-//! and drawing are in it.
+//! Both are self-contained: they have no scripts and load nothing. At most 24 brokers and 24 services are drawn.
 
 mod film;
 mod lanes;
@@ -18,7 +17,7 @@ use crate::trial::Trial;
 use film::Film;
 use lanes::Timeline;
 
-/// Runs a plan and draws it: what came of it, and the page as HTML.
+/// Runs a plan and returns its result with an HTML page that shows the timeline, the end of the trace and the faults.
 #[must_use]
 pub fn run(plan: Plan) -> (Trial, String) {
     run_extended(&plan.into())

@@ -1,8 +1,8 @@
-//! Both fidelities of one plan (44): where nothing goes wrong, what becomes of each message is the same with engines alone
-//! and with the real driver and client.
+//! Invariant 44: without faults, each message has the same outcome in both fidelities.
 //!
-//! Times, orders and connections differ, because a driver takes turns of its own; and when something goes wrong, they
-//! decide what becomes of a message. So only plans without faults are compared.
+//! Fast fidelity runs the engine alone; full fidelity adds the real driver and client. The driver schedules its own
+//! work, so timing, ordering and connections differ between the two. Under faults those differences change outcomes, so
+//! only plans without faults are compared.
 
 use crate::oracle::Outcome;
 use crate::plan::{Fidelity, Knobs, Network, Plan};
@@ -11,28 +11,28 @@ use crate::seen::Item;
 use crate::trial::Trial;
 use crate::world::World;
 
-/// A plan, run in both fidelities.
+/// The reports of one plan in both fidelities.
 #[derive(Clone, Debug)]
 pub struct Compared {
-    /// With engines alone.
+    /// The run with the engine alone.
     pub fast: Report,
-    /// With the real driver and client.
+    /// The run with the real driver and client.
     pub full: Report,
 }
 
-/// A message that came out differently.
+/// A message whose outcome differs between the fidelities.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// Which.
+    /// The message.
     pub item: Item,
-    /// What became of it with engines alone.
+    /// Its outcome with the engine alone.
     pub fast: Outcome,
-    /// … and with the real driver and client.
+    /// Its outcome with the real driver and client.
     pub full: Outcome,
 }
 
-/// The plan without anything that is a fault by another name: a link that is slower than what is sent, and senders that
-/// give up.
+/// Removes a plan's faults, and resets two settings that act like faults: a small send buffer, which makes a link
+/// slower than the workload, and a short wait for the first broker.
 #[must_use]
 pub fn without_faults(mut plan: Plan) -> Plan {
     plan.faults.clear();
@@ -41,7 +41,7 @@ pub fn without_faults(mut plan: Plan) -> Plan {
     plan
 }
 
-/// Runs a plan in both fidelities, each as `prepare` wants it.
+/// Runs a plan in both fidelities. `prepare` configures the world before each run.
 #[must_use]
 pub fn compare(plan: &Plan, prepare: impl Fn(&mut World)) -> Compared {
     let run = |fidelity| Trial::with(Plan { fidelity, ..plan.clone() }, &prepare).report;
@@ -49,7 +49,7 @@ pub fn compare(plan: &Plan, prepare: impl Fn(&mut World)) -> Compared {
 }
 
 impl Compared {
-    /// The messages that came out differently.
+    /// Returns the messages whose outcomes differ.
     #[must_use]
     pub fn differences(&self) -> Vec<Difference> {
         let both = self.fast.outcomes.iter().zip(&self.full.outcomes).zip(0u32..);

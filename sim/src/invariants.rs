@@ -1,13 +1,13 @@
-//! What each invariant says, by its number: for messages and tables.
+//! The numbers, names and descriptions of the invariants that the simulator checks.
 
-/// The simulator's own: a command that the model broker lacks.
+/// The invariant that the model broker implements every command sent to it. A violation is a gap in the simulator.
 pub const GAP: u8 = 0;
-/// Not an invariant by itself: the run panicked, in the core or in the simulator.
+/// The number reported when a run panics, whether in Flota or in the simulator.
 pub const PANIC: u8 = u8::MAX;
-/// Not one of the simulator's: what the writer of an application wants to hold, see [`Sim`](crate::Sim).
+/// The number reported when an application's own check fails. See [`Sim`](crate::Sim).
 pub const CHECK: u8 = PANIC - 1;
 
-/// Every invariant: its number, its name, and what must hold.
+/// The number, name and description of every invariant, sorted by number.
 pub const ALL: &[(u8, &str, &str)] = &[
     (0, "complete model", "the model broker implements every command that is sent"),
     (
@@ -136,7 +136,7 @@ pub const ALL: &[(u8, &str, &str)] = &[
     ),
 ];
 
-/// An invariant's short name.
+/// Returns an invariant's short name, or `unnamed` for an unknown number.
 #[must_use]
 pub fn name(number: u8) -> &'static str {
     match number {
@@ -146,7 +146,7 @@ pub fn name(number: u8) -> &'static str {
     }
 }
 
-/// How an invariant is called in messages: `invariant 9 (eviction, lower bound)`, or `panic`.
+/// Returns the label used in reports, such as `invariant 9 (eviction, lower bound)` or `panic`.
 #[must_use]
 pub fn title(number: u8) -> String {
     match number {

@@ -1,4 +1,4 @@
-//! What is left of a run: its outcome, its hash, its last lines.
+//! The result of a run: its violations, its trace hash and the end of its trace.
 
 use std::collections::VecDeque;
 
@@ -6,44 +6,44 @@ use crate::oracle::{Marks, Outcome, Violation};
 use crate::plan::Plan;
 use crate::seen::Seen;
 
-/// A finished run.
+/// The result of a finished run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The scenario.
+    /// The name of the scenario that generated the plan.
     pub scenario: String,
-    /// The seed.
+    /// The seed of the plan.
     pub seed: u64,
-    /// The first violation of each invariant; empty when everything held.
+    /// The first violation of each invariant. Empty if the run passed.
     pub violations: Vec<Violation>,
-    /// The hash over everything seen.
+    /// The hash of all observations. Two runs of one plan have the same hash.
     pub hash: u64,
-    /// Events handled.
+    /// The number of events that the simulator processed.
     pub events: u64,
-    /// True time at the end, in microseconds.
+    /// The simulated time at the end of the run, in microseconds.
     pub simulated_us: u64,
-    /// What happened how often of what should happen sometimes.
+    /// The coverage counters of the run.
     pub marks: Marks,
-    /// What became of each message, by its place in the plan.
+    /// The outcome of each message, in the order of [`Plan::work`].
     pub outcomes: Vec<Outcome>,
-    /// The last transitions, a line each.
+    /// The last 40 lines of the trace.
     pub tail: Vec<String>,
-    /// What was run.
+    /// The plan that was run.
     pub plan: Plan,
 }
 
 impl Report {
-    /// Whether every invariant held.
+    /// Returns whether no invariant was violated.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.violations.is_empty()
     }
 }
 
-/// The last transitions: observations that a person would want to read.
+/// The most recent observations that appear in the text trace.
 #[derive(Default)]
 pub(crate) struct Tail(VecDeque<Seen>);
 
-/// How many transitions a failure shows.
+/// The number of trace lines in a failure report.
 const TAIL: usize = 40;
 
 impl Tail {

@@ -1,4 +1,7 @@
-//! Scenarios: how plans are drawn. Everything random about a run's shape is decided here, before it begins.
+//! Scenarios, which generate a [`Plan`] from a seed.
+//!
+//! The hosts, settings, messages and faults of a run are all chosen here, before the run begins. A change to a
+//! generator gives a seed a different plan, so save the plan of a run that you want to keep.
 
 mod any;
 mod broadcast;
@@ -17,66 +20,67 @@ pub use sometimes::{SEEDS, Seldom};
 use crate::plan::{BrokerPlan, Consume, Fate, Knobs, Network, Persistence, Plan, ServicePlan, Work};
 use crate::rng::Rng;
 
-/// A way to draw plans.
+/// A generator of plans whose faults all heal. [`AnyScenario`] lists every scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// Any subset of the faults, each at its own rate, often an extreme one; half of the runs have exclusive partitions.
+    /// A random subset of all faults, each at its own rate, often an extreme one. Half of the runs have exclusive
+    /// partitions.
     Swarm,
     /// Brokers join, leave, crash and restart.
     Churn,
-    /// Workers die at every step.
+    /// Consumers crash at every step of handling a message.
     Crash,
-    /// The network is cut.
+    /// Network partitions, one-way or two-way.
     Partition,
-    /// Strangers send datagrams.
+    /// Floods of malformed, forged and unknown announcements.
     Flood,
-    /// Clocks drift and are stepped.
+    /// Clocks drift and jump.
     Clocks,
-    /// Messages that nobody can handle.
+    /// Poison messages that fail, hang or crash their handlers.
     Poison,
-    /// Retries and scheduled messages, of two groups of which one fails often.
+    /// Retries and scheduled messages for two groups, one of which fails often.
     Retries,
-    /// Every broker and service is restarted, one by one.
+    /// A rolling restart of every broker and service.
     Rolling,
-    /// Brokers fill up, refuse, stand still and are trimmed.
+    /// Brokers run out of memory, refuse commands, freeze and are trimmed.
     Conditions,
-    /// Connections end while answers are on their way.
+    /// Connections close while replies are in transit.
     Answers,
-    /// Most messages have a key, and brokers come and go.
+    /// Most messages have a key, and brokers join and leave.
     Keys,
-    /// Senders lose answers and send again, and messages expire.
+    /// Producers lose replies and resend, consumers deduplicate, and messages expire.
     Copies,
-    /// List queues: consumers die, and brokers restart.
+    /// List queues, while consumers crash and brokers restart.
     Lists,
-    /// Services: servers die, and brokers restart, while clocks differ.
+    /// Request-reply with clock skew, while servers crash and brokers restart.
     Calls,
-    /// Channels: publishers and listeners, while brokers come, go, restart and forget.
+    /// Broadcast, while brokers join, leave, restart and lose data.
     Broadcast,
-    /// An operator empties brokers, pauses groups and replays dead letters, and dies of it now and then.
+    /// An operator drains brokers, pauses groups and replays dead letters, and sometimes crashes.
     Operator,
-    /// A dozen brokers, and messages that are sent together.
+    /// Bursts of messages to 8 to 16 brokers.
     Wide,
-    /// Exclusive partitions: members come and go.
+    /// Exclusive partitions, while group members join and leave.
     Rebalance,
-    /// Exclusive partitions: members stand still for about as long as leases live.
+    /// Exclusive partitions, while members freeze for about one lease TTL.
     Pause,
-    /// Exclusive partitions: members die while they hold much.
+    /// Exclusive partitions, while members crash with many messages in flight.
     Takeover,
-    /// Exclusive partitions, and any subset of the faults.
+    /// Exclusive partitions with a random subset of all faults.
     Exclusive,
-    /// A thousand brokers, two thousand services: discovery and routing.
+    /// Discovery and routing with 1,000 brokers and 2,000 services.
     Large,
-    /// Nothing goes wrong.
+    /// No faults.
     Calm,
-    /// Ten brokers come and go, and nothing else: how fast time can pass.
+    /// Ten brokers join and leave, and no messages are sent. Measures how fast simulated time can pass.
     Idle,
 }
 
-/// Where order or their number counts, messages are sent together so often.
+/// The interval between bursts, in scenarios that test ordering or fairness.
 const BURST_MS: u64 = 2_000;
 
 impl Scenario {
-    /// All of them.
+    /// Every variant.
     pub const ALL: [Self; 25] = [
         Self::Swarm,
         Self::Churn,
@@ -105,7 +109,7 @@ impl Scenario {
         Self::Idle,
     ];
 
-    /// As the command line names it.
+    /// Returns the name used on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -137,13 +141,13 @@ impl Scenario {
         }
     }
 
-    /// The scenario of that name.
+    /// Returns the scenario with this command-line name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scenario| scenario.name() == name)
     }
 
-    /// What it is about, in a line.
+    /// Returns a one-line description.
     #[must_use]
     pub fn what(self) -> &'static str {
         match self {
@@ -175,26 +179,26 @@ impl Scenario {
         }
     }
 
-    /// How long faults and work last unless asked otherwise, in simulated milliseconds.
+    /// Returns the default duration of the workload and faults, in simulated milliseconds.
     #[must_use]
     pub fn usual_ms(self) -> u64 {
         match self {
-            // The brokers that speak most seldom are heard twice.
+            // Long enough for two announcements from the brokers with the longest interval.
             Self::Large => 10_000,
             Self::Calm | Self::Wide => 20_000,
-            // Longer than that calls go on when everything is healed.
+            // Calls continue for longer than this after the faults heal.
             Self::Calls => 30_000,
             Self::Rolling | Self::Idle | Self::Operator => 120_000,
             _ => 60_000,
         }
     }
 
-    /// Whether its groups have their partitions exclusively.
+    /// Whether the scenario's groups use exclusive partitions.
     fn is_exclusive(self) -> bool {
         matches!(self, Self::Rebalance | Self::Pause | Self::Takeover | Self::Exclusive)
     }
 
-    /// Draws the plan of a seed: work and faults for so long.
+    /// Generates the plan of a seed, with a workload and faults that last `for_ms` milliseconds.
     #[must_use]
     pub fn draw(self, seed: u64, for_ms: u64) -> Plan {
         let mut rng = Rng::new(seed, self.name());
@@ -209,7 +213,7 @@ impl Scenario {
             ..Plan::default()
         };
         if self == Self::Large {
-            // The whole fleet, whatever was drawn.
+            // The fleet limit must admit every broker.
             plan.knobs.fleet_max = plan.knobs.fleet_max.max(Knobs::default().fleet_max);
         }
         hosts(&mut rng, self, &mut plan);
@@ -229,7 +233,7 @@ impl Scenario {
         if self == Self::Operator {
             operator::arrange(&mut rng, &mut plan);
         }
-        // Half of what may happen to groups that share their streams happens to groups that do not.
+        // Half of these runs use exclusive partitions, so that both kinds of group meet the same faults.
         if self.is_exclusive() || (matches!(self, Self::Swarm | Self::Copies) && rng.chance(500_000)) {
             exclusive::arrange(&mut rng, self, &mut plan);
         }
@@ -240,7 +244,7 @@ impl Scenario {
     }
 }
 
-/// Short enough that several of each can happen within a run; sometimes the defaults.
+/// Generates client settings: mostly timeouts short enough to fire several times in a run, sometimes near the defaults.
 fn knobs(rng: &mut Rng) -> Knobs {
     if rng.chance(200_000) {
         return Knobs { claim_idle_ms: 10_000, handler_timeout_ms: 8_000, retry_cap_ms: 20_000, ..Knobs::default() };
@@ -264,7 +268,7 @@ fn knobs(rng: &mut Rng) -> Knobs {
     }
 }
 
-/// Few enough messages that a group which lags behind loses some.
+/// Sometimes generates a retention cap low enough that a lagging group loses messages.
 fn cap(rng: &mut Rng, scenario: Scenario) -> u64 {
     let often = match scenario {
         Scenario::Conditions => 500_000,
@@ -274,7 +278,8 @@ fn cap(rng: &mut Rng, scenario: Scenario) -> u64 {
     if rng.chance(often) { rng.between(3, 30) } else { 0 }
 }
 
-/// Where brokers come back at other addresses, so that two connections may read one of them.
+/// Sometimes generates a per-key limit, in the scenarios where a broker can return at another address, so that two
+/// connections may read it.
 fn per_key(rng: &mut Rng, scenario: Scenario) -> u32 {
     let often = if matches!(scenario, Scenario::Swarm | Scenario::Churn) { 300_000 } else { 0 };
     if rng.chance(often) { rng.between(1, 3) as u32 } else { 0 }
@@ -318,7 +323,7 @@ fn hosts(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
     let keys = scenario == Scenario::Keys;
     let fixed = scenario != Scenario::Large && rng.chance(if keys { 500_000 } else { 100_000 });
     plan.knobs.strict = keys && fixed && rng.chance(700_000);
-    // So many brokers are told to speak seldom: a thousand words a second, to each of two thousand ears, is a lot of noise.
+    // A large fleet announces rarely: 1,000 datagrams a second to each of 2,000 services would dominate the run.
     let intervals: &[u64] = if scenario == Scenario::Large { &[5_000, 10_000] } else { &[1_000, 1_000, 500, 3_000] };
     for _ in 0..brokers {
         plan.brokers.push(BrokerPlan {
@@ -341,12 +346,12 @@ fn hosts(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
     plan.knobs.dedupe = scenario == Scenario::Copies;
     for index in 0..services {
         let consumes = if scenario == Scenario::Copies && index < 2 {
-            // They send, and things go wrong for them.
+            // These two services only send, and the faults hit them.
             Vec::new()
         } else if matches!(scenario, Scenario::Large | Scenario::Idle) || (index > 0 && rng.chance(200_000)) {
             Vec::new()
         } else if scenario == Scenario::Retries {
-            // Two groups of each topic.
+            // Each topic has two groups.
             let group = (index % 2) as u8;
             consumes(rng).into_iter().map(|consume| Consume { group, ..consume }).collect()
         } else {
@@ -364,8 +369,8 @@ fn hosts(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
     }
 }
 
-/// Everybody knows everybody before anything goes wrong: who has just started asks only those it has heard of. And no link
-/// is so slow that a claim lapses on its way to being renewed.
+/// Lets every service discover every broker before the first fault, because a new process asks only the brokers that it
+/// knows about duplicates. Also keeps links fast enough that a claim does not expire while its renewal is in transit.
 fn all_there(plan: &mut Plan) {
     plan.network = Network { udp_loss: 0, udp_damage: 0, spike: 0, send_buffer: 64 << 10, ..plan.network.clone() };
     for broker in &mut plan.brokers {
@@ -407,7 +412,7 @@ fn work(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
         };
         plan.work.push(Work {
             at_ms: match 500 + rng.below(until - 500) {
-                // Several of a key are under way at a time.
+                // Bursts put several messages of one key in transit at once.
                 at_ms if keys || scenario == Scenario::Wide => at_ms - at_ms % BURST_MS,
                 at_ms => at_ms,
             },
@@ -438,9 +443,9 @@ fn fate(rng: &mut Rng, scenario: Scenario) -> Fate {
         return Fate::Done;
     }
     match scenario {
-        // Nothing that ends a process, or takes longer than a claim lasts.
+        // No handler crashes its process or outlasts a claim.
         Scenario::Copies => return *rng.pick(&[Fate::Retry(1), Fate::Slow(3), Fate::Release]),
-        // Nothing that takes long: what is in nobody's hand shows when all is quiet.
+        // No handler is slow, because an orphaned entry is detected only while the run is quiet.
         Scenario::Answers => {
             return *rng.pick(&[Fate::Retry(1), Fate::Retry(2), Fate::Retry(3), Fate::Twice, Fate::Release]);
         }
@@ -448,7 +453,7 @@ fn fate(rng: &mut Rng, scenario: Scenario) -> Fate {
             let fails = rng.below(2) as u8;
             return *rng.pick(&[Fate::Fails(fails), Fate::Retry(1), Fate::Retry(7), Fate::Reject, Fate::Crash(1)]);
         }
-        // Nothing that ends a process: its broker's condition is what matters.
+        // No handler crashes its process, because this scenario tests the broker's condition.
         Scenario::Conditions => {
             return *rng.pick(&[
                 Fate::Retry(1),

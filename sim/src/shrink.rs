@@ -1,25 +1,26 @@
-//! Makes a failing plan small: whatever can go without the same invariant holding again goes.
+//! Reduces a failing plan to a small one that violates the same invariant.
 //!
-//! Read [`shrink`] first. It goes through passes until one changes nothing; each pass replaces what is random by
-//! constants, leaves out parts of the plan's lists, then hosts, then lowers numbers. Nothing is assumed of why
-//! the plan fails: each change is run, and kept only if the run fails in the same way.
+//! [`shrink`] repeats passes until one changes nothing. Each pass replaces randomness with constants, removes faults,
+//! messages, hosts and subscriptions, and lowers numbers. The shrinker assumes nothing about the cause: it runs each
+//! candidate and keeps it only if the same invariant is violated first. Hosts are identified by index, so removing one
+//! renumbers those after it.
 
 mod parts;
 mod simpler;
 
 use crate::plan::{ExtendedPlan, Plan};
 
-/// The smallest plan found that fails as `plan` does; `plan` itself if it does not fail.
+/// Returns the smallest plan found that fails like `plan`, or `plan` itself if it passes.
 ///
-/// `fails` runs a plan and says which invariant did not hold first, if any. It is called some hundreds of times.
+/// `fails` runs a plan and returns the first violated invariant, if any. It is called hundreds of times.
 #[must_use]
 pub fn shrink(plan: Plan, mut fails: impl FnMut(&Plan) -> Option<u8>) -> Plan {
     let Some(target) = fails(&plan) else { return plan };
     let mut shrinker = Shrinker { best: plan, target, fails };
     for _ in 0..PASSES {
         let before = shrinker.best.clone();
-        // First what is random: while much can still fail, something will without it, and what is left out later does
-        // not move everything else in time.
+        // Remove randomness first. A large plan has many ways to fail, so one is likely to survive, and later removals
+        // then no longer shift the timing of everything else.
         shrinker.calmer();
         shrinker.shorten();
         shrinker.thin(|plan| &mut plan.faults);
@@ -59,13 +60,13 @@ pub fn shrink_extended(mut best: ExtendedPlan, mut fails: impl FnMut(&ExtendedPl
     ExtendedPlan { plan, extensions }
 }
 
-/// More passes than were ever needed: an end if two changes undo each other.
+/// More passes than any plan has needed. The limit ends the loop if two changes undo each other.
 const PASSES: usize = 12;
 
 struct Shrinker<F> {
-    /// The smallest that fails so far.
+    /// The smallest failing plan so far.
     best: Plan,
-    /// The invariant that must not hold.
+    /// The invariant that a candidate must violate first.
     target: u8,
     fails: F,
 }
@@ -82,7 +83,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         true
     }
 
-    /// Leaves out runs of a list's items: all of them, halves, quarters, and so on to single ones.
+    /// Tries to remove ranges of a list: all items, then halves, quarters and so on down to single items.
     fn thin<T>(&mut self, list: fn(&mut Plan) -> &mut Vec<T>) {
         let mut size = list(&mut self.best).len();
         while size > 0 {
@@ -96,7 +97,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         }
     }
 
-    /// Lowers a number as far as the plan still fails, to within a sixteenth.
+    /// Bisects to the lowest value at which the plan still fails, to within a sixteenth.
     fn lower(&mut self, floor: u64, now: u64, set: impl Fn(&mut Plan, u64)) {
         if now <= floor || self.attempt(|plan| set(plan, floor)) {
             return;

@@ -1,5 +1,5 @@
-//! A run whose panics are caught: an assertion of the core that does not hold is a failure of that run, with its hash
-//! and its last lines, like any other.
+//! Runs a plan and catches panics, so that a failed assertion is reported like any other violation, with a trace hash
+//! and a trace.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -12,23 +12,23 @@ use crate::report::Report;
 use crate::seen::{Host, Seen};
 use crate::world::World;
 
-/// A run that is over, however it ended.
+/// A finished run, which may have ended in a panic.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// What is left of it. A panic comes last among its violations, as [`PANIC`].
+    /// The result of the run. A panic is the last violation, with the number [`PANIC`].
     pub report: Report,
-    /// It panicked.
+    /// Whether the run panicked.
     pub panicked: bool,
 }
 
 impl Trial {
-    /// Runs a plan to its end, or to the first violated invariant.
+    /// Runs a plan to its end, or to the first violation.
     #[must_use]
     pub fn run(plan: Plan) -> Self {
         Self::with(plan, |_| {})
     }
 
-    /// Runs a plan as `prepare` wants it: watched, exhaustive, limited.
+    /// Runs a plan after `prepare` has configured the world, for example with a watcher or an event limit.
     #[must_use]
     pub fn with(plan: Plan, prepare: impl FnOnce(&mut World)) -> Self {
         let mut world = match catch_unwind(|| World::new(plan.clone())) {
@@ -55,26 +55,27 @@ impl Trial {
         })
     }
 
-    /// Runs a plan and shows everything that is seen to somebody.
+    /// Runs a plan and passes every observation to `watcher`.
     #[must_use]
     pub fn watched(plan: Plan, watcher: impl FnMut(&Seen) + 'static) -> Self {
         Self::with(plan, |world| world.watch(watcher))
     }
 
-    /// The first thing that did not hold.
+    /// Returns the first violation, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&Violation> {
         self.report.violations.first()
     }
 
-    /// The number of the invariant that did not hold first; [`PANIC`] for a panic.
+    /// Returns the number of the first violated invariant, or [`PANIC`] if the run only panicked.
     #[must_use]
     pub fn failed(&self) -> Option<u8> {
         self.failure().map(|violation| violation.invariant)
     }
 }
 
-/// Panics of runs are reported with their runs: from now on this process prints nothing about panics by itself.
+/// Replaces the panic hook of the whole process with one that prints nothing. The panic of a run, with its source
+/// location, then appears only in that run's report.
 pub fn keep_panics_quiet() {
     std::panic::set_hook(Box::new(|info| {
         let place = info.location().map_or_else(String::new, |place| format!(" at {}:{}", place.file(), place.line()));
@@ -83,7 +84,7 @@ pub fn keep_panics_quiet() {
 }
 
 thread_local! {
-    /// Where this thread panicked last.
+    /// The source location of this thread's last panic.
     static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 

@@ -1,4 +1,4 @@
-//! What a drawing needs of what is seen: intervals and moments per host.
+//! Records the states and message events of each host for the timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +11,19 @@ use crate::plan::Plan;
 use crate::seen::{Given, Hand, Host, Phase, Seen, What};
 use crate::world::broker_at;
 
-/// What was seen, host by host.
+/// The recording of a run.
 pub(super) struct Film {
-    /// When each part began, in microseconds.
+    /// The start of each phase, in microseconds.
     pub(super) phases: Vec<(u64, Phase)>,
     pub(super) brokers: Vec<BrokerFilm>,
     pub(super) services: Vec<ServiceFilm>,
-    /// The moment seen last.
+    /// The time of the latest observation.
     pub(super) end: u64,
 }
 
 #[derive(Default)]
 pub(super) struct BrokerFilm {
-    /// Changes of its state, with their times.
+    /// The time of each state change, and the new state.
     pub(super) states: Vec<(u64, State)>,
     pub(super) moments: Vec<(u64, Mark)>,
 }
@@ -32,16 +32,16 @@ pub(super) struct BrokerFilm {
 pub(super) struct ServiceFilm {
     pub(super) states: Vec<(u64, State)>,
     pub(super) moments: Vec<(u64, Mark)>,
-    /// By broker of the plan: what the service thought of it, from when on.
+    /// The changes in the service's view of each broker, by broker index.
     pub(super) views: BTreeMap<u32, Vec<(u64, View)>>,
     members: BTreeMap<BrokerId, u32>,
-    /// Deliveries that the application said are handled.
+    /// Deliveries that the application settled as done and whose receipt has not arrived.
     handled: BTreeSet<Hand>,
-    /// Brokers of the plan.
+    /// The number of brokers in the plan.
     brokers: usize,
 }
 
-/// What a process does.
+/// The state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Down,
@@ -50,7 +50,7 @@ pub(super) enum State {
     Stopping,
 }
 
-/// What a service thinks of a broker.
+/// A broker's state as one service sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum View {
     Unknown,
@@ -58,18 +58,18 @@ pub(super) enum View {
     Ready,
 }
 
-/// Something that takes no time.
+/// An event in the life of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mark {
-    /// A message handed to the engine; for a broker, an entry stored.
+    /// A service sent a message, or a broker stored an entry.
     Sent,
-    /// A message handed to the application; for a broker, an entry given to a consumer.
+    /// A message was delivered to the application, or a broker returned an entry to a consumer.
     Given,
-    /// Handled, and acknowledged.
+    /// A message was handled and acknowledged.
     Acked,
-    /// To be tried again; for a broker, an entry that changed its consumer.
+    /// A handler requested a retry, or a pending entry was claimed on a broker.
     Retried,
-    /// Refused by the application; for a broker, a dead letter stored.
+    /// A handler rejected a message, or a broker stored a dead letter.
     Dead,
 }
 
@@ -83,7 +83,7 @@ impl Film {
         }
     }
 
-    /// When faults were over.
+    /// Returns the time at which all faults healed.
     pub(super) fn healed_at(&self) -> Option<u64> {
         self.phases.iter().find(|(_, phase)| *phase == Phase::Liveness).map(|(at, _)| *at)
     }
@@ -177,7 +177,7 @@ impl ServiceFilm {
         }
     }
 
-    /// A process that ends knows nothing any more.
+    /// Clears the view of the fleet when the process ends.
     fn forget(&mut self, at: u64) {
         self.members.clear();
         for views in self.views.values_mut() {

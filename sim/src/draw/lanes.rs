@@ -1,4 +1,4 @@
-//! The drawing: lanes from top to bottom, time from left to right.
+//! Draws the timeline: lanes from top to bottom, time from left to right.
 
 use std::fmt::Write;
 
@@ -10,13 +10,13 @@ use crate::plan::{Fault, Plan};
 use crate::report::Report;
 use crate::seen::{Host, Phase};
 
-/// More hosts of a kind than this are not drawn: nobody can read them.
+/// The most brokers, and the most services, that are drawn. More would be unreadable.
 const HOSTS: usize = 24;
-/// More rows of faults than this are not drawn in one lane: the table has them all.
+/// The most rows of faults in one lane. The page's table lists all faults.
 const FAULT_ROWS: usize = 8;
 const FAULT_HEIGHT: f64 = 14.0;
 const MARKS_HEIGHT: f64 = 22.0;
-/// Of one broker's row in a service's lane.
+/// The height of one broker's row in a service's lane.
 const VIEW_HEIGHT: f64 = 11.0;
 
 /// The SVG elements of a timeline, without the enclosing `<svg>` element.
@@ -190,7 +190,7 @@ impl Canvas {
         self.y += VIEW_HEIGHT;
     }
 
-    /// Moments, counted in bins: a stack per bin, the tallest as high as the strip.
+    /// Draws message events as a stacked histogram, scaled so that the tallest bar fills the strip.
     fn marks(&mut self, moments: &[(u64, Mark)], names: &[&str; 5]) {
         let mut bins = vec![[0u32; 5]; self.scale.bins()];
         for (at, mark) in moments {
@@ -212,7 +212,7 @@ impl Canvas {
             let mut y = bottom;
             for (count, class) in bin.iter().zip(["sent", "given", "acked", "retried", "dead"]) {
                 if *count > 0 {
-                    // What is rare must be seen, too.
+                    // A minimum height keeps rare events visible.
                     let height = (f64::from(*count) / f64::from(most) * MARKS_HEIGHT).max(2.5);
                     y = (y - height).max(top);
                     self.rect((from, to - 0.6), (y, height.min(bottom - y)), class, &title);
@@ -222,7 +222,7 @@ impl Canvas {
         self.y = bottom + 2.0;
     }
 
-    /// What happens to no single host.
+    /// Draws the faults that affect no single host.
     fn network(&mut self, plan: &Plan) {
         let common = |fault: &Fault| {
             let mut what = fault.what.clone();
@@ -253,7 +253,7 @@ impl Canvas {
             let until = if permanent { "the end".to_string() } else { seconds(fault.until_ms() * 1000) };
             let title = format!("{}: {label}, {} to {until}", place(fault), seconds(fault.at_ms * 1000));
             self.rect((*from, *to), (y, FAULT_HEIGHT - 2.0), "trouble", &title);
-            // A label that would leave the page ends where the page does.
+            // Shift a label left if it would run off the right edge.
             let x = (from + 4.0).min(self.scale.right() - label.chars().count() as f64 * 5.4);
             let inside = to - from > 8.0 + label.chars().count() as f64 * 5.4;
             self.text(x, y + 9.0, if inside { "fault" } else { "small" }, label);

@@ -1,4 +1,4 @@
-//! From simulated time to places on the page.
+//! Maps simulated time to x coordinates.
 
 /// The x coordinate of time zero. Labels go to its left.
 pub(super) const LEFT: f64 = 92.0;
@@ -6,20 +6,21 @@ pub(super) const LEFT: f64 = 92.0;
 /// The approximate width of one histogram bar.
 const BIN_WIDTH: f64 = 4.12;
 
-/// The time axis. Little happens once everything is healed, which can take long: that part is compressed then.
+/// The time axis. The recovery phase can be long and has few events, so it may be compressed.
 #[derive(Clone, Copy)]
 pub(super) struct Scale {
     end: u64,
     /// The x coordinate of the end of the run.
     right: f64,
-    /// Where compression begins, in microseconds.
+    /// The time at which compression begins, in microseconds.
     bend: u64,
-    /// … and on the page.
+    /// The x coordinate of `bend`.
     bend_x: f64,
 }
 
 impl Scale {
-    /// An axis from zero to a moment; both in microseconds. What lies after `healed` takes a quarter of it at most.
+    /// Creates an axis from zero to `end`. The time after `healed` takes at most a quarter of it. Both are in
+    /// microseconds.
     pub(super) fn to(end: u64, healed: u64, right: f64) -> Self {
         let end = end.max(1);
         if healed > 0 && end > healed + healed / 3 {
@@ -44,7 +45,7 @@ impl Scale {
         self.bend_x + (self.right - self.bend_x) * (at - self.bend) as f64 / (self.end - self.bend) as f64
     }
 
-    /// The moment at a place.
+    /// Returns the time at an x coordinate.
     fn at(&self, x: f64) -> u64 {
         if x <= self.bend_x {
             return ((x - LEFT) / (self.bend_x - LEFT) * self.bend as f64).max(0.0) as u64;
@@ -52,7 +53,7 @@ impl Scale {
         self.bend + ((x - self.bend_x) / (self.right - self.bend_x) * (self.end - self.bend) as f64) as u64
     }
 
-    /// Round moments, some in each part, in microseconds.
+    /// Returns round times for the grid, in microseconds, in both the normal and the compressed part.
     pub(super) fn ticks(&self) -> Vec<u64> {
         let mut ticks: Vec<u64> = round(0, self.bend, 11).collect();
         if self.is_bent() {
@@ -67,7 +68,7 @@ impl Scale {
         ((part * self.bins() as f64) as usize).min(self.bins() - 1)
     }
 
-    /// Where a part begins on the page, and when, in microseconds.
+    /// Returns the x coordinate and the time at which a histogram bar begins.
     pub(super) fn bin_begins(&self, bin: usize) -> (f64, u64) {
         let x = LEFT + (self.right - LEFT) * bin as f64 / self.bins() as f64;
         (x, self.at(x))
@@ -79,7 +80,7 @@ impl Scale {
     }
 }
 
-/// Round moments after one and up to another, about so many.
+/// Returns about `many` round times after `from` and up to `to`.
 fn round(from: u64, to: u64, many: u64) -> impl Iterator<Item = u64> {
     const STEPS_S: [u64; 12] = [1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1_800, 3_600];
     let steps = STEPS_S.into_iter().map(|s| s * 1_000_000);
@@ -88,7 +89,7 @@ fn round(from: u64, to: u64, many: u64) -> impl Iterator<Item = u64> {
     (first..).map(move |n| n * step).take_while(move |at| *at <= to)
 }
 
-/// Changes as intervals: from, to, what.
+/// Converts timed changes into `(from, to, value)` intervals.
 pub(super) fn spans<T: Copy>(changes: &[(u64, T)], end: u64) -> impl Iterator<Item = (u64, u64, T)> + '_ {
     changes.iter().enumerate().map(move |(n, (from, what))| {
         let to = changes.get(n + 1).map_or(end, |(at, _)| *at);
@@ -96,7 +97,7 @@ pub(super) fn spans<T: Copy>(changes: &[(u64, T)], end: u64) -> impl Iterator<It
     })
 }
 
-/// Puts intervals into as few rows as they fit into without touching: the row of each.
+/// Returns a row for each interval, using the first row in which it overlaps no other.
 pub(super) fn pack(intervals: &[(f64, f64)]) -> Vec<usize> {
     let mut ends: Vec<f64> = Vec::new();
     let mut rows = Vec::new();

@@ -1,4 +1,4 @@
-//! The words around the drawing: what was run, what came of it, the last transitions, the faults.
+//! The text around the timeline: the result, the end of the trace, the faults and the coverage counters.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use crate::oracle::Marks;
 use crate::plan::{Fault, FloodKind, Plan, Trouble, Way};
 use crate::report::Report;
 
-/// Text inside of HTML.
+/// Escapes text for HTML and SVG.
 pub(super) fn escape(text: &str) -> String {
     text.chars().fold(String::new(), |mut all, c| {
         match c {
@@ -112,7 +112,7 @@ fn faults(report: &Report) -> String {
     html
 }
 
-/// Where a fault happens.
+/// Names the hosts that a fault affects.
 pub(super) fn place(fault: &Fault) -> String {
     let mut what = fault.what.clone();
     let service = what.service_mut().map(|service| format!("service {service}"));
@@ -124,7 +124,7 @@ pub(super) fn place(fault: &Fault) -> String {
     }
 }
 
-/// What a fault is, in a few words; the host it happens to is said elsewhere.
+/// Returns a short label for a fault, without the host whose lane shows it.
 pub(super) fn trouble(what: &Trouble) -> String {
     match what {
         Trouble::ServiceCrash { machine, .. } | Trouble::BrokerCrash { machine, .. } => {
@@ -181,7 +181,7 @@ fn list(hosts: &[u32]) -> String {
     names.join(",")
 }
 
-/// Whether a fault is over at once: how long it lasts says nothing then.
+/// Returns whether a fault is instantaneous, so that its duration has no meaning.
 pub(super) fn is_instant(what: &Trouble) -> bool {
     matches!(
         what,

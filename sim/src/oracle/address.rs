@@ -1,5 +1,4 @@
-//! Addresses as oracles compare and keep them: in eight bytes, because of every connection of every service there are
-//! several.
+//! Addresses packed into eight bytes, because the oracles keep several for every connection of every service.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -8,8 +7,7 @@ use flota_core::config::Endpoint;
 
 use crate::seen::TraceHash;
 
-/// Where something is. IPv4 addresses as they are, and hashes of all others, which nobody but strangers and planted faults
-/// name here.
+/// An IPv4 address and port, or the hash of any other endpoint. Only floods and mutants produce other endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Address(u64);
 
@@ -29,7 +27,7 @@ impl From<&Endpoint> for Address {
 }
 
 impl Address {
-    /// The same, where it is an IPv4 address.
+    /// Returns the address if it is IPv4.
     pub(crate) fn v4(self) -> Option<SocketAddrV4> {
         let ip = Ipv4Addr::from((self.0 >> 16) as u32);
         (self.0 & HASHED == 0).then(|| SocketAddrV4::new(ip, self.0 as u16))

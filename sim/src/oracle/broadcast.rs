@@ -1,5 +1,5 @@
-//! Listeners hear what is published while they listen (31), each message once and in the order of its broker (58), and are
-//! told of what was removed before they had read it (59). Of a channel no broker keeps more than it is told to (35).
+//! Broadcast: subscribers receive every message published while they are subscribed (31), once and in each broker's
+//! order (58), and are told about gaps (59). A broker keeps no more of a channel than its cap (35).
 
 #[cfg(test)]
 mod tests;
@@ -13,13 +13,13 @@ use crate::seen::{Broadcast, Host, Seen, What};
 
 #[derive(Default)]
 pub(crate) struct Broadcasting {
-    /// The last place among all that was stored that was heard: by service, its listener, and broker.
+    /// The storage position of the last message received, by service, subscriber and broker.
     last: BTreeMap<(u32, u32, u32), u64>,
-    /// How many messages lie on each broker, by channel.
+    /// The length of each channel's stream, by broker and channel.
     lengths: BTreeMap<(u32, String), u64>,
 }
 
-/// What a broker may keep beyond a channel's cap: it removes whole nodes of the stream.
+/// How far a stream may exceed its cap, because approximate trimming removes whole nodes.
 const NODE: u64 = 100;
 
 impl Oracle for Broadcasting {
@@ -72,7 +72,7 @@ impl Broadcasting {
             Change::Removed { .. } => length.saturating_sub(1),
             _ => 0,
         };
-        // Whoever publishes says it with each message, and no cap is smaller than a node.
+        // Publishers send the cap with every message, and no cap is effectively smaller than one node.
         let most = u64::from(scene.plan.knobs.keep).max(NODE) + NODE;
         if *length > most {
             let length = *length;
@@ -90,16 +90,16 @@ impl Broadcasting {
         };
         let ears = &scene.ledger.ears;
         let Some(state) = ears.get(service, heard.ear) else { return };
-        // The ledger has counted it already.
+        // The ledger has already counted this delivery.
         if state.heard.get(&item).is_some_and(|times| *times > 1) {
             verdict.fail(58, seen.at, seen.host, || format!("subscriber {} received {item} twice", heard.ear));
         }
         let Some(broker) = heard.broker else { return };
-        // What was published earlier may come again from a broker that has lost its place.
+        // Messages from before the subscription may arrive from a broker on which the cursor became invalid.
         let is_new = |at| state.since.is_some_and(|since| at >= since);
         let mut lying = ears.lying(broker, &state.channel).iter().rev();
         let lying = lying.find(|one| one.id == heard.entry && one.item == item && is_new(one.at));
-        // What it had missed it may get after all, late.
+        // A trimmed message that a crash restored may arrive late.
         let Some(place) = lying.filter(|one| !one.is_back).map(|one| one.place) else { return };
         let last = self.last.entry((service, heard.ear, broker)).or_insert(place);
         if *last > place {

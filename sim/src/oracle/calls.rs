@@ -1,5 +1,5 @@
-//! Calls end once, each with its own answer (32), and with one at all where nothing is wrong (33). Then each request is served
-//! once, too (65).
+//! Request-reply: each call ends once and with its own reply (32). Without faults, every call gets a reply (33) and
+//! each request is served once (65).
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use crate::seen::{CallEnd, Host, Phase, Seen, What};
 
 #[derive(Default)]
 pub(crate) struct Calling {
-    /// Calls under way, by their service and number.
+    /// Calls in progress, by calling service and number.
     open: BTreeMap<(u32, u64), Call>,
-    /// What some server was given, and the last one's process.
+    /// For each call that a server received, the last process that received it.
     served: BTreeMap<(u32, u64), (u32, u32)>,
     /// Each service's newest process.
     lives: BTreeMap<u32, u32>,
-    /// Until when processes that stop may keep what they have in hand.
+    /// The end of each stopping process's grace period.
     graces: BTreeMap<(u32, u32), u64>,
-    /// Something has gone wrong by which a server may have lost a request, or seemed dead.
+    /// Whether a fault has occurred that could make a server lose a request or appear dead.
     troubled: bool,
     healed_at: Option<u64>,
 }
@@ -25,7 +25,7 @@ pub(crate) struct Calling {
 struct Call {
     at: u64,
     to: u8,
-    /// It waits for as long as callers usually do.
+    /// Whether the call has the usual timeout rather than a short one.
     patient: bool,
 }
 
@@ -42,10 +42,10 @@ impl Oracle for Calling {
             (Host::Broker(_), What::Forgot(_)) => self.troubled = true,
             (Host::Service(service), What::Born(life)) => drop(self.lives.insert(service, *life)),
             (Host::Service(service), What::Stopping { grace_us }) => {
-                // Its clock may be faster.
+                // Allow for a service clock that runs fast.
                 self.graces.insert(self.process(service), seen.at + grace_us / 10 * 9);
             }
-            // Nobody is told what became of what a dead process had asked for.
+            // The calls of a killed process never get a result.
             (Host::Service(service), What::Died(_)) => {
                 self.open.retain(|(of, _), _| *of != service);
                 self.graces.insert(self.process(service), seen.at);

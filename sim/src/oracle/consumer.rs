@@ -1,5 +1,5 @@
-//! Consuming: every message is delivered (19), an acknowledgement is final (20) and follows from a verdict (21), nothing
-//! is claimed from a consumer that shows signs of life (26), and nobody holds more than it may (29).
+//! Consumers: every message is delivered (19), an acknowledgement is final (20) and follows a verdict (21), no entry is
+//! claimed from a live consumer (26), and the in-flight limit holds (29).
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -21,20 +21,20 @@ use crate::world;
 
 #[derive(Default)]
 pub(crate) struct Consuming {
-    /// When an entry was acknowledged for a group, by the group's number: until the group is set back.
+    /// The time at which a group acknowledged an entry. Removed when the group's position is moved back.
     acked: BTreeMap<(Spot, u8), u64>,
     /// Entries that were ever acknowledged for a group.
     settled: BTreeSet<(Spot, u8)>,
     /// Entries that were ever pending in a group.
     given: BTreeSet<(Spot, u8)>,
-    /// Dead letters that the present script has made, by broker.
+    /// The dead letters that the running script has added, by broker.
     copies: BTreeMap<u32, Vec<Option<Item>>>,
-    /// Copies in buckets that it has made.
+    /// The retries that the running script has scheduled, by broker.
     kept: BTreeMap<u32, Vec<Option<Item>>>,
     released: BTreeMap<Spot, Bytes>,
     /// When the final shutdown began.
     stops_at: Option<u64>,
-    /// Groups that a broker was seen to lack.
+    /// Brokers that replied `NOGROUP` to a read.
     lacking: BTreeSet<u32>,
 }
 
@@ -64,7 +64,7 @@ impl Oracle for Consuming {
                 let never = |id: &&StreamId| {
                     !self.given.contains(&(Spot { broker: *broker, key: key.clone(), id: **id }, group))
                 };
-                // What is stored while everybody stops is for whoever comes next.
+                // Entries stored during the final shutdown have no consumer left to read them.
                 let in_time = |id: &&StreamId| {
                     stream.entries.get(id).is_some_and(|entry| self.stops_at.is_none_or(|stops| entry.at < stops))
                 };
@@ -110,7 +110,7 @@ impl Consuming {
         }
     }
 
-    /// What a broker still has after it forgot something.
+    /// Records a pending entry that survived a broker's loss of data.
     fn recover(&mut self, broker: u32, change: &Change) {
         if let Change::Pending { key, group, id, .. } = change
             && let Some(group) = group_number(group)
@@ -148,7 +148,7 @@ impl Consuming {
                 if self.lacking.remove(&broker) {
                     verdict.mark("NOGROUP answered and the group made again");
                 }
-                // What lies behind it will be delivered again, and rightly so.
+                // Entries after the new position are legitimately delivered again.
                 let again = |spot: &Spot| spot.broker == broker && spot.key == *key && spot.id > *last;
                 let number = group_number(group);
                 self.acked.retain(|(spot, of), _| !(again(spot) && Some(*of) == number));
@@ -166,7 +166,7 @@ impl Consuming {
         }
     }
 
-    /// An entry has come to another consumer, or to the same again.
+    /// Checks a pending entry that was assigned to another consumer, or again to the same one.
     fn moved(&mut self, moved: &Moved<'_>, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(from) = moved.from else { return };
         let hands = &scene.ledger.hands;
@@ -191,10 +191,10 @@ impl Consuming {
         }
     }
 
-    /// A consumer took back what was pending under its own name: that must be in nobody's hand.
+    /// Checks an entry that a consumer reclaimed from itself, which must not be in flight.
     fn claimed_own(&mut self, moved: &Moved<'_>, to: Who, scene: &Scene<'_>, verdict: &mut Verdict) {
         if scene.runs_for_nobody(moved.spot.broker) {
-            // It was asked on a connection that is gone: nothing is delivered, and the holder is the same.
+            // The claim came from a closed connection, so nothing is delivered and the owner is unchanged.
             return;
         }
         verdict.mark("entry recovered by its own name");
@@ -203,7 +203,7 @@ impl Consuming {
         let what = if last.is_held() {
             "the entry is still in flight"
         } else if last.says(Given::Done) && last.answered.is_none() && scene.plan.fidelity == Fidelity::Fast {
-            // A runner asks for no answers.
+            // Only in fast fidelity, because a runner does not request receipts.
             "its acknowledgement is pending"
         } else {
             return;
@@ -213,13 +213,13 @@ impl Consuming {
         });
     }
 
-    /// An acknowledgement must follow from a verdict, or from a dead letter.
+    /// Checks that an acknowledgement follows from a verdict or from dead-lettering.
     fn check_ack(&mut self, spot: &Spot, group: u8, scene: &Scene<'_>, verdict: &mut Verdict) {
         let hands = &scene.ledger.hands;
         let host = Host::Broker(spot.broker);
         let mut verdicts = hands.at(spot).filter(|hand| hand.group == group);
         let running = match hands.running(spot.broker) {
-            // The same, where partitions are exclusive.
+            // This script is the `XACK` of exclusive partitions.
             Some(Word::Script(Script::Ack)) => Some(Word::Ack(1)),
             running => running,
         };
@@ -227,7 +227,7 @@ impl Consuming {
         let entry = stream.and_then(|stream| stream.entries.get(&spot.id));
         let wrong = match running {
             Some(Word::Ack(_)) if verdicts.any(|hand| hand.says(Given::Done)) => return,
-            // 56 and 57 say whether it may be passed over.
+            // Invariants 56 and 57 decide whether the entry may be skipped.
             Some(Word::Ack(_) | Word::Script(Script::Retry)) if scene.plan.knobs.dedupe => return,
             Some(Word::Ack(_)) => "no handler reported it as done",
             Some(Word::Script(Script::Claim | Script::Dead | Script::Retry)) if entry.is_none() => {
@@ -319,7 +319,7 @@ impl Consuming {
         }
     }
 
-    /// What is told of a verdict must be true.
+    /// Checks that a receipt reports the truth.
     fn answered(&mut self, service: u32, hand: Hand, result: &Settled, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(hand) = scene.ledger.hands.hand(service, hand) else { return };
         if !hand.says(Given::Done) {
@@ -340,7 +340,7 @@ impl Consuming {
     }
 }
 
-/// An entry that changed hands.
+/// A pending entry that was assigned to a consumer.
 struct Moved<'a> {
     spot: Spot,
     group: u8,
@@ -350,7 +350,7 @@ struct Moved<'a> {
     deliveries: u64,
 }
 
-/// An entry taken from another consumer must have been idle for long enough.
+/// Checks that an entry taken from another consumer had been idle long enough.
 fn check_idle(moved: &Moved<'_>, from: &Bytes, claims: bool, scene: &Scene<'_>, verdict: &mut Verdict) {
     let hands = &scene.ledger.hands;
     let least = i64::try_from(scene.plan.knobs.claim_idle_ms).unwrap_or(i64::MAX);

@@ -1,6 +1,6 @@
-//! What is acknowledged or put away without a handler: what has expired (56), and copies of what is handled (57).
+//! Entries that are acknowledged or postponed without a handler: expired messages (56) and duplicates (57).
 //!
-//! Judged are runs in which things go wrong for senders only: what consumers ask brokers for is answered then.
+//! These runs have faults only on producers, so consumers get a reply to each deduplication check.
 
 #[cfg(test)]
 mod tests;
@@ -16,13 +16,14 @@ use crate::seen::{Given, Hand, Host, Item, Seen, What, Word};
 
 #[derive(Default)]
 pub(crate) struct Copies {
-    /// Messages that a group has done with, and in which hand of which service.
+    /// The service and delivery that finished each message, by group and message.
     done: BTreeMap<(u8, Item), (u32, Hand)>,
-    /// Handled after somebody else had. That counts unless it came too late: the message had been given back by then.
+    /// Deliveries that finished a message a second time. That is a violation unless the verdict is fenced, which means
+    /// that the message had been released.
     again: BTreeSet<(u32, Hand)>,
 }
 
-/// A consumer knows its broker's clock so well, and learns of an entry so late, in microseconds.
+/// The allowance for a consumer's error about its broker's clock and for delivery delay, in microseconds.
 pub(super) const SLACK_US: u64 = 1_000_000;
 
 impl Oracle for Copies {
@@ -75,7 +76,7 @@ impl Oracle for Copies {
 }
 
 impl Copies {
-    /// An entry that no handler has seen is acknowledged.
+    /// Checks an acknowledgement that no handler asked for.
     fn acked(&self, spot: &Spot, group: u8, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let hands = &scene.ledger.hands;
         let is_retry = matches!(hands.running(spot.broker), Some(Word::Script(_)));
@@ -97,7 +98,7 @@ impl Copies {
     }
 }
 
-/// When an entry expires, in true time: that counts from the entry it was in the beginning.
+/// Returns the simulated time at which an entry expires, counted from when its original entry was stored.
 pub(super) fn expires_at(spot: &Spot, scene: &Scene<'_>) -> Option<u64> {
     let stream = scene.ledger.streams.get(&(spot.broker, spot.key.clone()))?;
     let item = stream.entries.get(&spot.id)?.item?.0 as usize;

@@ -1,4 +1,4 @@
-//! Channels: what lies there, who listens, and what each listener has heard.
+//! Tracks broadcast channels: their stored messages, their subscribers and the messages that each has received.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,56 +10,57 @@ use crate::plan::Plan;
 use crate::seen::{Host, Item, Missed, Seen, What};
 use crate::world;
 
-/// Everything about channels.
+/// The state of all broadcast channels and subscribers.
 #[derive(Debug)]
 pub struct Ears {
-    /// What was published: by broker and channel, in the order in which it was stored.
+    /// The published messages in stored order, by broker and channel.
     lying: BTreeMap<(u32, String), Vec<Lying>>,
-    /// Brokers that are being rebuilt from what their disks kept.
+    /// Brokers that are reloading their data from disk.
     recovering: BTreeSet<u32>,
-    /// By service, and the channel's place there.
+    /// The subscribers, by service and index in `ServicePlan::listens`.
     ears: BTreeMap<(u32, u32), EarState>,
-    /// By service, in the order of their places.
+    /// The channel of each subscriber, by service.
     channels: Vec<Vec<String>>,
     stored: u64,
 }
 
-/// A message that was published, where it was stored.
+/// A published message as stored on one broker.
 #[derive(Clone, Debug)]
 pub struct Lying {
-    /// The entry.
+    /// The id of the stream entry.
     pub id: StreamId,
-    /// Which message it is.
+    /// The message that the entry holds.
     pub item: Item,
-    /// When it was stored.
+    /// The time at which the entry was stored.
     pub at: u64,
-    /// Its place among all that was stored.
+    /// The entry's position among all published entries of the run.
     pub place: u64,
-    /// It is gone: trimmed, or lost by its broker.
+    /// The reason that the entry is no longer stored, if it is not.
     pub gone: Option<Gone>,
-    /// It was trimmed, and is there again: its broker has forgotten that.
+    /// Whether the entry was trimmed and then reappeared, because a crash lost the trim.
     pub is_back: bool,
 }
 
-/// How a message went.
+/// The reason that a published message is no longer stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
-    /// It was removed to make room, or by an operator.
+    /// The channel's cap or an operator trimmed it.
     Trimmed,
-    /// Its broker has lost it, with others.
+    /// Its broker lost data.
     Forgotten,
 }
 
-/// Somebody who listens.
+/// A subscriber to a channel.
 #[derive(Clone, Debug)]
 pub struct EarState {
-    /// To which channel.
+    /// The name of the channel.
     pub channel: String,
-    /// Since when whatever is published reaches it; none as long as that is not certain.
+    /// The time from which every published message must reach the subscriber. `None` until the subscription is
+    /// established.
     pub since: Option<u64>,
-    /// What it has heard, and how often.
+    /// The number of times that the subscriber received each message.
     pub heard: BTreeMap<Item, u32>,
-    /// What it was told that it has missed.
+    /// The gaps that were reported to the subscriber.
     pub missed: Vec<Missed>,
 }
 
@@ -76,19 +77,20 @@ impl Ears {
         }
     }
 
-    /// A listener.
+    /// Returns a subscriber by service and index in `ServicePlan::listens`.
     #[must_use]
     pub fn get(&self, service: u32, ear: u32) -> Option<&EarState> {
         self.ears.get(&(service, ear))
     }
 
-    /// What was published to a channel on a broker, what is gone included.
+    /// Returns all messages published to a channel on a broker, including those no longer stored.
     #[must_use]
     pub fn lying(&self, broker: u32, channel: &str) -> &[Lying] {
         self.lying.get(&(broker, channel.to_string())).map_or(&[], Vec::as_slice)
     }
 
-    /// A message that somebody who listens has not heard although it lies there, or has missed and was not told so.
+    /// Returns a message that a subscriber has not received and that is either still stored or was trimmed without a
+    /// gap report.
     #[must_use]
     pub fn owed(&self) -> Option<Owed> {
         self.owed_at(|_| true)
@@ -106,7 +108,7 @@ impl Ears {
                 let owed = match lying.gone {
                     None => unheard,
                     Some(Gone::Trimmed) => unheard && untold() && !self.lies_elsewhere(state, lying),
-                    // Nobody can tell what a broker has lost before anybody had read it.
+                    // A subscriber cannot know about entries that a broker lost before they were read.
                     Some(Gone::Forgotten) => false,
                 };
                 owed.then(|| Owed { service: *service, ear: *ear, broker, lying: lying.clone() })
@@ -114,7 +116,7 @@ impl Ears {
         })
     }
 
-    /// Whether another copy of a message can still be heard.
+    /// Whether a duplicate of the message is still stored.
     fn lies_elsewhere(&self, state: &EarState, of: &Lying) -> bool {
         let mut all = self.lying.iter().filter(|((_, channel), _)| *channel == state.channel).flat_map(|(_, all)| all);
         all.any(|lying| lying.item == of.item && lying.gone.is_none())
@@ -134,7 +136,7 @@ impl Ears {
         match what {
             What::Listening(ear) => self.ear(service, *ear).since = Some(at),
             What::Unlistening(ear) => drop(self.ears.remove(&(service, *ear))),
-            // One that stops may still take what had come before.
+            // A stopping process may still receive messages that had already arrived.
             What::Born(_) | What::Died(_) | What::Stopping { .. } | What::Stopped => {
                 self.ears.retain(|(of, _), _| *of != service);
             }
@@ -148,7 +150,7 @@ impl Ears {
         }
     }
 
-    /// Some may be heard before it is certain that all are.
+    /// Returns a subscriber, creating it if needed: messages may arrive before the subscription is established.
     fn ear(&mut self, service: u32, ear: u32) -> &mut EarState {
         let channel = self.channels.get(service as usize).and_then(|all| all.get(ear as usize));
         self.ears.entry((service, ear)).or_insert_with(|| EarState {
@@ -165,7 +167,7 @@ impl Ears {
                 let (Some(channel), Some(item)) = (channel_of(key), world::item_in(fields)) else { return };
                 let all = self.lying.entry((broker, channel.to_string())).or_default();
                 if self.recovering.contains(&broker) {
-                    // It was there before, and still is.
+                    // The entry survived the crash.
                     if let Some(known) = all.iter_mut().rev().find(|lying| lying.id == *id && lying.item == item) {
                         known.is_back |= known.gone.take() == Some(Gone::Trimmed);
                     }
@@ -193,26 +195,26 @@ impl Ears {
     }
 }
 
-/// What a listener still has to hear, or to be told.
+/// A message that a subscriber must still receive, or be told that it missed.
 #[derive(Clone, Debug)]
 pub struct Owed {
-    /// Who listens.
+    /// The subscriber's service.
     pub service: u32,
-    /// The channel's place there.
+    /// The subscriber's index in `ServicePlan::listens`.
     pub ear: u32,
-    /// Where the message was stored.
+    /// The broker that stored the message.
     pub broker: u32,
     /// The message.
     pub lying: Lying,
 }
 
-/// Whether a listener was told that an entry is among those it has missed.
+/// Whether a reported gap includes an entry.
 fn covers(missed: &Missed, broker: u32, id: StreamId) -> bool {
     let within = id > missed.after && missed.before.is_none_or(|before| id < before);
     missed.broker == Some(broker) && (within || missed.forgotten)
 }
 
-/// The channel of a stream; none for any other key.
+/// Returns the channel name if `key` is a broadcast stream.
 pub(super) fn channel_of(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key).ok().and_then(flota_core::key::parse_broadcast)
 }

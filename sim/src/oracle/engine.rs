@@ -1,5 +1,5 @@
-//! What an engine owes to whoever drives it: the contract of waiting (38, 39), no spinning (40), honest books (41), and
-//! that the same inputs have the same outputs (43).
+//! The engine's contract with its driver: deadlines (38, 39), no spinning (40), consistent counters (41) and
+//! deterministic outputs (43).
 
 #[cfg(test)]
 mod tests;
@@ -20,27 +20,27 @@ pub(crate) struct Driving {
 /// One process's engine as its driver sees it.
 #[derive(Default)]
 struct Drive {
-    /// The deadline it named last; none before its first turn.
+    /// The last deadline that the engine returned. `None` before its first turn.
     wait: Option<Option<Mono>>,
-    /// Among the inputs of the turn is one that may make something due at once: a refused datagram, whose report may be
-    /// overdue, or an end without a grace.
+    /// Whether this turn had an input that can make a timer due immediately: a rejected datagram, whose report may be
+    /// overdue, or a stop without a grace period.
     hastens: bool,
-    /// The second in which timeouts that come to nothing are counted.
+    /// The start of the one-second window in which timeouts without output are counted.
     idle_from: u64,
     idle_timeouts: u64,
-    /// Commands that were given to a connection and not yet taken whole by its socket.
+    /// The number of commands on each connection that the socket has not fully accepted.
     unsent: BTreeMap<Line, u64>,
     /// Open connections.
     lines: u64,
-    /// Members and open connections after the last turn: a turn may end them all.
+    /// The number of members and open connections after the previous turn, which one turn may all close.
     had: u64,
 }
 
-/// Timeouts that come to nothing, in one second: a fixed number, and so many for each member and connection, whose
-/// timers are moved by being looked at when they fire.
+/// The timeouts without output allowed per second: a base, plus a share for each member and connection, because their
+/// timers are rescheduled only when they fire.
 const IDLE_TIMEOUTS: u64 = 60;
 const IDLE_TIMEOUTS_EACH: u64 = 12;
-/// Outputs of one turn: a fixed number, so many for each input and connection, and for each thing a turn can end at once.
+/// The outputs allowed per turn: a base, plus a share for each input, connection and object that one turn can end.
 const OUTPUTS: u64 = 200;
 const OUTPUTS_EACH: u64 = 40;
 
@@ -114,8 +114,8 @@ impl Drive {
         }
     }
 
-    /// After time has passed nothing is due any more. Any other input leaves what was due before, and nothing becomes due
-    /// by it: it would be done at once.
+    /// Checks the returned deadline. After a timeout, no timer may still be due. Other inputs may leave due timers in
+    /// place but must not add one, because such work is done immediately.
     fn check_wait(&self, host: Host, turn: &Turn, time_passed: bool, scene: &Scene<'_>, verdict: &mut Verdict) {
         let now = turn.now;
         let Some(wait) = turn.wait.filter(|wait| *wait <= now) else { return };
@@ -170,7 +170,7 @@ impl Drive {
     }
 }
 
-/// A turn, in the engine's time.
+/// One turn, with times on the engine's clock.
 struct Turn {
     now: Mono,
     inputs: u64,

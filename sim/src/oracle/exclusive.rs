@@ -1,5 +1,5 @@
-//! Exclusive partitions: messages come in order (22), what a former owner says has no effect (25), tokens grow (46), and
-//! nobody gives up what it has in hand (51).
+//! Exclusive partitions: messages are delivered in order (22), a former owner's verdicts have no effect (25), tokens
+//! increase (46), and a partition is not released with messages in flight (51).
 
 #[cfg(test)]
 mod tests;
@@ -23,21 +23,21 @@ use crate::seen::{Given, Hand, Host, Seen, What, Word};
 
 #[derive(Default)]
 pub(crate) struct Owning {
-    /// Under which tokens an entry was acknowledged for a group.
+    /// The tokens under which a group acknowledged each entry.
     acked: BTreeMap<(Spot, u8), BTreeSet<u64>>,
-    /// Entries that somebody read who was not their owner: the network had kept the read for longer than a lease lives.
+    /// Entries that a former owner read, because the network delayed its read for longer than the lease.
     strayed: BTreeSet<(Spot, u8)>,
     /// The newest token that went to a handler, by broker, topic, group and partition.
     newest: BTreeMap<(u32, u8, u8, u32), u64>,
     lines: BTreeMap<Line, Past>,
-    /// The newest token of each broker when it last forgot something: older ones may be of another data set.
+    /// Each broker's newest token when it last lost data. Older tokens may belong to another store.
     before: BTreeMap<u32, u64>,
-    /// The newest token of each broker when its clock was last set: whoever has one of those may believe in it for longer
-    /// than the broker does.
+    /// Each broker's newest token when its clock last jumped. Such a lease may be valid for longer on the member than
+    /// on the broker.
     leapt: BTreeMap<u32, u64>,
 }
 
-/// Messages that are handled one after the other, or at least handed out in order.
+/// An ordering queue: messages that are handled serially, or at least delivered in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Line {
     broker: u32,
@@ -46,18 +46,18 @@ struct Line {
     partition: u32,
     token: u64,
     who: Who,
-    /// None for messages without one, and where all of the partition are in one line.
+    /// `None` for unkeyed messages, and if the whole partition is one queue.
     key: Option<u8>,
 }
 
-/// What has been handed out of a line.
+/// The delivery history of an ordering queue.
 #[derive(Debug, Default)]
 struct Past {
-    /// The last that was delivered for the first time.
+    /// The last entry that was delivered for the first time.
     first: StreamId,
-    /// The last of all, retries that made room left aside.
+    /// The last entry delivered, not counting retries from the retry stream.
     last: StreamId,
-    /// A retry that blocks.
+    /// The entry whose retry blocks the queue.
     blocks: Option<Spot>,
 }
 
@@ -65,7 +65,7 @@ impl Oracle for Owning {
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         match (seen.host, &seen.what) {
             (Host::World, What::FaultBegins(fault)) => {
-                // Belief is safe from clocks that run differently, and not from one that leaps.
+                // Leases tolerate clock drift, but not clock jumps.
                 match scene.plan.faults.get(*fault as usize).map(|fault| &fault.what) {
                     Some(Trouble::BrokerStep { broker, .. }) => {
                         self.leapt.insert(*broker, scene.ledger.owners.newest(*broker));
@@ -105,7 +105,7 @@ impl Owning {
         self.lines.retain(|line, _| line.broker != broker);
     }
 
-    // ---- on the broker ----
+    // ---- brokers ----
 
     fn changed(&mut self, broker: u32, change: &Change, scene: &Scene<'_>, verdict: &mut Verdict) {
         let spot = |key: &Bytes, id: StreamId| Spot { broker, key: key.clone(), id };
@@ -133,17 +133,17 @@ impl Owning {
         }
     }
 
-    /// The group was set back, or the stream made anew: the order begins anew.
+    /// Resets the order after the group's position was moved back or the stream was recreated.
     fn start_over(&mut self, gone: impl Fn(&Line) -> bool) {
         self.lines.retain(|line, _| !gone(line));
     }
 
-    /// What is acknowledged, put away or buried follows from a verdict that was given under the present token.
+    /// Checks that an acknowledgement, retry or dead letter follows from a verdict given under the current token.
     fn check_ack(&mut self, spot: Spot, group: u8, scene: &Scene<'_>, verdict: &mut Verdict) {
         let hands = &scene.ledger.hands;
         let running = hands.running(spot.broker);
         if scene.plan.knobs.dedupe {
-            // Copies are done with, and no handler has seen them.
+            // Duplicates are acknowledged without a handler.
             self.acked
                 .entry((spot.clone(), group))
                 .or_default()
@@ -154,7 +154,7 @@ impl Owning {
             Some(Word::Script(Script::Ack)) => &[Given::Done],
             Some(Word::Script(Script::Retry)) => &[Given::Retry],
             Some(Word::Script(Script::Dead)) => &[Given::Reject, Given::Retry],
-            // Poison, and what has no body: by who has the partition.
+            // The owner's claim removes poison messages and trimmed entries without a verdict.
             Some(Word::Script(Script::Claim)) => &[],
             _ => {
                 return verdict.fail(25, scene.at, Host::Broker(spot.broker), || {
@@ -189,7 +189,7 @@ impl Owning {
         self.acked.entry((spot, group)).or_default().insert(owner.token);
     }
 
-    /// An entry comes to a consumer: by a read, by a claim, or given back.
+    /// Checks an entry that was read, claimed or released.
     fn moved(
         &mut self,
         spot: Spot,
@@ -226,7 +226,7 @@ impl Owning {
         });
     }
 
-    // ---- with its members ----
+    // ---- services ----
 
     fn delivered(&mut self, service: u32, hand: &HandState, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some((mode, line)) = line_of(hand, scene) else { return };
@@ -252,7 +252,7 @@ impl Owning {
         let retry = scene.ledger.is_retry(&hand.spot);
         let strayed = self.strayed.contains(&(hand.spot.clone(), hand.group));
         let id = hand.spot.id;
-        // What was given back before anybody began to handle it counts from the beginning.
+        // A release before the handler started resets the delivery count, so look for earlier deliveries too.
         let again = scene.ledger.hands.at(&hand.spot).filter(|other| other.group == hand.group).count() > 1;
         if hand.deliveries == 1 && !again && !retry && !strayed {
             if id < past.first {
@@ -280,7 +280,7 @@ impl Owning {
         }
         if let Some(blocks) = past.blocks.take()
             && blocks != hand.spot
-            // One that has expired by its time is not handed out again.
+            // A message that expires before its retry is not delivered again.
             && expires_at(&blocks, scene).is_none_or(|until| until > scene.at + SLACK_US / 10)
         {
             verdict.fail(22, scene.at, host, || {
@@ -306,7 +306,7 @@ impl Owning {
         }
     }
 
-    /// What is told of a verdict must be true: that it took effect, under the token that its message came with.
+    /// Checks that a successful receipt means that the verdict took effect under the delivery's token.
     fn answered(&self, service: u32, hand: Hand, result: &Settled, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(hand) = scene.ledger.hands.hand(service, hand) else { return };
         let Some((mode, line)) = line_of(hand, scene) else { return };
@@ -325,18 +325,18 @@ impl Owning {
     }
 }
 
-/// The number of a group that has the partitions of a stream exclusively.
+/// Returns the number of the group if it uses exclusive partitions on this stream.
 fn exclusive(stream: &Bytes, group: &Bytes, scene: &Scene<'_>) -> Option<u8> {
     let group = group_number(group)?;
     scene.ledger.owners.mode_of(stream, group).map(|_| group)
 }
 
-/// A member that gives a partition up has nothing of it in hand, unless that has lasted for too long.
+/// Checks that a member releases a partition with no messages in flight, except those past the handler timeout.
 fn check_release(broker: u32, owner: &Owner, partition: u32, scene: &Scene<'_>, verdict: &mut Verdict) {
     let hands = &scene.ledger.hands;
     let by = hands.running_for(broker).and_then(|line| scene.lines.service_of(line));
     let by_itself = hands.running(broker) == Some(Word::Script(Script::Tick)) && by == Some(owner.who.service);
-    // Inside of a driver nobody sees that it has noticed the loss before.
+    // A driver hides whether the member had already noticed that it lost the partition.
     if !by_itself || scene.plan.fidelity == Fidelity::Full || hands.consumer(owner.who).is_none_or(|of| of.stopping) {
         return;
     }
@@ -353,7 +353,7 @@ fn check_release(broker: u32, owner: &Owner, partition: u32, scene: &Scene<'_>, 
     }
 }
 
-/// A retry that is due is moved by who has its partition, and by nobody else.
+/// Checks that only the partition's owner moves a due retry.
 fn check_move(broker: u32, stream: &Bytes, scene: &Scene<'_>, verdict: &mut Verdict) {
     let retries = std::str::from_utf8(stream).ok().and_then(flota_core::key::parse_retry_stream);
     let Some(group) = retries.and_then(|(.., group)| group_number(group.as_bytes())) else { return };
@@ -371,7 +371,7 @@ fn check_move(broker: u32, stream: &Bytes, scene: &Scene<'_>, verdict: &mut Verd
     }
 }
 
-/// The line of a message that came with a token.
+/// Returns the ordering queue of a delivery that has a token.
 fn line_of(hand: &HandState, scene: &Scene<'_>) -> Option<(Exclusive, Line)> {
     let token = hand.token?;
     let (topic, partition) = partition_of(&hand.spot.key)?;
@@ -384,7 +384,7 @@ fn line_of(hand: &HandState, scene: &Scene<'_>) -> Option<(Exclusive, Line)> {
     Some((mode, Line { broker, topic, group, partition, token, who, key }))
 }
 
-/// Whether the next of a line waits for the one before it.
+/// Whether each message of the queue must wait for the previous one.
 fn is_ordered(mode: Exclusive, line: Line) -> bool {
     match mode.order {
         Order::None => false,
@@ -393,7 +393,7 @@ fn is_ordered(mode: Exclusive, line: Line) -> bool {
     }
 }
 
-/// Whether two are one line, whatever the token.
+/// Whether two queues are the same apart from their tokens.
 fn is_one(one: Line, other: Line) -> bool {
     Line { token: 0, ..one } == Line { token: 0, ..other }
 }

@@ -1,4 +1,4 @@
-//! Who consumes, and what is in whose hand: kept from what services and brokers are seen to do.
+//! Tracks topic consumers and their deliveries, from the observations of services and brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,101 +11,101 @@ use crate::broker::Change;
 use crate::plan::{Consume, Plan};
 use crate::seen::{Delivered, Given, Hand, Host, Item, Line, Seen, What, Word};
 
-/// One consumer: a subscription of one process, as its name on brokers says.
+/// Identifies a consumer: one subscription of one process, as encoded in its consumer name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Who {
-    /// The service.
+    /// The index of the service.
     pub service: u32,
-    /// The start of its process.
+    /// The number of the process among the service's starts.
     pub life: u32,
-    /// The number of the subscription in that process, from 1.
+    /// The number of the subscription in that process, starting at 1.
     pub number: u32,
 }
 
-/// An entry on a broker.
+/// The location of a stream entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Spot {
-    /// The broker.
+    /// The index of the broker.
     pub broker: u32,
-    /// The stream.
+    /// The key of the stream.
     pub key: Bytes,
-    /// The entry.
+    /// The id of the entry.
     pub id: StreamId,
 }
 
-/// A subscription.
+/// The state of a consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerState {
-    /// Its place in `ServicePlan::consumes`.
+    /// The consumer's index in `ServicePlan::consumes`.
     pub sub: u32,
-    /// Of which topic, by number.
+    /// The number of the topic.
     pub topic: u8,
-    /// In which group, by number.
+    /// The number of the group.
     pub group: u8,
-    /// How much it may hold.
+    /// The limit on messages in flight.
     pub in_flight: u32,
-    /// How much it holds.
+    /// The number of messages in flight.
     pub held: u32,
-    /// The application asked it to end.
+    /// Whether the application has asked to unsubscribe.
     pub unsubscribing: bool,
-    /// It is ending, by itself or with its process.
+    /// Whether the consumer is unsubscribing or its process is shutting down.
     pub stopping: bool,
-    /// When it ended.
+    /// The time at which the consumer ended.
     pub ended: Option<u64>,
 }
 
-/// A delivery.
+/// The state of a delivery.
 #[derive(Clone, Debug)]
 pub struct HandState {
-    /// Whose.
+    /// The consumer that received the delivery.
     pub who: Who,
-    /// Its group, by number.
+    /// The number of the consumer's group.
     pub group: u8,
-    /// Of which entry.
+    /// The entry that was delivered.
     pub spot: Spot,
-    /// Which message it is.
+    /// The message, if the body matches one in the plan.
     pub item: Option<Item>,
-    /// The count it came with.
+    /// The delivery count of the entry.
     pub deliveries: u32,
-    /// The count of the message that it came with.
+    /// The attempt number of the message, which also counts the deliveries of earlier retries.
     pub attempt: u32,
-    /// The fencing token it came with.
+    /// The fencing token, for an exclusive partition.
     pub token: Option<u64>,
-    /// When it was delivered.
+    /// The time of the delivery.
     pub at: u64,
-    /// Its handler has started.
+    /// Whether the handler has started.
     pub started: bool,
-    /// Its partition was lost while it was in hand. *Fast only.*
+    /// Whether the partition was lost while the message was in flight. Known only in fast fidelity.
     pub fenced: bool,
-    /// What the application said, and when.
+    /// The application's verdict and its time.
     pub verdict: Option<(Given, u64)>,
-    /// What the engine said became of that.
+    /// The engine's receipt for the verdict.
     pub answered: Option<Settled>,
-    /// Its process died or its subscription ended before there was a verdict.
+    /// Whether the process or the subscription ended before a verdict.
     pub over: bool,
 }
 
-/// All of them.
+/// The delivery tracker: all topic consumers and deliveries of a run.
 #[derive(Debug)]
 pub struct Hands {
     plan: Vec<Vec<Consume>>,
     consumers: BTreeMap<Who, ConsumerState>,
-    /// Those that have not ended.
+    /// The consumers that have not ended.
     open: BTreeSet<Who>,
     lives: Vec<u32>,
     hands: Vec<HandState>,
     by_hand: BTreeMap<(u32, Hand), usize>,
     by_spot: BTreeMap<Spot, Vec<usize>>,
-    /// Those without a verdict.
+    /// Each consumer's deliveries without a verdict.
     left: BTreeMap<Who, BTreeSet<usize>>,
-    /// What each broker executes.
+    /// The command that each broker is executing.
     running: Vec<Option<(Line, Word)>>,
-    /// When an entry came to be a consumer's: read or claimed, not renewed.
+    /// The time at which a consumer read or claimed an entry. Renewals do not count.
     taken: BTreeMap<(Spot, Who), u64>,
 }
 
 impl Who {
-    /// The consumer of that name; none for the names that stand for nobody.
+    /// Parses a consumer name. Returns `None` for other names, such as the one that holds released entries.
     #[must_use]
     pub fn named(name: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(name).ok()?;
@@ -130,20 +130,20 @@ impl std::fmt::Display for Spot {
 }
 
 impl HandState {
-    /// The application has it.
+    /// Returns whether the delivery is still in flight.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.verdict.is_none() && !self.over
     }
 
-    /// Whether its handler was given this verdict.
+    /// Returns whether the application gave this verdict.
     #[must_use]
     pub fn says(&self, given: Given) -> bool {
         self.verdict.is_some_and(|(verdict, _)| verdict == given)
     }
 }
 
-/// The number of a group of the plan; what follows a dot does not belong to it.
+/// Parses the number of a group from its name, ignoring any suffix after a dot.
 #[must_use]
 pub(crate) fn group_number(name: &[u8]) -> Option<u8> {
     let text = std::str::from_utf8(name).ok()?.strip_prefix('g')?;
@@ -166,68 +166,68 @@ impl Hands {
         }
     }
 
-    /// A consumer, ended or not.
+    /// Returns a consumer, even if it has ended.
     #[must_use]
     pub fn consumer(&self, who: Who) -> Option<&ConsumerState> {
         self.consumers.get(&who)
     }
 
-    /// All consumers, ended ones included.
+    /// Returns all consumers, including those that have ended.
     pub fn consumers(&self) -> impl Iterator<Item = (Who, &ConsumerState)> {
         self.consumers.iter().map(|(who, state)| (*who, state))
     }
 
-    /// A delivery.
+    /// Returns one delivery of a service.
     #[must_use]
     pub fn hand(&self, service: u32, hand: Hand) -> Option<&HandState> {
         self.hands.get(*self.by_hand.get(&(service, hand))?)
     }
 
-    /// All deliveries of an entry, in the order of their times.
+    /// Returns all deliveries of an entry, oldest first.
     pub fn at(&self, spot: &Spot) -> impl DoubleEndedIterator<Item = &HandState> {
         self.by_spot.get(spot).into_iter().flatten().filter_map(|at| self.hands.get(*at))
     }
 
-    /// All deliveries to a consumer that it gave no verdict on.
+    /// Returns a consumer's deliveries that have no verdict.
     pub fn left(&self, who: Who) -> impl Iterator<Item = &HandState> {
         self.left.get(&who).into_iter().flatten().filter_map(|at| self.hands.get(*at))
     }
 
-    /// All deliveries.
+    /// Returns all deliveries, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &HandState> {
         self.hands.iter()
     }
 
-    /// What a broker executes at the moment.
+    /// Returns the command that a broker is executing or executed last.
     #[must_use]
     pub fn running(&self, broker: u32) -> Option<Word> {
         (*self.running.get(broker as usize)?).map(|(_, word)| word)
     }
 
-    /// For which connection it executes that.
+    /// Returns the connection that sent the [`running`](Self::running) command.
     #[must_use]
     pub fn running_for(&self, broker: u32) -> Option<Line> {
         (*self.running.get(broker as usize)?).map(|(line, _)| line)
     }
 
-    /// When an entry came to be a consumer's.
+    /// Returns the time at which a consumer last read or claimed an entry.
     #[must_use]
     pub fn taken(&self, spot: &Spot, who: Who) -> Option<u64> {
         self.taken.get(&(spot.clone(), who)).copied()
     }
 
-    /// The subscription that a service's present process means by a place in its plan: the one that ends last.
+    /// Returns the newest consumer in a service's current process for the index `sub` in `ServicePlan::consumes`.
     #[must_use]
     pub fn newest(&self, service: u32, sub: u32) -> Option<Who> {
         self.of_life(service).rfind(|(_, state)| state.sub == sub).map(|(who, _)| who)
     }
 
-    /// Consumers that have not ended.
+    /// Returns the consumers that have not ended.
     pub fn open(&self) -> impl Iterator<Item = (Who, &ConsumerState)> {
         self.open.iter().filter_map(|who| self.consumers.get(who).map(|state| (*who, state)))
     }
 
-    /// Subscriptions of a service's present process that have not ended.
+    /// Returns the number of open subscriptions in a service's current process.
     #[must_use]
     pub fn subscriptions(&self, service: u32) -> usize {
         self.open_of_life(service).count()
@@ -245,7 +245,7 @@ impl Hands {
         self.consumers.range(range).map(|(who, state)| (*who, state))
     }
 
-    // ---- what is seen ----
+    // ---- observations ----
 
     pub(crate) fn see(&mut self, seen: &Seen) {
         match (seen.host, &seen.what) {
@@ -356,7 +356,7 @@ impl Hands {
     }
 
     fn deliver(&mut self, service: u32, at: u64, delivered: &Delivered) {
-        // One that is ending delivers nothing, so it is the newest.
+        // A stopping consumer delivers nothing, so this delivery belongs to the newest one.
         let Some(who) = self.newest(service, delivered.sub) else { return };
         let Some(consumer) = self.consumers.get_mut(&who) else { return };
         consumer.held += 1;

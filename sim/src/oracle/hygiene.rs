@@ -1,4 +1,4 @@
-//! What a process leaves behind and takes up: connections (37), and its end (42).
+//! Connection limits (37) and shutdown (42).
 
 #[cfg(test)]
 mod tests;
@@ -13,48 +13,48 @@ use crate::seen::{Host, Seen, What};
 #[derive(Default)]
 pub(crate) struct Housekeeping {
     processes: Dense<Process>,
-    /// Those that were asked to stop and have not.
+    /// The services that were asked to stop and are still running.
     stopping: BTreeSet<u32>,
-    /// Until then none of them must have stopped.
+    /// The earliest shutdown deadline.
     next_end: u64,
 }
 
 #[derive(Default)]
 struct Process {
-    /// When it dialled each address within the last second, and how many connections it could have there then.
+    /// For each address, the connection attempts of the last second, each with the connection limit at that time.
     dials: BTreeMap<Address, VecDeque<(u64, usize)>>,
-    /// The same in the order of time.
+    /// The same attempts in time order.
     dialled: VecDeque<(u64, Address)>,
-    /// The last subscription that ended, and when: its connections are closed in the same moment.
+    /// The time at which a subscription last ended. Its connections close at that same instant.
     ended_at: Option<u64>,
     stopping: Option<Stopping>,
     stopped: bool,
-    /// The turn in which it stopped is over.
+    /// Whether the turn in which the process stopped is over.
     silent: bool,
 }
 
 struct Stopping {
     since: u64,
     grace_us: u64,
-    /// It must have stopped by then; later if it stood still.
+    /// The shutdown deadline, which a pause extends.
     until: u64,
-    /// It stands still since before it was asked: its grace begins when it goes on.
+    /// Whether the process was paused when it was asked to stop. Its grace period then begins when it resumes.
     unheard: bool,
 }
 
-/// When a process must have stopped that hears of it now.
+/// Returns the deadline of a shutdown that begins at `now`.
 fn end_of(now: u64, grace_us: u64) -> u64 {
     now + (grace_us + LAST_WORDS_US) * (100 + DRIFT) / 100 + LATE_US
 }
 
-/// After the grace: how long the last verdicts and goodbyes may take.
+/// The flush timeout: the time after the grace period for the last settlements and for leaving groups.
 const LAST_WORDS_US: u64 = 3_000_000;
-/// What a loop that is late may add.
+/// The allowance for a late event loop.
 const LATE_US: u64 = 250_000;
-/// A process's clock may run so much slower than true time, in percent.
+/// How much slower than simulated time a process's clock may run, in percent.
 const DRIFT: u64 = 2;
-/// Dials of one address within a second, for each connection it may have: the backoff from its start gives five, and
-/// fresh signs of life may add two, each of them after a start of its own.
+/// The connection attempts allowed per second for each connection to an address. A fresh backoff makes five, and new
+/// signs of life from the broker may add two, each of which restarts the backoff.
 const DIALS: usize = 10;
 
 impl Oracle for Housekeeping {
@@ -137,7 +137,7 @@ impl Process {
 
     fn dial(&mut self, service: u32, to: Address, scene: &Scene<'_>, verdict: &mut Verdict) {
         let open = scene.lines.to(service, to).count();
-        // A connection of a subscription that ended in this moment is closed in this moment.
+        // The connection of a subscription that ended at this instant may not be closed yet.
         let ending = usize::from(self.ended_at == Some(scene.at));
         let most = 1
             + usize::from(scene.plan.listens(service))
@@ -164,7 +164,7 @@ impl Process {
         self.dialled.push_back((scene.at, to));
         let dials = self.dials.entry(to).or_default();
         dials.push_back((scene.at, most));
-        // Subscriptions may have ended since they dialled.
+        // Use the highest limit in the window, because subscriptions may have ended since they connected.
         let most = DIALS * dials.iter().map(|(_, most)| *most).max().unwrap_or(most);
         let count = dials.len();
         if count > most {
@@ -181,7 +181,7 @@ impl Process {
         if passed >= stopping.grace_us {
             return;
         }
-        // The ledger has ended its subscriptions already: what they held is over since this moment.
+        // The ledger has already ended the process's subscriptions, at this instant.
         let consumers = scene.ledger.hands.consumers().filter(|(who, _)| who.service == service);
         let ended: Vec<_> = consumers
             .filter(|(_, state)| state.ended == Some(scene.at) && !state.unsubscribing)

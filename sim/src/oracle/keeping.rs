@@ -1,4 +1,4 @@
-//! Nothing goes that somebody has not done with: by trimming (47), or with a consumer's name (36).
+//! Unacknowledged entries are not removed by trimming (47) or by deleting their consumer (36).
 
 #[cfg(test)]
 mod tests;
@@ -14,10 +14,10 @@ use super::{Oracle, Scene, Verdict};
 use crate::broker::{Change, Why};
 use crate::seen::{Host, Seen, What, Word};
 
-/// What each broker has in its registries of groups.
+/// Tracks the group registries of each broker.
 #[derive(Default)]
 pub(crate) struct Keeping {
-    /// Groups that are to have every message: by broker and registry.
+    /// The groups that must receive every message, by broker and registry key.
     registered: BTreeMap<(u32, Bytes), BTreeSet<Bytes>>,
 }
 
@@ -57,7 +57,7 @@ impl Keeping {
         verdict.mark("a message that all had done with was trimmed");
         let registry = match (&stream.partition, &stream.retries_of) {
             (Some((topic, _)), None) => flota_core::key::groups(topic),
-            // A retry stream is one group's, and that one is there.
+            // A retry stream belongs to one group, which already exists on it.
             _ => flota_core::key::nothing(),
         };
         let topic = stream.partition.as_ref().map(|(topic, _)| topic.as_str());
@@ -67,7 +67,7 @@ impl Keeping {
         let needs = stream.groups.iter().find(|(_, state)| id > state.last || state.pending.contains_key(&id));
         let (group, why) = match (absent, needs) {
             (Some(group), _) => (group, "is registered but not yet created on this stream"),
-            // What a cap removes is another matter.
+            // Invariant 35 covers the entries that a cap removes.
             (None, Some(_)) if is_capped => return,
             (None, Some((group, _))) => (group, "has not acknowledged it"),
             (None, None) => return,

@@ -1,4 +1,4 @@
-//! The ledger: what is true of messages, streams and services, kept from the observations alone.
+//! The ledger: the state of messages, streams and services, derived from observations alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,136 +17,137 @@ use crate::plan::{PermanentFault, PermanentKind, Plan};
 use crate::seen::{Host, Item, Line, Phase, Place, Seen, What, Word};
 use crate::world;
 
-/// What is known so far.
+/// The state of a run up to the current observation.
 #[derive(Debug)]
 pub struct Ledger {
-    /// The part of the run.
+    /// The current phase of the run.
     pub phase: Phase,
-    /// By message.
+    /// The state of each message, in the order of `Plan::work`.
     pub items: Vec<ItemState>,
-    /// By broker and key.
+    /// The state of each stream, by broker and key.
     pub streams: BTreeMap<(u32, Bytes), StreamState>,
-    /// By service.
+    /// The state of each service.
     pub services: Vec<ServiceState>,
-    /// By broker: it is being rebuilt from what its disk kept; changes are of the past.
+    /// For each broker, whether it is reloading from disk. Its changes then repeat earlier ones.
     pub recovering: Vec<bool>,
-    /// What waits in buckets until it is due: by broker and hash, by item.
+    /// The retries and scheduled messages that are waiting, by broker and bucket key, then by hash field.
     pub waiting: BTreeMap<(u32, Bytes), BTreeMap<Bytes, WaitingState>>,
-    /// Who consumes, and what is in whose hand.
+    /// The topic consumers and their deliveries.
     pub hands: Hands,
-    /// Who owns which exclusive partition.
+    /// The owners of exclusive partitions.
     pub owners: Owners,
-    /// What lies in list queues, and who has what of them in hand.
+    /// The contents of list queues and their messages in flight.
     pub queues: Queues,
-    /// Who listens to which channel, and what lies there.
+    /// The broadcast channels and their subscribers.
     pub ears: Ears,
-    /// Services that are operators, and the connections they have had.
+    /// The services that are operators. `operated` has their connections.
     operators: BTreeSet<u32>,
     operated: BTreeSet<Line>,
     permanent_faults: Vec<PermanentFault>,
 }
 
-/// A message.
+/// The state of a message of the plan.
 #[derive(Clone, Debug, Default)]
 pub struct ItemState {
-    /// Whose it is to send.
+    /// The service that sends the message.
     pub service: u32,
-    /// When it was handed over, by which life of its service; none if it was refused or never sent.
+    /// The time at which the send was accepted, and the number of the sending process. `None` if it was rejected or
+    /// never made.
     pub accepted: Option<(u64, u32)>,
-    /// When it was resolved, and how.
+    /// The time and the result of the send.
     pub done: Option<(u64, Result<Place, OpError>)>,
-    /// The process that sent it died before that.
+    /// Whether the sending process was killed before the result.
     pub orphaned: bool,
-    /// Every time it was stored: broker, entry, when. Recovery does not count.
+    /// The broker, entry id and time of each write of the message. Reloading from disk does not count.
     pub stores: Vec<(u32, StreamId, u64)>,
-    /// Acknowledged by each group so often.
+    /// The number of acknowledgements, by group.
     pub acks: BTreeMap<Bytes, u32>,
-    /// Copies in dead letters so far.
+    /// The number of dead letters made from the message.
     pub dead: u32,
-    /// A broker that held it forgot it, or was told to drop it.
+    /// Whether a broker lost the message or deleted the key that held it.
     pub forgotten: bool,
 }
 
-/// A message in a bucket.
+/// A retry or scheduled message that is waiting in a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingState {
-    /// Which message it is.
+    /// The message, if the body matches one in the plan.
     pub item: Option<Item>,
-    /// What is moved when it is due: names and values in turn.
+    /// The entry to add when the message is due, as alternating field names and values.
     pub fields: Vec<Bytes>,
 }
 
-/// A stream on a broker.
+/// The state of a stream on a broker.
 #[derive(Clone, Debug, Default)]
 pub struct StreamState {
-    /// The topic and partition, for a stream of messages; none for dead letters and others.
+    /// The topic and partition, for a partition or its retry stream. `None` for dead letters and other streams.
     pub partition: Option<(String, u32)>,
-    /// Whose retries it holds, if it is a retry stream of that partition.
+    /// The group that owns the stream, if it is a retry stream.
     pub retries_of: Option<String>,
-    /// Its entries.
+    /// The entries, by id.
     pub entries: BTreeMap<StreamId, EntryState>,
-    /// Its groups.
+    /// The consumer groups, by name.
     pub groups: BTreeMap<Bytes, GroupState>,
 }
 
-/// An entry.
+/// The state of a stream entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryState {
-    /// Which message it carries.
+    /// The message, if the body matches one in the plan.
     pub item: Option<Item>,
-    /// When it was added.
+    /// The time at which the entry was added.
     pub at: u64,
-    /// The entry it was in the beginning, if it is a retry.
+    /// The id of the original entry, if this is a retry.
     pub origin: Option<StreamId>,
-    /// Which delivery of the message its first one is.
+    /// The attempt number of this entry's first delivery.
     pub attempt: u32,
 }
 
-/// A group of a stream.
+/// The state of a consumer group on one stream.
 #[derive(Clone, Debug)]
 pub struct GroupState {
-    /// The last entry it was given.
+    /// The id of the last entry delivered to the group.
     pub last: StreamId,
-    /// What is pending.
+    /// The pending entries, by id.
     pub pending: BTreeMap<StreamId, PendingState>,
 }
 
-/// A pending entry.
+/// The state of a pending entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingState {
-    /// Whose it is.
+    /// The name of the consumer that owns the entry.
     pub consumer: Bytes,
-    /// How often it was delivered.
+    /// The delivery count.
     pub deliveries: u64,
-    /// Since when it is that consumer's, at this count.
+    /// The time of the last read, claim or renewal.
     pub since: u64,
-    /// The body was removed meanwhile.
+    /// Whether the entry has been trimmed or deleted from the stream.
     pub bodyless: bool,
 }
 
-/// A service.
+/// The state of a service.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceState {
-    /// Its process's number; none while none runs.
+    /// The number of the running process, if any.
     pub life: Option<u32>,
-    /// It is stopping, or has stopped.
+    /// Whether the process is shutting down or has stopped.
     pub stopping: bool,
-    /// It stands still.
+    /// Whether the process is paused.
     pub paused: bool,
-    /// Its fleet as its events tell it.
+    /// The service's fleet, according to its own events.
     pub fleet: BTreeMap<BrokerId, Member>,
 }
 
 /// A member of a service's fleet.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Its place in the plan.
+    /// The index of the broker, if the address belongs to one.
     pub broker: Option<u32>,
-    /// It can be used.
+    /// Whether the broker is ready.
     pub ready: bool,
-    /// It has left.
+    /// Whether the broker has withdrawn or expired.
     pub leaving: bool,
-    /// Its memory is full, or it is being emptied: no sends there.
+    /// Whether the broker takes no sends, because its memory is full or it is draining.
     pub full: bool,
 }
 
@@ -195,7 +196,7 @@ impl Ledger {
         self.clones().find(|(_, clone)| *clone == broker).map(|(original, _)| original)
     }
 
-    /// An accepted message of a living process that is not resolved.
+    /// Returns an accepted message that has no result although its process is alive, and its service.
     #[must_use]
     pub fn unresolved(&self) -> Option<(Item, u32)> {
         let open = |state: &ItemState| state.accepted.is_some() && state.done.is_none() && !state.orphaned;
@@ -203,7 +204,7 @@ impl Ledger {
         Some((Item(at as u32), self.items.get(at)?.service))
     }
 
-    /// The entry that another was in the beginning, in its partition.
+    /// Returns the original partition entry of a retry, or `spot` itself for any other entry.
     #[must_use]
     pub fn origin(&self, spot: &Spot) -> Spot {
         let entry = self.streams.get(&(spot.broker, spot.key.clone())).and_then(|stream| stream.entries.get(&spot.id));
@@ -217,19 +218,19 @@ impl Ledger {
         }
     }
 
-    /// Whether an entry lies in a group's retry stream.
+    /// Returns whether an entry is in a retry stream.
     #[must_use]
     pub fn is_retry(&self, spot: &Spot) -> bool {
         std::str::from_utf8(&spot.key).is_ok_and(|key| flota_core::key::parse_retry_stream(key).is_some())
     }
 
-    /// A group of a partition that has something undelivered, pending, or waiting for a retry.
+    /// Returns a broker that has an undelivered, pending or waiting topic message, with a description of it.
     #[must_use]
     pub fn unfinished(&self) -> Option<(u32, String)> {
         self.unfinished_at(|_| true)
     }
 
-    /// … on some of the brokers.
+    /// Like [`Self::unfinished`], for the selected brokers only.
     pub(crate) fn unfinished_at(&self, there: impl Fn(u32) -> bool) -> Option<(u32, String)> {
         let mut waiting = self.waiting.iter().filter(|((broker, _), bucket)| there(*broker) && !bucket.is_empty());
         if let Some(((broker, key), bucket)) = waiting.next() {
@@ -265,7 +266,7 @@ impl Ledger {
         }
     }
 
-    /// Whether a broker executes something that an operator has asked for.
+    /// Whether a broker is executing a command from an operator.
     pub(crate) fn runs_for_operator(&self, broker: u32) -> bool {
         self.hands.running_for(broker).is_some_and(|line| self.operated.contains(&line))
     }
@@ -309,7 +310,7 @@ impl Ledger {
         self.services.get(service as usize)
     }
 
-    /// What a dead process had not heard of is nobody's any more.
+    /// Marks the unresolved sends of a killed process, which will never get a result.
     fn orphan(&mut self, service: u32) {
         let lost =
             |state: &&mut ItemState| state.service == service && state.accepted.is_some() && state.done.is_none();
@@ -335,7 +336,8 @@ impl Ledger {
 
     fn change(&mut self, broker: u32, at: u64, change: &Change) {
         let recovering = self.recovering.get(broker as usize).copied().unwrap_or(false);
-        // What was scheduled was stored when it was, and what an operator moves was stored elsewhere.
+        // A move is not a new write: the message was counted when it was scheduled, or on the broker that is being
+        // drained.
         let moves = self.hands.running(broker) == Some(Word::Script(Script::Move)) || self.runs_for_operator(broker);
         match change {
             Change::Added { key, id, fields } => {
@@ -472,7 +474,7 @@ pub(super) fn field<'a>(fields: &'a [Bytes], name: &[u8]) -> Option<&'a Bytes> {
     fields.chunks_exact(2).find(|pair| pair.first().is_some_and(|key| key.as_ref() == name))?.get(1)
 }
 
-/// … as a number.
+/// Like [`field`], but parses the value as a number.
 pub(super) fn number(fields: &[Bytes], name: &[u8]) -> Option<u32> {
     std::str::from_utf8(field(fields, name)?).ok()?.parse().ok()
 }
@@ -482,7 +484,7 @@ pub(super) fn is_scheduled(key: &Bytes) -> bool {
     is_bucket(key) && key.starts_with(b"streaming:mq:delay:")
 }
 
-/// Whether a hash holds what waits in a bucket.
+/// Whether a hash holds waiting retries or scheduled messages.
 pub(super) fn is_bucket(key: &Bytes) -> bool {
     let kinds: [&[u8]; 2] = [b"streaming:mq:retry:", b"streaming:mq:delay:"];
     key.ends_with(b":body") && kinds.iter().any(|kind| key.starts_with(kind))

@@ -1,4 +1,4 @@
-//! What stays on a broker for good (34): messages, what is known about their topics and groups, and nothing else.
+//! Invariant 34: only messages and the metadata of their topics and groups stay on a broker without a TTL.
 
 use flota_core::key;
 
@@ -20,7 +20,7 @@ impl Oracle for Leftovers {
 
 /// Whether a key may be without a time to live.
 fn is_lasting(key: &str) -> bool {
-    // Of list queues: messages, in the queue, in hand and put aside.
+    // The last two prefixes hold list messages that are queued, in flight, delayed or rejected.
     let kinds = ["streaming:mq:topic:", "streaming:mq:retry:", "streaming:mq:delay:", "streaming:mq:list:", "imq:"];
     [key::STORE, key::DRAINING].contains(&key)
         || key::parse_partition(key).is_some()

@@ -1,5 +1,6 @@
-//! Messages of list queues are handled, none is lost, and each lies in one place (30); while one has a message in hand nobody
-//! else is given it (60); none comes before its time, and consumers that are told that one is due look for it at once (61).
+//! List queues: each message is stored in one place, is not lost and is handled (30). A message in flight is not
+//! delivered to another consumer (60). A delayed message is never early, and a notified consumer asks for it
+//! immediately (61).
 
 #[cfg(test)]
 mod tests;
@@ -18,34 +19,33 @@ use crate::world;
 
 #[derive(Default)]
 pub(crate) struct Queueing {
-    /// What lay at each key before the last change.
+    /// The messages at each key before the current change.
     lay: BTreeMap<(u32, Bytes), BTreeSet<Item>>,
-    /// What is not where it was since the command that is being executed.
+    /// The messages that the running command has removed from a key.
     missing: Vec<(u32, Item)>,
-    /// What is where it was not.
+    /// The messages that the running command has added to a key.
     arrived: Vec<(u32, Item)>,
-    /// What somebody has had in hand, by the broker it lay on.
+    /// The messages that have been delivered, by broker.
     taken: BTreeSet<(u32, Item)>,
-    /// What somebody has said to be done with, by the broker it lay on.
+    /// The messages that a handler has finished, by broker.
     done: BTreeSet<(u32, Item)>,
-    /// Brokers that are being rebuilt from what they had kept.
+    /// Brokers that are reloading their data from disk.
     recovering: BTreeSet<u32>,
     by_operator: bool,
-    /// When it was last difficult to tell a broker that a message is still in hand: for anybody.
+    /// The last time that a fault may have kept any consumer from extending its hold on a message.
     troubled_at: u64,
-    /// When a broker last forgot something.
+    /// The last time that each broker lost data.
     forgot_at: BTreeMap<u32, u64>,
-    /// Services that were told that a message is due, by whom, and have not looked for it yet; since when, and on which
-    /// connection.
+    /// The due notifications that a service has not acted on: their time and connection, by service and broker address.
     rung: BTreeMap<(u32, Address), (u64, Line)>,
 }
 
-/// A message in hand is safe for so long whatever happens, in microseconds: from one time that it is prolonged to when that
-/// would be over.
+/// How long a message in flight is safe despite any fault, in microseconds: from an extension of its hold to the hold's
+/// expiry.
 const SAFE_US: u64 = 55_000_000;
-/// Whoever is told that a message is due asks for it within so many microseconds.
+/// A notified consumer must ask for the due message within this many microseconds.
 const AT_ONCE_US: u64 = 20_000;
-/// A process's clock may run so much faster than true time, in percent.
+/// How much faster than simulated time a process's clock may run, in percent.
 const DRIFT: u64 = 2;
 
 impl Oracle for Queueing {
@@ -70,7 +70,7 @@ impl Oracle for Queueing {
                 let rung = scene.lines.get(*line).and_then(|wire| self.rung.remove(&(service, wire.to)));
                 rung.into_iter().for_each(|_| verdict.mark("a consumer was told that a message is due"));
             }
-            // Whoever leaves need not ask any more.
+            // A consumer that unsubscribes no longer needs to ask.
             (Host::Service(service), What::Leaving(_)) => self.rung.retain(|(of, _), _| *of != service),
             (Host::Service(service), What::Turn { .. }) => self.judge_rung(service, seen, scene, verdict),
             (Host::Broker(broker), What::Forgot(_)) => {
@@ -116,8 +116,8 @@ impl Queueing {
         }
     }
 
-    /// A command is over: what it has taken away must lie elsewhere, or be done with, and what it has put somewhere must lie
-    /// nowhere else.
+    /// Checks a finished command. Each message that it removed must be stored elsewhere or be done, and each that it
+    /// added must be stored nowhere else.
     fn judge_moves(&mut self, at: u64, scene: &Scene<'_>, verdict: &mut Verdict) {
         for (broker, item) in std::mem::take(&mut self.arrived) {
             let places = self.lay.iter().filter(|((of, _), items)| *of == broker && items.contains(&item)).count();
@@ -135,7 +135,8 @@ impl Queueing {
         }
     }
 
-    /// Who was told that a message is due has looked for it, unless it cannot ask.
+    /// Checks that a notified consumer has asked for the due message, unless it has lost the connection or the broker
+    /// is not ready.
     fn judge_rung(&mut self, service: u32, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(fleet) = scene.lines.fleet(service) else { return };
         self.rung.retain(|(of, at), (_, line)| {
@@ -159,7 +160,7 @@ impl Queueing {
         let accepted = scene.ledger.items.get(item.0 as usize).and_then(|state| state.accepted);
         if let (Some(delay_ms), Some((accepted, _))) = (work.and_then(|work| work.delay_ms), accepted) {
             let waited = seen.at.saturating_sub(accepted) * (100 + DRIFT) / 100;
-            // Each side counts whole milliseconds.
+            // Allow for rounding to whole milliseconds on each side.
             if waited + 3_000 < delay_ms * 1_000 {
                 verdict.fail(61, seen.at, seen.host, || {
                     format!(
@@ -197,7 +198,7 @@ fn stores(scene: &Scene<'_>, broker: u32, item: Item) -> usize {
     stores.map_or(0, |stores| stores.iter().filter(|(of, ..)| *of == broker).count())
 }
 
-/// Whether its consumers take it out of the queue when they read it.
+/// Whether the message's consumers remove it from the queue as they read it.
 fn is_at_most_once(plan: &Plan, item: Item) -> bool {
     let Some(work) = plan.work.get(item.0 as usize) else { return false };
     plan.services.iter().flat_map(|service| &service.takes).any(|takes| takes.list == work.topic && takes.at_most_once)

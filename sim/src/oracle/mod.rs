@@ -1,7 +1,15 @@
-//! Oracles: what must hold in every run. Each invariant has a number, which its violation names.
+//! The oracles, which check the [invariants](crate::invariants) at every event of a run.
 //!
-//! Oracles read the same observations as everybody else ([`Seen`]), and the [`Ledger`] that is kept
-//! from them. They never look into an engine: what they judge is what an application, a broker or a clock could see.
+//! Oracles read the stream of observations ([`Seen`]) and the [`Ledger`] that is derived from it. They never inspect an
+//! engine's state: they judge only what an application, a broker or a clock could observe. All times in this module are
+//! simulated time in microseconds, unless a name says otherwise.
+//!
+//! The ownership of exclusive partitions is read from the broker's own record, which is what its scripts compare with.
+//! Two cases are exempt:
+//!
+//! - Ordering (invariant 22) is not checked for entries that a former owner read because the network delayed its read
+//!   for longer than a lease lasts.
+//! - Fencing tokens need not increase (invariant 46) after a broker lost data or its clock jumped.
 
 mod address;
 mod broadcast;
@@ -52,36 +60,36 @@ use crate::invariants::CHECK;
 use crate::plan::{Fidelity, PermanentFault, Plan};
 use crate::seen::{Host, Seen, What};
 
-/// An invariant that did not hold.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Its number; 0 is the simulator's own: a gap of the model.
+    /// The number of the invariant. See [`invariants`](crate::invariants).
     pub invariant: u8,
-    /// True time, in microseconds.
+    /// The simulated time of the violation, in microseconds.
     pub at: u64,
-    /// Where.
+    /// The host on which the violation was observed.
     pub host: Host,
-    /// What was seen, and what should have been.
+    /// A description of the violation.
     pub text: String,
 }
 
-/// One or several invariants that need the same bookkeeping.
+/// Checks one or more invariants that share state.
 pub(crate) trait Oracle {
-    /// Takes an observation in. The ledger and the connections have it already.
+    /// Checks an observation. The ledger and the connection tracker have already applied it.
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict);
 
-    /// The run is over: final accounts.
+    /// Runs the final checks at the end of the run.
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let _ = (scene, verdict);
     }
 
-    /// Everything is healed, and the time in which it should have come right is over.
+    /// Runs the liveness checks when the time allowed for recovery has passed.
     fn late(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let _ = (scene, verdict);
     }
 }
 
-/// What an oracle may look at besides the observation.
+/// The state that an oracle can read besides the observation.
 pub(crate) struct Scene<'a> {
     pub(crate) at: u64,
     pub(crate) plan: &'a Plan,
@@ -90,13 +98,14 @@ pub(crate) struct Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// Whether a broker executes something for a connection that its service has given up: nobody hears of it.
+    /// Whether a broker is executing a command from a connection that its service has closed, so the reply will be
+    /// lost.
     fn runs_for_nobody(&self, broker: u32) -> bool {
         self.ledger.hands.running_for(broker).is_some_and(|line| self.lines.is_given_up(line))
     }
 }
 
-/// Where oracles write.
+/// Collects the violations and coverage marks of all oracles.
 #[derive(Default)]
 pub(crate) struct Verdict {
     /// The first violation of each invariant, in the order in which they were found.
@@ -105,42 +114,42 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    /// An invariant does not hold.
+    /// Records a violation, unless the invariant has already been violated in this run.
     pub(crate) fn fail(&mut self, invariant: u8, at: u64, host: Host, text: impl FnOnce() -> String) {
         if self.violations.iter().all(|known| known.invariant != invariant) {
             self.violations.push(Violation { invariant, at, host, text: text() });
         }
     }
 
-    /// Something that should happen sometimes has happened.
+    /// Counts a coverage mark. Each name needs a description in `coverage.rs`.
     pub(crate) fn mark(&mut self, name: &'static str) {
         self.marks.hit(name);
     }
 }
 
-/// How often each thing happened that should happen sometimes.
+/// Coverage counters: how often runs reached each rare situation, called a mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Marks(BTreeMap<&'static str, u64>);
 
 impl Marks {
-    /// Counts one.
+    /// Counts one hit of a mark.
     pub fn hit(&mut self, name: &'static str) {
         *self.0.entry(name).or_default() += 1;
     }
 
-    /// Adds another run's.
+    /// Adds the counters of another run.
     pub fn add(&mut self, other: &Self) {
         for (name, hits) in &other.0 {
             *self.0.entry(name).or_default() += hits;
         }
     }
 
-    /// Every mark with its hits, by name.
+    /// Returns each mark that was hit, with its count, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.0.iter().map(|(name, hits)| (*name, *hits))
     }
 
-    /// Hits of one.
+    /// Returns the count of one mark.
     #[must_use]
     pub fn hits(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
@@ -149,7 +158,7 @@ impl Marks {
 
 fn oracles(plan: &Plan) -> Vec<Box<dyn Oracle>> {
     if plan.services.iter().any(|service| !service.errands.is_empty()) {
-        // What is moved has a second life elsewhere: whoever follows single entries cannot judge it.
+        // A drain re-creates messages on another broker, which oracles that follow single entries cannot judge.
         return vec![
             Box::new(producer::Producer::new(plan)),
             Box::new(hygiene::Housekeeping::default()),
@@ -171,7 +180,7 @@ fn oracles(plan: &Plan) -> Vec<Box<dyn Oracle>> {
     if plan.knobs.dedupe {
         oracles.push(Box::new(copies::Copies::default()));
     } else {
-        // Where copies are noticed, one waits for the other without a verdict.
+        // Not with deduplication, where a duplicate waits for its original as a retry without a verdict.
         oracles.push(Box::new(retry::Retrying::new(plan)));
     }
     if plan.services.iter().any(|service| !service.calls.is_empty()) {
@@ -187,7 +196,7 @@ fn oracles(plan: &Plan) -> Vec<Box<dyn Oracle>> {
         oracles.push(Box::new(exclusive::Owning::default()));
     }
     if plan.fidelity == Fidelity::Fast {
-        // They judge what an engine says within a turn, and inside of a driver nobody sees that.
+        // These oracles judge the engine's outputs within a turn, which a driver hides.
         oracles.push(Box::new(routing::Routing::new(plan)));
         oracles.push(Box::new(order::Ordering::new(plan)));
         oracles.push(Box::new(engine::Driving::default()));
@@ -195,7 +204,7 @@ fn oracles(plan: &Plan) -> Vec<Box<dyn Oracle>> {
     oracles
 }
 
-/// All oracles, and what they read.
+/// All oracles of a run, and the state that they share.
 pub(crate) struct Judge {
     ledger: Ledger,
     lines: Lines,
@@ -244,7 +253,7 @@ impl Judge {
         }
     }
 
-    /// Everything that was accepted is resolved, and nothing is undelivered or pending anywhere.
+    /// Whether every accepted operation is resolved and no message is undelivered or pending.
     pub(crate) fn is_settled(&self) -> bool {
         if let Some(permanent) = &self.permanent {
             return permanent.is_settled();
@@ -279,7 +288,7 @@ impl Judge {
         }
     }
 
-    /// The application says that something is wrong.
+    /// Records the failure of an application's own check.
     pub(crate) fn complain(&mut self, at: u64, text: String) {
         self.verdict.fail(CHECK, at, Host::World, || text);
     }
@@ -293,7 +302,7 @@ impl Judge {
         &self.verdict.marks
     }
 
-    /// What became of each message so far.
+    /// The outcome of each message so far.
     pub(crate) fn outcomes(&self) -> Vec<Outcome> {
         self.ledger.outcomes()
     }

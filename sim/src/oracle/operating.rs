@@ -1,4 +1,4 @@
-//! What operators bring about: brokers that are emptied (62, 63), and groups that are paused (64).
+//! Operator actions: draining a broker (62, 63) and pausing a group (64).
 
 #[cfg(test)]
 mod tests;
@@ -13,21 +13,21 @@ use crate::broker::{Change, Why};
 use crate::plan::{Chore, Plan};
 use crate::seen::{Delivered, Given, Host, Item, Operated, Seen, What};
 
-/// Messages that are moved together, and may be at both places after an interruption.
+/// The number of messages that a drain moves at once. One interruption may leave that many on two brokers.
 const PAGE: u32 = 100;
 
 #[derive(Default)]
 pub(crate) struct Operating {
-    /// Messages that operators have put somewhere and not removed from where they were.
+    /// The number of messages that a drain has copied but not yet removed from the source.
     at_both: u32,
-    /// Interruptions: an operator has died, or lost a connection.
+    /// The number of times that an operator crashed or lost a connection.
     interruptions: u32,
-    /// What each group has handled.
+    /// The messages that each group has handled.
     handled: BTreeSet<(Item, u8)>,
     emptied: BTreeSet<u32>,
-    /// Since when, by topic and group.
+    /// The start of each pause, by topic and group.
     paused: BTreeMap<(u8, u8), u64>,
-    /// How many faults there are now, and when the last one ended.
+    /// The number of active faults. `troubled_at` is the end of the last one.
     faults: u32,
     troubled_at: u64,
 }
@@ -120,7 +120,8 @@ impl Operating {
         }
     }
 
-    /// Consumers hear of it within a claim period, if nothing is in the way, and what was on its way still arrives.
+    /// Checks a delivery to a paused group. Without faults, consumers learn of the pause within a claim period, and
+    /// reads already in progress may still deliver.
     fn judge_pause(&self, service: u32, delivered: &Delivered, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let consumes = scene.plan.services.get(service as usize).map(|plan| &plan.consumes);
         let Some(consume) = consumes.and_then(|all| all.get(delivered.sub as usize)) else { return };
@@ -179,7 +180,7 @@ fn lies_there(scene: &Scene<'_>, broker: u32, stream: &Bytes, id: StreamId) -> b
     scene.ledger.streams.get(&(broker, stream.clone())).is_some_and(|stream| stream.entries.contains_key(&id))
 }
 
-/// Whether a change is about messages, and not about what is known of topics and groups.
+/// Whether a change concerns messages rather than the metadata of topics and groups.
 fn is_message(change: &Change) -> bool {
     match change {
         Change::Field { key, .. } => super::ledger::is_bucket(key),

@@ -1,8 +1,9 @@
-//! Messages with a key: their order (54), and that a key stays with its broker for as long as that may come back (55).
+//! Keyed messages: they are stored in send order (54), and a key stays with its broker while that may still return
+//! (55).
 //!
-//! Judged is, on each broker, when a message is stored for the first time; what is stored again keeps the first place.
-//! Exempt is what was resolved before it was stored: its sender has given it up, and a slow network has not. Where keys may
-//! move, a message that a broker refused goes behind those that it took meanwhile.
+//! Only the first write of a message on each broker counts. A message that was resolved before it was stored is exempt,
+//! because its producer gave up while the network still carried it. If keys may move, a message that a broker refused
+//! may be stored after those that the broker accepted meanwhile.
 
 #[cfg(test)]
 mod tests;
@@ -21,14 +22,14 @@ use crate::world::broker_at;
 
 pub(super) struct Ordering {
     services: Vec<Sender>,
-    /// Each message's place among those of its process.
+    /// Each message's sending process and position in send order.
     places: BTreeMap<Item, (u32, u64)>,
     accepted: u64,
-    /// The last message, by place, that was stored of each line.
+    /// The latest message in send order that was stored in each sequence.
     last: BTreeMap<Lane, (u64, Item)>,
     stored: BTreeSet<(u32, Item)>,
     refused: BTreeSet<Item>,
-    /// Where keys that never move were first stored.
+    /// The broker on which each pinned key was first stored.
     homes: BTreeMap<u8, u32>,
     stores: BTreeMap<u32, Store>,
 }
@@ -41,7 +42,7 @@ struct Store {
     changed_at: u64,
 }
 
-/// What has an order: service, life, topic, key, broker.
+/// One ordered sequence: service, process, topic, key and broker.
 type Lane = (u32, u32, u8, u8, u32);
 
 #[derive(Default)]
@@ -66,9 +67,9 @@ struct Sent {
 #[derive(Default)]
 struct Able {
     now: bool,
-    /// When that last changed.
+    /// The last change of `now`.
     since: u64,
-    /// When it last began.
+    /// The last time that `now` became true.
     came: u64,
 }
 
@@ -170,7 +171,7 @@ impl Sender {
             match &seen.what {
                 What::Fleet { address, .. } => {
                     self.note_able(address.into(), now);
-                    // It may have been at another address.
+                    // The member may have moved from another address.
                     left.into_iter().for_each(|address| self.note_able(address, now));
                 }
                 _ => *self = Self::default(),
@@ -206,7 +207,8 @@ impl Sender {
         }
     }
 
-    /// 55: whoever had the key has been away for long enough, or the other one has come.
+    /// Checks that a key moved only because its broker was unavailable long enough, or because the new broker joined
+    /// (55).
     fn moved(
         &self,
         item: Item,
@@ -217,7 +219,7 @@ impl Sender {
         verdict: &mut Verdict,
     ) {
         let Some(&Able { now: false, since, came }) = self.able.get(&before) else { return };
-        // Whoever was back meanwhile may have had other data, and with it other keys.
+        // A broker that returned in between may have had another store, and so other keys.
         let is_member = self.members.at(before).next().is_some() && came <= written;
         let has_come = self.able.get(&to).is_some_and(|able| able.came + REHOME_US + TURN_US >= placed);
         if is_member && !has_come && now + TURN_US < since + REHOME_US {

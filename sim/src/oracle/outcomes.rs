@@ -1,4 +1,4 @@
-//! What became of each message (44): two runs of one plan without faults, in whatever fidelity, agree on it.
+//! The outcome of each message. Without faults, both fidelities must agree on it (44).
 
 use std::collections::BTreeSet;
 
@@ -7,32 +7,32 @@ use flota_core::op::OpError;
 use super::Ledger;
 use crate::seen::Given;
 
-/// What became of a message.
+/// The outcome of one message at the end of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// How its sender was answered.
+    /// The result that the producer received, if any.
     pub done: Option<Class>,
-    /// The groups, by number, that have handled it.
+    /// The numbers of the groups that handled the message.
     pub handled: BTreeSet<u8>,
-    /// How many dead letters were made of it.
+    /// The number of dead letters made from the message.
     pub dead: u32,
 }
 
-/// A class of answers to a sender.
+/// The kind of result that a send had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Stored.
+    /// A broker stored the message.
     Stored,
-    /// Certainly not sent.
+    /// The message certainly reached no broker.
     NotSent,
-    /// Refused by a broker.
+    /// A broker refused the message.
     Refused,
-    /// Nobody can say.
+    /// The message may or may not be stored.
     Ambiguous,
 }
 
 impl Ledger {
-    /// What became of each message, by its place in the plan.
+    /// Returns the outcome of each message, in the order of `Plan::work`.
     #[must_use]
     pub fn outcomes(&self) -> Vec<Outcome> {
         let mut all: Vec<Outcome> = self

@@ -1,4 +1,4 @@
-//! Who owns which exclusive partition: what the broker itself has written down, which is the truth that scripts compare with.
+//! Tracks the owners of exclusive partitions from the broker's own record, which is what the scripts compare with.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,25 @@ use crate::broker::Change;
 use crate::plan::{Exclusive, Plan};
 use crate::seen::{Host, Seen, What};
 
-/// The owners of every partition, as of now.
+/// The current owner of every exclusive partition.
 #[derive(Debug, Default)]
 pub struct Owners {
-    /// Groups whose partitions are exclusive: by topic and group, by number.
+    /// The mode of each exclusive group, by topic and group number.
     exclusive: BTreeMap<(u8, u8), Exclusive>,
-    /// By broker and the hash they stand in.
+    /// The owner of each partition, by broker and the key of the owners hash.
     owned: BTreeMap<(u32, Bytes), BTreeMap<u32, Owner>>,
-    /// Who has just ceased to be one, and of which partition.
+    /// The owner and partition that the last observation ended.
     gone: Option<(Owner, u32)>,
 }
 
-/// An owner.
+/// The owner of an exclusive partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// Which consumer.
+    /// The consumer that owns the partition.
     pub who: Who,
-    /// The token under which the partition is its.
+    /// The fencing token of the lease.
     pub token: u64,
-    /// Since when.
+    /// The time at which the broker recorded this owner.
     pub since: u64,
 }
 
@@ -39,13 +39,13 @@ impl Owners {
         Self { exclusive, owned: BTreeMap::new(), gone: None }
     }
 
-    /// How a group of the plan has its partitions, if it has them exclusively.
+    /// Returns a group's mode, if it uses exclusive partitions.
     #[must_use]
     pub fn mode(&self, topic: u8, group: u8) -> Option<Exclusive> {
         self.exclusive.get(&(topic, group)).copied()
     }
 
-    /// The same, by a stream that the group reads.
+    /// Like [`mode`](Self::mode), with the topic taken from the key of a stream.
     #[must_use]
     pub fn mode_of(&self, stream: &[u8], group: u8) -> Option<Exclusive> {
         if self.exclusive.is_empty() {
@@ -54,21 +54,22 @@ impl Owners {
         self.mode(partition_of(stream)?.0, group)
     }
 
-    /// Who owns the partition that an entry lies in, or is a retry of.
+    /// Returns the owner of the partition that an entry or its retry belongs to.
     #[must_use]
     pub fn at(&self, spot: &Spot, group: u8) -> Option<&Owner> {
         let (topic, partition) = partition_of(&spot.key)?;
         self.of(spot.broker, topic, group)?.get(&partition)
     }
 
-    /// Since when a consumer has had a partition on a broker without a break; none if it has none.
+    /// Returns the time at which a consumer acquired the oldest partition that it owns on a broker, or `None` if it
+    /// owns none.
     #[must_use]
     pub fn since(&self, broker: u32, topic: u8, group: u8, who: Who) -> Option<u64> {
         let owned = self.of(broker, topic, group)?;
         owned.values().filter(|owner| owner.who == who).map(|owner| owner.since).min()
     }
 
-    /// The newest token on a broker that is in force.
+    /// Returns the highest token of any current owner on a broker, or 0 if there is none.
     #[must_use]
     pub fn newest(&self, broker: u32) -> u64 {
         let here = self.owned.iter().filter(|((of, _), _)| *of == broker);
@@ -80,7 +81,7 @@ impl Owners {
         self.owned.get(&(broker, Bytes::copy_from_slice(key.as_str().as_bytes())))
     }
 
-    /// Who has ceased to own which partition by the last observation.
+    /// Returns the owner and partition whose ownership the last observation ended.
     #[must_use]
     pub fn gone(&self) -> Option<(Owner, u32)> {
         self.gone
@@ -111,13 +112,13 @@ fn is_owners(key: &[u8]) -> bool {
     key.starts_with(b"streaming:mq:lease:") && key.ends_with(b":own")
 }
 
-/// `token name`
+/// Parses a value of the form `token name`.
 fn read(value: &[u8]) -> Option<(u64, Who)> {
     let (token, name) = std::str::from_utf8(value).ok()?.split_once(' ')?;
     Some((token.parse().ok()?, Who::named(name.as_bytes())?))
 }
 
-/// The topic's number and the partition's, of a stream or of the retries of one.
+/// Returns the topic and partition numbers of a partition's stream or retry stream.
 pub(super) fn partition_of(stream: &[u8]) -> Option<(u8, u32)> {
     let key = std::str::from_utf8(stream).ok()?;
     let (topic, partition) =

@@ -1,7 +1,8 @@
-//! What a sender may rely on: invariants 1 to 8.
+//! The guarantees for producers: invariants 1 to 8.
 //!
-//! Exempt from 1: what a broker forgot by a crash under its persistence, and what an operator flushed. Judged are the
-//! groups that exist on a broker: one that is registered and was never created there cannot have lost anything there.
+//! Invariant 1 exempts messages that a crash lost within the broker's persistence setting, and those that an operator
+//! deleted. It covers the groups that exist on a broker: a registered group that was never created there cannot have
+//! lost a message there.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ pub(super) struct Producer {
     services: Vec<Sender>,
     items: Vec<Sent>,
     brokers: Vec<Store>,
-    /// What a broker forgot by a crash, or was told to drop.
+    /// Messages that a crash, an operator or a cap legitimately removed.
     forgotten: BTreeSet<Item>,
 }
 
@@ -36,10 +37,10 @@ pub(super) struct Producer {
 struct Sender {
     life: u32,
     stopped: bool,
-    /// The last true time at which some broker could be sent to.
+    /// The last simulated time at which any broker could take sends.
     able_at: Option<u64>,
-    /// When a broker was last told of a topic, or that ended: a message that has found a broker waits for its word, however
-    /// long that takes.
+    /// The last time that a topic registration began or ended. A routed message waits for the registration reply
+    /// without a deadline.
     asked_at: Option<u64>,
     paused: bool,
     resumed_at: u64,
@@ -47,30 +48,30 @@ struct Sender {
     waiting: VecDeque<Item>,
 }
 
-/// A message on its way.
+/// The progress of one send.
 #[derive(Clone, Default)]
 struct Sent {
-    /// It was written to a connection.
+    /// Whether the message was ever written to a connection.
     written: bool,
-    /// It is on a connection, unanswered.
+    /// The connection on which the message awaits its reply.
     on: Option<Line>,
-    /// A connection that carried it ended before the answer.
+    /// Whether a connection that carried the message closed before the reply.
     doubt: bool,
     dones: u32,
 }
 
-/// What lies on a broker.
+/// The messages stored on a broker.
 #[derive(Default)]
 struct Store {
     recovering: bool,
-    /// An operator's command is what was executed last.
+    /// Whether the last command came from an operator.
     by_operator: bool,
     entries: BTreeMap<Bytes, BTreeMap<StreamId, Item>>,
-    /// What is scheduled, by hash and message id.
+    /// The scheduled messages, by bucket key and message id.
     scheduled: BTreeMap<Bytes, BTreeMap<Bytes, Item>>,
-    /// What was scheduled is being moved.
+    /// Whether the running command moves scheduled messages.
     moves: bool,
-    /// What it held when its process died, and has not got back.
+    /// Messages that the broker held when it crashed and has not reloaded.
     limbo: BTreeSet<Item>,
 }
 
@@ -162,7 +163,7 @@ impl Producer {
         }
     }
 
-    /// It was stored: 2, 3 and 6.
+    /// Checks a write of a message (2, 3 and 6).
     fn stored(&mut self, broker: u32, at: u64, item: Item, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(state) = scene.ledger.items.get(item.0 as usize) else { return };
         let host = Host::Broker(broker);
@@ -185,7 +186,7 @@ impl Producer {
     }
 }
 
-/// An error that says that nothing was stored, although something was.
+/// Checks that a message is not stored if its error says that nothing was stored.
 fn untrue(item: Item, state: &ItemState, error: &OpError, at: u64, host: Host, verdict: &mut Verdict) {
     let (invariant, said) = match error {
         OpError::NotSent(_) | OpError::Partitions(_) => (2, "never sent"),
@@ -273,12 +274,12 @@ impl Producer {
         }
     }
 
-    /// No broker in time: not earlier than promised, and not later.
+    /// Checks that a send without a broker fails at its deadline, not earlier or later.
     fn gave_up(&mut self, service: u32, item: Item, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         verdict.mark("a send gave up");
         let Some(accepted) = accepted_at(scene, item) else { return };
         let waited = mono_us(scene.plan, service, seen.at) - mono_us(scene.plan, service, accepted);
-        // What is of no use any more is not sent.
+        // A message that expires is not sent after its expiry.
         let useful_ms = scene.plan.work.get(item.0 as usize).and_then(|work| work.expires_ms).unwrap_or(u64::MAX);
         let promised = scene.plan.knobs.send_init_ms.min(useful_ms) * 1_000;
         if waited < promised {
@@ -302,15 +303,17 @@ impl Producer {
         }
     }
 
-    /// Whether a message has waited for longer than it may, although no broker was there all the time; none while it may
-    /// still wait, or while its process has not had the time to say so.
+    /// Returns whether a message is past its deadline with no broker available the whole time. Returns `None` if it may
+    /// still wait, or if its process has had no chance to fail it.
     fn is_late(&self, service: u32, item: Item, at: u64, scene: &Scene<'_>) -> Option<bool> {
         if scene.plan.fidelity == Fidelity::Full && (scene.plan.knobs.backlog_ops as usize) < scene.plan.work.len() {
-            // A client holds back what is beyond that, and nobody sees when it hands a message to its engine.
+            // The client holds back sends beyond the backlog, and the time at which it passes one to the engine is not
+            // observable.
             return None;
         }
         if scene.plan.fidelity == Fidelity::Full && scene.lines.of(service).any(|wire| wire.connected) {
-            // It may be placed there, to see whether its memory is still full, and not be written yet: the driver knows.
+            // The message may be routed there as a probe of full memory but not yet written, which only the driver
+            // knows.
             return None;
         }
         let sender = self.services.get(service as usize)?;
@@ -327,7 +330,7 @@ impl Producer {
         Some(unwritten && cold)
     }
 
-    /// Whatever waits longer than it may, although no broker was there all the time.
+    /// Checks that the oldest waiting message is not past its deadline.
     fn overdue(&mut self, service: u32, at: u64, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(sender) = self.services.get_mut(service as usize) else { return };
         let done = |item: &Item| scene.ledger.items.get(item.0 as usize).is_none_or(|state| state.done.is_some());
@@ -347,7 +350,7 @@ impl Producer {
                 )
             });
         }
-        // It is placed, or may be: the next one counts.
+        // This message has been routed, or may have been, so move on to the next.
         if let Some(sender) = self.services.get_mut(service as usize) {
             sender.waiting.pop_front();
         }
@@ -367,7 +370,7 @@ impl Producer {
     }
 }
 
-/// It was reported as stored: 1 and 8.
+/// Checks a send that was reported as stored (1 and 8).
 fn stored_at(item: Item, state: &ItemState, place: Place, seen: &Seen, verdict: &mut Verdict) {
     if state.stores.is_empty() {
         verdict.fail(1, seen.at, seen.host, || {
@@ -441,7 +444,7 @@ impl Producer {
                     self.stored(broker, at, item, scene, verdict);
                 }
             }
-            // What lies in a channel is nobody's to acknowledge.
+            // Broadcast messages are never acknowledged, so they are not tracked further.
             Change::Added { key, fields, .. } if channel_of(key).is_some() && !store.recovering => {
                 if let Some(item) = world::item_in(fields) {
                     self.stored(broker, at, item, scene, verdict);
@@ -475,7 +478,7 @@ impl Producer {
                 } else if let Some(cap) = cap_of(scene.plan, key)
                     && let Some(undone) = undone(broker, key, item, scene)
                 {
-                    // Whoever has not handled it by now was told that this may happen.
+                    // A cap is allowed to remove unhandled messages.
                     self.forgotten.insert(item);
                     verdict.mark("a cap removed what somebody had not handled");
                     if (kept as u64) < cap {
@@ -505,7 +508,7 @@ impl Producer {
         }
     }
 
-    /// What became of everything that was reported as stored.
+    /// Accounts for every message that was reported as stored.
     fn reconcile(&self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let entries =
             self.brokers.iter().flat_map(|store| store.entries.values()).flat_map(|all| all.values().copied());
@@ -517,7 +520,7 @@ impl Producer {
             let Some((done_at, Ok(place))) = &state.done else { continue };
             let work = scene.plan.work.get(number as usize);
             if work.is_some_and(|work| work.list) {
-                // What becomes of it is another oracle's.
+                // The list oracle accounts for list messages.
                 continue;
             }
             if work.is_some_and(|work| work.broadcast) {
@@ -549,7 +552,7 @@ impl Producer {
         }
     }
 
-    /// Entries that a group will never be given again and has not acknowledged.
+    /// Finds entries that a group has skipped: it has not acknowledged them and will never receive them.
     fn passed_over(&self, scene: &Scene<'_>, verdict: &mut Verdict) {
         for ((broker, key), stream) in scene.ledger.streams.iter().filter(|(_, stream)| stream.partition.is_some()) {
             for (group, state) in &stream.groups {
@@ -575,13 +578,13 @@ impl Producer {
     }
 }
 
-/// The most messages that are kept in a stream.
+/// Returns the retention cap of a stream.
 fn cap_of(plan: &Plan, key: &[u8]) -> Option<u64> {
     let (topic, _) = std::str::from_utf8(key).ok().and_then(flota_core::key::parse_partition)?;
     plan.knobs.cap_of_named(topic)
 }
 
-/// An entry is gone: every group of its stream must be done with it.
+/// Checks that every group of the stream had acknowledged a removed entry.
 fn removed(broker: u32, at: u64, key: &Bytes, id: StreamId, item: Item, scene: &Scene<'_>, verdict: &mut Verdict) {
     if let Some(undone) = undone(broker, key, item, scene) {
         verdict.fail(1, at, Host::Broker(broker), || {
@@ -591,7 +594,7 @@ fn removed(broker: u32, at: u64, key: &Bytes, id: StreamId, item: Item, scene: &
     }
 }
 
-/// Who is not done with a message.
+/// Names a group that has not acknowledged the message, if there is one.
 fn undone(broker: u32, key: &Bytes, item: Item, scene: &Scene<'_>) -> Option<String> {
     let state = scene.ledger.items.get(item.0 as usize)?;
     let groups = scene.ledger.streams.get(&(broker, key.clone())).map(|stream| &stream.groups);

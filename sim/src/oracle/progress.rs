@@ -1,5 +1,5 @@
-//! What must not take long: taking back what is pending under a living consumer's name and in nobody's hand (45), and
-//! consuming from a broker whose memory is full (48), and asking for messages while there is credit (29).
+//! Time limits: a live consumer recovers entries that are pending but not in flight (45), consumes from a broker with
+//! full memory (48), and reads while it has credit (29).
 
 #[cfg(test)]
 mod tests;
@@ -17,31 +17,31 @@ pub(crate) struct Progress {
     quiet: Quiet,
     next_look: u64,
     busy: BTreeMap<Who, Busy>,
-    /// Brokers that have forgotten something: an engine learns of what came back only by comparing numbers twice.
+    /// Whether each broker has lost data. An engine finds entries that reappeared only after two claim scans.
     forgetful: Vec<bool>,
-    /// When a broker's memory became full; none while it is not.
+    /// The time at which each broker's memory became full, while it is full.
     full: Vec<Option<u64>>,
 }
 
-/// When a consumer last had no room.
+/// The last times at which a consumer had a reason not to fetch.
 #[derive(Clone, Copy, Debug, Default)]
 struct Busy {
-    /// It had something in hand.
+    /// It had a message in flight.
     held: u64,
-    /// Its credit was used up.
+    /// It had no free credit.
     full: u64,
-    /// It had a suspect in hand, beside which no other may run.
+    /// It had a suspected poison message in flight, and those run one at a time.
     suspect: u64,
 }
 
-/// How often it is looked at, in microseconds.
+/// The interval between checks, in microseconds.
 const LOOK_US: u64 = 200_000;
 /// `Timing::block_margin`.
 const MARGIN_US: u64 = 1_000_000;
-/// Round trips, turns that are put off, and a claim that waits behind other claims.
+/// The allowance for round trips, delayed turns and a claim that waits behind other claims.
 const SLACK_US: u64 = 2_000_000;
 
-/// How long a reader rests after a refusal.
+/// How long a reader backs off after an error reply.
 const REST_US: u64 = 5_000_000;
 
 impl Progress {
@@ -65,7 +65,7 @@ impl Oracle for Progress {
                     *forgetful = true;
                 }
             }
-            // In hand for less time than passes between two looks.
+            // The message may have been in flight for less than the interval between checks.
             (Host::Service(service), What::Settled { hand, .. }) => {
                 if let Some(hand) = scene.ledger.hands.hand(service, *hand) {
                     self.busy.entry(hand.who).or_default().held = seen.at;
@@ -122,7 +122,7 @@ impl Progress {
         }
     }
 
-    /// Who has nothing in hand has all its credit, and asks for messages.
+    /// Checks that a consumer with nothing in flight is reading.
     fn look_at_readers(&self, scene: &Scene<'_>, verdict: &mut Verdict) {
         for (service, broker, idle_since) in self.quiet.idle_readers() {
             let life = scene.ledger.services.get(service as usize).and_then(|state| state.life);
@@ -131,11 +131,11 @@ impl Progress {
             if life.is_none() || !open.all(|(who, _)| active(who, scene).is_some()) {
                 continue;
             }
-            // A broker that just answered on this connection may be waited for on the other one: a backoff may be long.
+            // The other connection to this broker may be down, and its backoff may be long.
             if !self.quiet.is_linked(service, broker) {
                 continue;
             }
-            // Who has no partition there has nothing to ask for.
+            // A consumer that owns no partition on this broker has nothing to read.
             let Some(owning) = owning_since(service, broker, scene) else { continue };
             let busy = self.busy.iter().filter(|(who, _)| ours(who)).map(|(_, busy)| busy.held).max();
             let quiet = self.quiet.since(service, broker, scene.at, scene.plan, |_| false);
@@ -154,7 +154,7 @@ impl Progress {
         }
     }
 
-    /// An entry that is pending under a consumer's name: is it in that consumer's hand?
+    /// Checks that an entry pending under a live consumer is in flight there, or is recovered in time.
     fn look_at_pending(&self, spot: &Spot, who: Who, pending: &PendingState, scene: &Scene<'_>, verdict: &mut Verdict) {
         if let Some(consumer) = scene.ledger.hands.consumer(who)
             && let Some(mode) = scene.ledger.owners.mode(consumer.topic, consumer.group)
@@ -192,7 +192,7 @@ impl Progress {
         }
     }
 
-    /// An entry that is pending where partitions are exclusive, under whatever name: the owner has it in hand, or soon will.
+    /// Checks that a pending entry of an exclusive partition is in flight at the owner, or is recovered in time.
     fn look_at_left(
         &self,
         spot: &Spot,
@@ -210,12 +210,13 @@ impl Progress {
         }
         let mine = scene.ledger.hands.at(spot).filter(|hand| hand.who == who);
         let said_at = mine.filter_map(|hand| hand.verdict).map(|(_, at)| at).max().unwrap_or(0);
-        // It may wait in a line behind what is in hand, or rest there until its retry is due, which nobody sees.
+        // The entry may wait in an ordering queue, behind a message in flight or for its blocking retry. Neither is
+        // observable.
         let busy = self.busy.get(&who).copied().unwrap_or_default();
         let rests = if mode.block { scene.plan.knobs.retry_cap_ms * 1000 } else { 0 };
         let quiet = self.quiet.since(who.service, spot.broker, scene.at, scene.plan, |_| false);
         let since = pending.since.max(said_at).max(busy.held).max(busy.full).max(owner.since).max(quiet);
-        // What a read took that came too late is found by a survey.
+        // An entry that a former owner's late read fetched is found only by a claim scan.
         let found = if from == who { 0 } else { 3 * scene.plan.knobs.claim_period_ms * 1000 * 6 / 5 };
         let most = self.limit_us(spot.broker, scene.plan) + rests + found;
         if scene.at.saturating_sub(since) > most && consumer.held < consumer.in_flight {
@@ -230,14 +231,14 @@ impl Progress {
         }
     }
 
-    /// Until an orphan is claimed back: the old connection's read may block that long, and the new one's comes to its
-    /// end first.
+    /// Returns the time allowed to recover an orphaned entry. The old connection's read may block for the full time,
+    /// and the new connection's read must finish first.
     fn limit_us(&self, broker: u32, plan: &Plan) -> u64 {
         let knobs = &plan.knobs;
         let network = 20 * (plan.network.latency_us + plan.network.jitter_us) + 4 * plan.network.spike_us;
         let block = 2 * knobs.block_ms * 1000 + MARGIN_US + SLACK_US + network;
         let forgetful = self.forgetful.get(broker as usize).copied().unwrap_or(false);
-        // Two surveys that agree, each up to a fifth later than its period, and one that was just missed.
+        // Two claim scans that agree, plus one that was just missed, each up to a fifth later than its period.
         block + if forgetful { 4 * knobs.claim_period_ms * 1000 * 6 / 5 } else { 0 }
     }
 
@@ -257,7 +258,7 @@ impl Progress {
         }
     }
 
-    /// An entry that nobody was given yet, on a broker whose memory is full.
+    /// Checks that an undelivered entry on a broker with full memory is read in time.
     fn look_at_waiting(&self, spot: &Spot, group: u8, added_at: u64, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(full) = self.full.get(spot.broker as usize).copied().flatten() else { return };
         let most = self.limit_us(spot.broker, scene.plan);
@@ -287,8 +288,8 @@ impl Progress {
     }
 }
 
-/// How many entries of each consumer wait to be put away for a retry: while memory is full they take room, as if they
-/// were in hand.
+/// Counts each consumer's entries whose retry is not yet stored. While memory is full they use credit like messages in
+/// flight.
 fn stalled(scene: &Scene<'_>) -> BTreeMap<Who, u32> {
     let mut stalled = BTreeMap::new();
     for ((broker, key), stream) in scene.ledger.streams.iter().filter(|(_, stream)| stream.partition.is_some()) {
@@ -304,14 +305,15 @@ fn stalled(scene: &Scene<'_>) -> BTreeMap<Who, u32> {
     stalled
 }
 
-/// For how long something may take a service's credit that is in nobody's hand: a retry that blocks, until it is due.
+/// Returns how long a blocking retry may hold a service's credit without being in flight.
 fn rests_us(service: u32, scene: &Scene<'_>) -> u64 {
     let mut open = scene.ledger.hands.open().filter(|(who, _)| who.service == service);
     let blocks = open.any(|(_, of)| scene.ledger.owners.mode(of.topic, of.group).is_some_and(|mode| mode.block));
     if blocks { scene.plan.knobs.retry_cap_ms * 1000 } else { 0 }
 }
 
-/// Since when each of a service's consumers has had something to read on a broker; none if one has not.
+/// Returns the time since which all of a service's consumers have been entitled to read a broker, or `None` if one owns
+/// no partition there.
 fn owning_since(service: u32, broker: u32, scene: &Scene<'_>) -> Option<u64> {
     let mut since = 0;
     for (who, consumer) in scene.ledger.hands.open().filter(|(who, _)| who.service == service) {
@@ -322,7 +324,7 @@ fn owning_since(service: u32, broker: u32, scene: &Scene<'_>) -> Option<u64> {
     Some(since)
 }
 
-/// The consumer, if its process runs and it means to go on.
+/// Returns the consumer if it is running, and neither paused nor stopping.
 fn active<'a>(who: Who, scene: &Scene<'a>) -> Option<&'a ConsumerState> {
     let service = scene.ledger.services.get(who.service as usize)?;
     if service.paused || service.stopping || service.life != Some(who.life) {

@@ -1,5 +1,4 @@
-//! What lies in list queues, and which of their messages are in whose hand: kept from what services and brokers are seen
-//! to do.
+//! Tracks the contents of list queues and their messages in flight, from the observations of services and brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,33 +9,33 @@ use crate::plan::Plan;
 use crate::seen::{Hand, Host, Item, Seen, What, Word};
 use crate::world;
 
-/// All of them.
+/// The state of all list queues.
 #[derive(Debug)]
 pub struct Queues {
-    /// What lies on each broker, by key.
+    /// The messages on each broker, by key.
     brokers: Vec<BTreeMap<Bytes, Vec<Item>>>,
-    /// What applications have in hand, by service.
+    /// The messages in flight, by service and delivery.
     mails: BTreeMap<(u32, Hand), MailState>,
-    /// What each broker is about to store, by the command that it executes.
+    /// The message that each broker's running command is about to store.
     pushing: Vec<Option<Item>>,
     stored: Option<Item>,
     parted: Option<MailState>,
-    /// By item: whether anybody takes from the queue that it is for.
+    /// For each message, whether its queue has a consumer.
     has_taker: Vec<bool>,
 }
 
-/// A message in hand.
+/// A list message in flight.
 #[derive(Clone, Debug)]
 pub struct MailState {
-    /// Which.
+    /// The message.
     pub item: Item,
-    /// The broker it lay on.
+    /// The broker that delivered the message.
     pub broker: Option<u32>,
-    /// Its consumer's place in `ServicePlan::takes`.
+    /// The consumer's index in `ServicePlan::takes`.
     pub taker: u32,
-    /// Since when.
+    /// The time of the delivery.
     pub at: u64,
-    /// Its consumer or its process is ending: it may be given back at any time.
+    /// Whether the consumer or its process is stopping, so that the message may be released at any time.
     pub leaving: bool,
 }
 
@@ -54,31 +53,31 @@ impl Queues {
         }
     }
 
-    /// The message that the last observation has put into a queue, for the first time on its broker.
+    /// Returns the message that the last observation newly pushed to a queue.
     #[must_use]
     pub fn stored(&self) -> Option<Item> {
         self.stored
     }
 
-    /// Whether a broker has a message in a queue, held, or waiting for its time.
+    /// Returns whether a broker stores a message, whether queued, in flight or delayed.
     #[must_use]
     pub fn lies(&self, broker: u32, item: Item) -> bool {
         self.brokers.get(broker as usize).is_some_and(|keys| keys.values().flatten().any(|other| *other == item))
     }
 
-    /// Who has a message in hand that lay on that broker.
+    /// Returns the services that have a message from this broker in flight, with each delivery.
     pub fn holders(&self, broker: u32, item: Item) -> impl Iterator<Item = (u32, &MailState)> {
         let is_it = move |state: &&MailState| state.item == item && state.broker == Some(broker);
         self.mails.iter().map(|((service, _), state)| (*service, state)).filter(move |(_, state)| is_it(state))
     }
 
-    /// The message of which the last observation says what became.
+    /// Returns the delivery that the last observation settled.
     #[must_use]
     pub fn parted(&self) -> Option<&MailState> {
         self.parted.as_ref()
     }
 
-    /// Something that still waits to be handled, wherever it lies. What is rejected is there for good.
+    /// Returns a broker that has an unhandled list message, with a description of it. Rejected messages do not count.
     #[must_use]
     pub fn unfinished(&self) -> Option<(u32, String)> {
         self.unfinished_at(|_| true)
@@ -140,7 +139,7 @@ impl Queues {
 
     fn change(&mut self, broker: usize, key: &Bytes, messages: &[Bytes]) {
         let items: Vec<Item> = messages.iter().filter_map(|message| world::item_pushed(message)).collect();
-        // Whoever waits for a message takes it within the same command.
+        // A blocked consumer takes the message within the same command, so look for it under any key.
         self.stored = self.pushing.get_mut(broker).and_then(|item| item.take_if(|item| items.contains(item)));
         let Some(keys) = self.brokers.get_mut(broker) else { return };
         if items.is_empty() {

@@ -1,4 +1,4 @@
-//! Since when nothing disturbs a service and a broker: what takes long only then takes too long.
+//! Tracks how long a service and a broker have been undisturbed. Time limits count only such time.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +7,17 @@ use crate::plan::{Plan, Trouble};
 use crate::seen::{Host, Line, Seen, What, Word};
 use crate::world;
 
-/// The last disturbances.
+/// The time of the last disturbance of each host and pair.
 #[derive(Debug)]
 pub(crate) struct Quiet {
-    /// Faults that last at the moment.
+    /// The faults that are active.
     active: BTreeSet<u32>,
     everywhere: u64,
     brokers: Vec<u64>,
     services: Vec<u64>,
     /// By service and broker.
     pairs: Vec<Vec<u64>>,
-    /// Every open connection, and those of each service.
+    /// Every open connection. `links` groups them by service.
     open: Dense<Link>,
     links: Vec<Links>,
 }
@@ -25,9 +25,9 @@ pub(crate) struct Quiet {
 #[derive(Debug, Default)]
 struct Links {
     open: BTreeSet<Line>,
-    /// Those whose socket has not taken everything.
+    /// The connections with commands that the socket has not accepted.
     unsent: BTreeSet<Line>,
-    /// Those of subscriptions: something was read on them.
+    /// The connections that have carried a read.
     readers: BTreeSet<Line>,
 }
 
@@ -35,13 +35,13 @@ struct Links {
 struct Link {
     broker: u32,
     connected: bool,
-    /// Commands that its socket has not taken whole.
+    /// The number of commands that the socket has not fully accepted.
     unsent: u32,
-    /// Commands without an answer.
+    /// The number of commands without a reply.
     unanswered: u32,
     /// Whether this is the command connection. Only its handshake sends `TIME`.
     commands: bool,
-    /// When the last of them was answered.
+    /// The time of the last reply.
     answered: u64,
 }
 
@@ -64,7 +64,8 @@ impl Quiet {
         }
     }
 
-    /// Since when nothing has disturbed the two, apart from what `but` says; now, if something does.
+    /// Returns the time since which the pair has been undisturbed, or `at` if a fault is active. Active faults that
+    /// match `but` are ignored.
     pub(crate) fn since(&self, service: u32, broker: u32, at: u64, plan: &Plan, but: fn(&Trouble) -> bool) -> u64 {
         let disturbs = |fault: &u32| {
             let what = plan.faults.get(*fault as usize).map(|fault| &fault.what);
@@ -79,8 +80,8 @@ impl Quiet {
         self.everywhere.max(pair).max(broker).max(service)
     }
 
-    /// Whether a connection for commands and one of a subscription are open between the two: there may be several of the
-    /// latter, and nobody can claim on those.
+    /// Whether the service has both a command connection and a read connection to the broker. Read connections alone
+    /// are not enough, because they cannot claim.
     pub(crate) fn is_linked(&self, service: u32, broker: u32) -> bool {
         let lines = self.links.get(service as usize).into_iter().flat_map(|links| &links.open);
         let links = lines.filter_map(|line| self.open.get(line.0));
@@ -91,7 +92,8 @@ impl Quiet {
         commands > 0 && readers > 0
     }
 
-    /// Connections of subscriptions on which nothing is asked: service, broker, since when.
+    /// Returns each read connection without a command in progress: its service, its broker and the time of its last
+    /// reply.
     pub(crate) fn idle_readers(&self) -> impl Iterator<Item = (u32, u32, u64)> {
         self.links.iter().zip(0u32..).flat_map(|(links, service)| {
             let readers = links.readers.iter().filter_map(|line| self.open.get(line.0));
@@ -179,7 +181,7 @@ impl Quiet {
                 }
             }
             What::Turn { .. } => {
-                // A socket that takes no more delays whatever is said there.
+                // A full socket delays every command on it.
                 let stuck = links.unsent.iter().filter_map(|line| self.open.get(line.0));
                 stuck.for_each(|link| disturb(link.broker));
             }
@@ -233,10 +235,10 @@ impl Quiet {
     }
 }
 
-/// Whether a fault that lasts disturbs the two.
+/// Whether an active fault affects the pair.
 fn touches(what: &Trouble, service: u32, broker: u32) -> bool {
     match what {
-        // Over at once.
+        // These faults are instantaneous.
         Trouble::Reset { .. }
         | Trouble::ResetOne { .. }
         | Trouble::KillClients { .. }

@@ -1,5 +1,5 @@
-//! Retries and dead letters: how often (27) and when (28) a message that was not handled comes back, and that it comes
-//! back to nobody else (52).
+//! Retries and dead letters: how often (27) and when (28) a failed message is delivered again, and that only its own
+//! group receives it (52).
 
 #[cfg(test)]
 mod tests;
@@ -20,39 +20,40 @@ use crate::plan::{Fidelity, Knobs, Plan, Trouble};
 use crate::seen::{Given, Hand, Host, Seen, What, Word};
 
 pub(crate) struct Retrying {
-    /// Each broker's clock less true time, in milliseconds.
+    /// Each broker's clock offset from simulated time, in milliseconds.
     clocks: Vec<i64>,
-    /// What was put away for a retry: by broker, bucket, item and attempt. Kept when it is moved, because a broker may
-    /// forget the move.
+    /// The scheduled retries, by broker, bucket, field and attempt. Kept after the move, because a crash may undo the
+    /// move.
     put_away: BTreeMap<(u32, Bytes, Bytes, u32), PutAway>,
-    /// What the present script has moved to retry streams, by broker.
+    /// The entries that the running script has moved to retry streams, by broker.
     moved: BTreeMap<u32, Vec<Vec<Bytes>>>,
-    /// Handlers that asked for a retry of a message, as it was in the beginning, in a group.
+    /// The deliveries that requested a retry, by original entry and group.
     asked: BTreeMap<(Spot, u8), BTreeSet<(Spot, u32)>>,
-    /// Dead letters of an entry and group.
+    /// The number of dead letters, by entry and group.
     dead: BTreeMap<(Spot, Bytes), u32>,
-    /// Entries whose holder fell silent while they were the only suspect in its hands, or on its way there.
+    /// Entries whose consumer stopped responding while they were its only suspected poison message, in flight or in
+    /// transit.
     alone: BTreeSet<(Spot, u8)>,
-    /// Entries that a claim took which its consumer had given up before it ran: with its connection, or its life.
+    /// Entries taken by a claim whose connection or consumer had ended before the claim ran.
     ghosts: BTreeSet<(Spot, u8)>,
-    /// Entries whose handler had started and was not done when they were given back.
+    /// Entries that were released after their handler started and before it finished.
     unfinished: BTreeSet<(Spot, u8)>,
 }
 
-/// A message that waits for its retry, or did.
+/// A retry that is or was scheduled.
 #[derive(Clone, Debug)]
 struct PutAway {
-    /// True time, in microseconds.
+    /// The simulated time at which it was scheduled, in microseconds.
     at: u64,
-    /// The broker's clock then.
+    /// The broker's clock offset at that time.
     clock_ms: i64,
     delay_ms: u64,
     fields: Vec<Bytes>,
 }
 
-/// Delivered this often without a verdict, an entry is suspected to kill who handles it.
+/// From this many deliveries without a verdict, an entry is a suspected poison message.
 const SUSPECT_FROM: u32 = 3;
-/// With fewer deliveries nothing becomes a suspect before it becomes a dead letter.
+/// With a lower `max_deliveries`, an entry is dead-lettered before it can become a suspect.
 const SUSPICION_NEEDS: u32 = 3;
 
 impl Retrying {
@@ -111,7 +112,7 @@ impl Oracle for Retrying {
     fn late(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let busy: BTreeSet<u8> =
             scene.ledger.hands.iter().filter(|hand| hand.is_held()).map(|hand| hand.group).collect();
-        // Where handlers run on, a retry may wait for them.
+        // A retry may wait while its group's handlers are still running.
         for ((broker, bucket), items) in &scene.ledger.waiting {
             let group = bucket_of(bucket).and_then(|(_, _, group)| group_number(group.as_bytes()));
             if group.is_none_or(|group| busy.contains(&group)) {
@@ -150,7 +151,8 @@ impl Retrying {
     fn asked_for_retry(&mut self, service: u32, hand: Hand, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(hand) = scene.ledger.hands.hand(service, hand) else { return };
         let asked = self.asked.entry((scene.ledger.origin(&hand.spot), hand.group)).or_default();
-        // Handlers of one entry overlap when it is claimed from one that runs on: those are no attempts of their own.
+        // Handlers overlap if an entry is claimed from one that is still running. They do not count as separate
+        // attempts.
         asked.insert((hand.spot.clone(), hand.deliveries));
         let most = scene.plan.knobs.max_deliveries;
         if asked.len() as u32 > most {
@@ -207,7 +209,7 @@ impl Retrying {
         }
     }
 
-    /// A message waits for its retry from now on: that follows from a verdict, and is due when the attempt says.
+    /// Checks that a scheduled retry follows from a verdict and has the right attempt number, and records its delay.
     fn put_away(
         &mut self,
         broker: u32,
@@ -240,9 +242,9 @@ impl Retrying {
         self.put_away.insert((broker, bucket.clone(), item.clone(), attempt), put);
     }
 
-    /// It leaves its bucket: into the retry stream, in the same step.
+    /// Checks that a retry that leaves its bucket is added to the retry stream by the same script.
     fn taken_out(&self, broker: u32, bucket: &Bytes, item: &Bytes, scene: &Scene<'_>, verdict: &mut Verdict) {
-        // The ledger has taken it out already; what was put away says what it was.
+        // The ledger has already removed it, so identify it by the record of scheduled retries.
         let moved = self.moved.get(&broker).into_iter().flatten();
         let is_it = |fields: &&Vec<Bytes>| {
             let attempt = number(fields, b"attempt").unwrap_or(0);
@@ -257,7 +259,7 @@ impl Retrying {
         }
     }
 
-    /// An entry of a partition or of a retry stream: its retry begins, not before it is due, and for its group only.
+    /// Checks that a moved retry is not early and goes only to its own group's stream.
     fn added(&mut self, broker: u32, key: &Bytes, fields: &[Bytes], scene: &Scene<'_>, verdict: &mut Verdict) {
         if scene.ledger.hands.running(broker) != Some(Word::Script(Script::Move)) {
             return;
@@ -296,34 +298,36 @@ impl Retrying {
         verdict.mark("retry due and delivered again");
     }
 
-    /// Whether a broker executes for a consumer what that has given up: it cannot hold back from anything for its sake.
+    /// Whether a broker is executing a command whose consumer or connection has ended, so that the consumer cannot act
+    /// on the result.
     fn is_given_up(broker: u32, consumer: &Bytes, scene: &Scene<'_>) -> bool {
         let consumer = Who::named(consumer).and_then(|who| scene.ledger.hands.consumer(who));
         consumer.is_some_and(|consumer| consumer.ended.is_some()) || scene.runs_for_nobody(broker)
     }
 
-    /// Its holder fell silent, to whom it had been delivered so often.
+    /// Records that an entry was claimed from an unresponsive consumer after `deliveries` deliveries.
     ///
-    /// What counts is whom it was given to, not whether it arrived, or whether an acknowledgement was on its way back: a
-    /// broker cannot tell a consumer that died of an entry from one that died, or was cut off, before or after.
+    /// It does not matter whether the entry reached the consumer, or whether an acknowledgement was in transit. A
+    /// broker cannot distinguish a consumer that the entry crashed from one that crashed or was cut off just before or
+    /// after.
     fn taken_over(&mut self, spot: Spot, group: u8, from: &Bytes, deliveries: u64, scene: &Scene<'_>) {
         let Some(who) = Who::named(from).filter(|_| deliveries >= u64::from(SUSPECT_FROM)) else { return };
         let hands = &scene.ledger.hands;
-        // A retry in place was settled each time: that it kills who handles it is no more likely than of any other.
+        // A blocking retry had a verdict each time, so its delivery count does not make it a suspect.
         let in_place = |hand: &HandState| {
             let mut before = hands.at(&hand.spot).filter(|other| other.who == hand.who && other.attempt < hand.attempt);
             before.any(|other| other.says(Given::Retry))
         };
         let is_suspect = |hand: &&HandState| hand.deliveries >= SUSPECT_FROM && !in_place(hand);
         let mut others = hands.left(who).filter(|hand| hand.spot != spot).filter(is_suspect);
-        // One that is done is in nobody's hand, but its acknowledgement was on the way.
+        // A finished message is no longer in flight, but its acknowledgement was in transit.
         let done = hands.at(&spot).any(|hand| hand.who == who && hand.says(Given::Done));
         if done || others.next().is_none() {
             self.alone.insert((spot, group));
         }
     }
 
-    /// It is given back: its handler had its chance if it had started.
+    /// Records a released entry. It counts as an attempt if its handler had started.
     fn given_back(&mut self, spot: Spot, group: u8, from: &Bytes, scene: &Scene<'_>) {
         let last = Who::named(from).and_then(|who| scene.ledger.hands.at(&spot).rfind(|hand| hand.who == who));
         if last.is_some_and(|hand| hand.started) {
@@ -331,7 +335,7 @@ impl Retrying {
         }
     }
 
-    /// A dead letter: once for each entry and group, and only for what deserves it.
+    /// Checks that an entry is dead-lettered once per group, and only with a reason.
     fn buried(&mut self, broker: u32, key: &Bytes, fields: &[Bytes], scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(Word::Script(script @ (Script::Claim | Script::Dead))) = scene.ledger.hands.running(broker) else {
             return;
@@ -358,7 +362,7 @@ impl Retrying {
         }
         let failed =
             |hand: &HandState| hand.group == group && hand.verdict.is_some_and(|(verdict, _)| verdict != Given::Done);
-        // The script takes it from its last holder and buries it in one step.
+        // The script takes the entry from its last consumer and dead-letters it in one step.
         let name = Plan::group(group);
         let sources = sources(&spot, &name, scene);
         for source in &sources {
@@ -384,7 +388,7 @@ impl Retrying {
     }
 }
 
-/// Every entry that a message was in a group: in the partition, and as a retry.
+/// Returns a message's entries in a group: the original and its retries.
 fn sources(origin: &Spot, group: &str, scene: &Scene<'_>) -> Vec<Spot> {
     let mut sources = vec![origin.clone()];
     let Some((topic, number)) = std::str::from_utf8(&origin.key).ok().and_then(parse_partition) else { return sources };
@@ -398,7 +402,7 @@ fn sources(origin: &Spot, group: &str, scene: &Scene<'_>) -> Vec<Spot> {
     sources
 }
 
-/// Of which topic, partition and group a bucket of retries is.
+/// Parses the topic, partition and group from the key of a retry bucket.
 fn bucket_of(bucket: &Bytes) -> Option<(&str, u32, &str)> {
     let name = std::str::from_utf8(bucket).ok()?.strip_prefix("streaming:mq:retry:")?.strip_suffix(":body")?;
     let mut parts = name.split(':');
@@ -406,12 +410,12 @@ fn bucket_of(bucket: &Bytes) -> Option<(&str, u32, &str)> {
     Some((topic, number, group))
 }
 
-/// Whether what waits in a bucket goes to that stream.
+/// Whether a bucket's retries are moved to `stream`.
 fn belongs(bucket: &Bytes, stream: &str) -> bool {
     bucket_of(bucket).is_some_and(|of| parse_retry_stream(stream) == Some(of))
 }
 
-/// The entry that an item in a bucket was.
+/// Returns the entry that a field of a retry bucket came from.
 fn source(broker: u32, bucket: &Bytes, item: &Bytes) -> Option<Spot> {
     let (topic, number, group) = bucket_of(bucket)?;
     let (tag, id) = std::str::from_utf8(item).ok()?.split_once(':')?;
@@ -422,16 +426,16 @@ fn source(broker: u32, bucket: &Bytes, item: &Bytes) -> Option<Spot> {
     Some(Spot { broker, key: Bytes::copy_from_slice(key.as_str().as_bytes()), id: StreamId::parse(id.as_bytes())? })
 }
 
-/// What was asked to be retried must wait: it is not given back to be taken at once.
+/// Checks that a message with a retry verdict is not released, which would skip its delay.
 fn check_release(spot: &Spot, from: &Bytes, scene: &Scene<'_>, verdict: &mut Verdict) {
     let Some(who) = Who::named(from) else { return };
     if scene.plan.fidelity == Fidelity::Full && scene.ledger.hands.consumer(who).is_some_and(|state| state.stopping) {
-        // Its grace may have ended before the verdict: a driver does not say.
+        // The grace period may have ended before the verdict, which a driver does not expose.
         return;
     }
     let mode = scene.ledger.hands.consumer(who).and_then(|of| scene.ledger.owners.mode(of.topic, of.group));
     if mode.is_some_and(|mode| mode.block) {
-        // It keeps its place, and whoever has the partition next begins with it.
+        // A blocking retry keeps its position, and the next owner of the partition starts with it.
         return;
     }
     let taken = scene.ledger.hands.taken(spot, who);
@@ -445,13 +449,13 @@ fn check_release(spot: &Spot, from: &Bytes, scene: &Scene<'_>, verdict: &mut Ver
     }
 }
 
-/// How long a retry waits at most after so many attempts, and half of it at least: twice as long each time, up to the cap.
+/// Returns the longest retry delay after `attempts` attempts. It doubles up to the cap, and jitter may halve it.
 fn delay_ms(knobs: &Knobs, attempts: u32) -> u64 {
     let doublings = attempts.saturating_sub(1).min(31);
     knobs.retry_base_ms.saturating_mul(1 << doublings).min(knobs.retry_cap_ms)
 }
 
-/// Which entry a dead letter was.
+/// Returns the original entry of a dead letter.
 fn origin(broker: u32, key: &Bytes, fields: &[Bytes]) -> Option<Spot> {
     let topic = std::str::from_utf8(key).ok()?.strip_prefix("stream:topic:")?.strip_suffix(":dlq")?;
     let partition = std::str::from_utf8(field(fields, b"dead-partition")?).ok()?.parse().ok()?;

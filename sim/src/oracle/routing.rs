@@ -1,10 +1,9 @@
-//! Where messages go: invariants 16 to 18.
+//! Routing: invariants 16 to 18.
 //!
-//! What a service may know of its brokers is what it told its application. A broker whose memory was full when that was
-//! last known counts as full until it is told otherwise over the same connection; it gets one message now and then to
-//! find out. Messages with a key are exempt from 16 and 18: they may wait for the broker that is their home. A broker that
-//! has been told of a topic and has not answered yet says with that how many partitions there are: messages wait for it,
-//! and go there together when it has.
+//! A service's knowledge of its brokers is taken from the events that it reports. A broker with full memory counts as
+//! full until a reply on the same connection shows otherwise, and gets an occasional message as a probe. Keyed messages
+//! are exempt from 16 and 18, because they may wait for their key's broker. Messages also wait for a broker's
+//! registration reply, which gives the number of partitions, and are then written together.
 
 #[cfg(test)]
 mod tests;
@@ -24,25 +23,26 @@ use crate::world::{broker_address, broker_at};
 
 pub(super) struct Routing {
     services: Vec<Sender>,
-    /// Messages whose script their broker did not know.
+    /// Messages whose send was refused with `NOSCRIPT`.
     unloaded: BTreeSet<Item>,
-    /// Brokers that are being emptied, and since when they say so.
+    /// The time at which each draining broker was marked.
     marked: BTreeMap<u32, u64>,
 }
 
 #[derive(Default)]
 struct Sender {
-    /// Accepted, without a key, and on no connection.
+    /// Accepted unkeyed messages that are not on any connection.
     unplaced: BTreeSet<Item>,
-    /// Messages without a key by address, since the set of brokers that take them last changed.
+    /// The number of unkeyed messages sent to each address since the set of ready brokers last changed.
     counts: BTreeMap<Address, u64>,
-    /// A lane has been at its limit and has not drained to half since.
+    /// Whether a connection reached its pipeline limit and has not yet drained to half of it.
     crowded: bool,
-    /// A registration was answered in this turn: what waited for it goes out, and was dealt before.
+    /// Whether a registration reply arrived in this turn. The messages that it releases were routed earlier.
     dealt_before: bool,
-    /// Answers read in this turn after that one: what waited went out while they still counted.
+    /// The replies read in this turn after the registration reply. They still counted against the limit when the
+    /// waiting messages were written.
     read_after: usize,
-    /// When each full broker last got a message; by its own clock.
+    /// The last probe of each full broker, on the service's clock.
     probed_us: BTreeMap<Address, u64>,
     /// Brokers that have a clone and have been sent to.
     originals_used: BTreeSet<u32>,
@@ -72,7 +72,7 @@ impl Oracle for Routing {
         let Some(sender) = self.services.get_mut(service as usize) else { return };
         match scene.lines.news() {
             News::Wrote(line, word) => {
-                // A script that was not loaded is sent again, to the same broker: that is no choice.
+                // A resend after `NOSCRIPT` goes to the same broker and is not a routing decision.
                 if let Word::Add(Some(item)) = word
                     && self.unloaded.remove(item)
                 {
@@ -107,7 +107,7 @@ impl Oracle for Routing {
 }
 
 impl Routing {
-    /// Follows which brokers say that they are being emptied. One that starts again is told again.
+    /// Tracks which brokers are marked as draining. A broker is marked again after a restart.
     fn note_marks(&mut self, seen: &Seen, plan: &Plan) {
         match (seen.host, &seen.what) {
             (Host::World, What::FaultBegins(index)) => {
@@ -116,7 +116,7 @@ impl Routing {
                 }
             }
             (Host::Broker(broker), What::Up(_)) => drop(self.marked.remove(&broker)),
-            // Operators set and delete nothing else.
+            // The drain marker is the only key that an operator sets or deletes here.
             (
                 Host::Broker(broker),
                 What::Executed { line: Line::OPERATOR, command: Word::Other(word), refused: None },
@@ -129,7 +129,8 @@ impl Routing {
         }
     }
 
-    /// 17: everybody has heard of it after a while; who waits for a word of the broker is about to.
+    /// Checks that producers stop sending to a draining broker in time (17). One that awaits a registration reply is
+    /// about to learn of the drain.
     fn heeds_marks(&self, service: u32, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let News::Wrote(line, Word::Add(Some(item))) = scene.lines.news() else { return };
         let Some(to) = scene.lines.get(*line).map(|wire| wire.to).filter(|to| !is_asked(service, *to, scene)) else {
@@ -159,7 +160,7 @@ impl Sender {
             What::Fleet { address, .. } => {
                 self.probed_us.remove(&address.into());
             }
-            // What it was told before it stood still it acts upon now.
+            // After a pause the service acts on information from before the pause.
             What::Resumed => self.probed_us.clear(),
             What::Submitted { item, accepted: Ok(()) } => self.wants(*item, scene),
             What::Done { item, .. } => {
@@ -176,7 +177,7 @@ impl Sender {
         }
     }
 
-    /// It needs a broker, unless it is resolved: cancelled ones still get their answer.
+    /// Records that a message needs a broker, unless it is resolved. A cancelled send still gets its reply.
     fn wants(&mut self, item: Item, scene: &Scene<'_>) {
         let open = scene.ledger.items.get(item.0 as usize).is_some_and(|state| state.done.is_none());
         if open && is_unkeyed(item, scene.plan) {
@@ -184,7 +185,7 @@ impl Sender {
         }
     }
 
-    /// A message was written: 17, and what 16 counts.
+    /// Checks a written message (17) and counts it for fairness (16).
     fn placed(&mut self, service: u32, item: Item, line: Line, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(wire) = scene.lines.get(line) else { return };
         self.unplaced.remove(&item);
@@ -231,11 +232,11 @@ impl Sender {
         }
     }
 
-    /// A broker whose memory is full gets a message now and then, to see whether it still is.
+    /// Checks the rate of probes, the messages that test whether a broker's memory is still full.
     fn probed(&mut self, service: u32, item: Item, to: Address, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         verdict.mark("a full broker was probed");
         if self.dealt_before {
-            // It waited for a word of the broker: its turn was some time ago.
+            // The message waited for a registration reply, so it was routed earlier.
             return;
         }
         let now = mono_us(scene.plan, service, seen.at);
@@ -253,9 +254,9 @@ impl Sender {
         }
     }
 
-    /// 16: who was just sent to is not ahead of anybody else who can take messages by more than it may be.
+    /// Checks that the broker just sent to is not too far ahead of any other ready broker (16).
     fn is_fair(&self, service: u32, to: Address, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
-        // Others have been dealt and are not written yet: for whom is not known.
+        // Other messages are routed but not yet written, and their brokers are unknown.
         if !self.unplaced.is_empty() {
             return;
         }
@@ -281,7 +282,7 @@ impl Sender {
         }
     }
 
-    /// Notices lanes that fill up, and the moment in which all have drained.
+    /// Tracks connections that reach their pipeline limit, and the moment when all have drained.
     fn note_room(&mut self, service: u32, line: Line, scene: &Scene<'_>, verdict: &mut Verdict) {
         let most = scene.plan.knobs.pipeline as usize;
         if scene.lines.get(line).is_some_and(|wire| wire.unanswered.len() + self.read_after >= most) {
@@ -301,10 +302,10 @@ impl Sender {
         }
     }
 
-    /// 18: nothing waits while somebody could take it.
+    /// Checks that no message waits while a ready broker has capacity (18).
     fn conserves(&self, service: u32, at: u64, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(item) = self.unplaced.first().copied() else { return };
-        // Also of one that is full: it gets a message now and then.
+        // This includes a full broker's registration, because probes go there.
         if scene.lines.of(service).any(|wire| wire.unanswered.iter().any(is_registration)) {
             return;
         }
@@ -335,18 +336,18 @@ fn address_of(broker: u32) -> Address {
     Address::from(&Endpoint::Ip(broker_address(broker, false)))
 }
 
-/// Those at an address.
+/// Returns the members at an address.
 fn at<'a>(service: u32, address: Address, scene: &Scene<'a>) -> impl Iterator<Item = &'a Standing> {
     scene.lines.fleet(service).map(|members| members.at(address)).into_iter().flatten()
 }
 
-/// Whether a broker has been told of a topic and has not answered.
+/// Whether a topic registration on the broker awaits its reply.
 fn is_asked(service: u32, address: Address, scene: &Scene<'_>) -> bool {
     scene.lines.to(service, address).any(|wire| wire.unanswered.iter().any(is_registration))
 }
 
 pub(super) fn is_registration(word: &Word) -> bool {
-    // Of a channel it is only asked whether the broker is being emptied.
+    // For a channel, the only registration is the `EXISTS` that checks for a drain.
     matches!(word, Word::Script(Script::Ensure) | Word::Other("EXISTS"))
 }
 
@@ -354,9 +355,9 @@ fn is_unkeyed(item: Item, plan: &Plan) -> bool {
     plan.work.get(item.0 as usize).is_some_and(|work| work.key.is_none())
 }
 
-/// A turn takes in inputs for so long before it says what came of the first.
+/// How long a turn may collect inputs before it produces the outputs of the first.
 const TURN_US: u64 = 1_000;
-/// For so long messages go where a topic was registered before the broker was marked, and a moment for the network.
+/// How long a producer may keep using a registration from before the drain began, plus network delay.
 const HEARD_US: u64 = 12_500_000;
 /// How often a full broker may get a message: the core's default.
 const PROBE_US: u64 = 250_000;

@@ -1,4 +1,5 @@
-//! Scheduled messages (53): stored where they are sent, delivered when they are due and not before, moved once, never lost.
+//! Scheduled messages (53): each waits on the broker that it was sent to, is moved once when it is due, and is never
+//! lost.
 
 #[cfg(test)]
 mod tests;
@@ -18,26 +19,27 @@ use crate::seen::{Host, Item, Seen, What, Word};
 use crate::world;
 
 pub(crate) struct Scheduling {
-    /// Each broker's clock less true time, in milliseconds.
+    /// Each broker's clock offset from simulated time, in milliseconds.
     clocks: Vec<i64>,
-    /// What was scheduled: by broker, bucket and message id. Kept when it is moved, because a broker may forget the move.
+    /// The scheduled messages, by broker, bucket and message id. Kept after the move, because a crash may undo the
+    /// move.
     put: BTreeMap<(u32, Bytes, Bytes), Put>,
-    /// What the present script has moved, by broker.
+    /// The ids of the messages that the running script has moved, by broker.
     moved: BTreeMap<u32, Vec<Bytes>>,
 }
 
-/// A message that waits until it is due, or did.
+/// A message that is or was scheduled.
 #[derive(Clone, Copy, Debug)]
 struct Put {
-    /// True time, in microseconds.
+    /// The simulated time at which it was stored, in microseconds.
     at: u64,
-    /// The broker's clock then, less true time.
+    /// The broker's clock offset at that time.
     clock_ms: i64,
-    /// How long it has to wait from then on at least, in milliseconds.
+    /// The minimum remaining delay at that time, in milliseconds.
     delay_ms: i64,
 }
 
-/// A process's clock may run so much faster than true time, in percent.
+/// How much faster than simulated time a process's clock may run, in percent.
 const DRIFT: u64 = 2;
 
 impl Scheduling {
@@ -114,14 +116,14 @@ impl Scheduling {
         self.put.insert((broker, bucket.clone(), id.clone()), Put { at: scene.at, clock_ms, delay_ms });
     }
 
-    /// An entry of a partition: if it had to wait, it did.
+    /// Checks that a delayed message is not added to its partition early.
     fn added(&mut self, broker: u32, key: &Bytes, fields: &[Bytes], scene: &Scene<'_>, verdict: &mut Verdict) {
         let host = Host::Broker(broker);
         let Some(item) = world::item_in(fields) else { return };
         if std::str::from_utf8(key).ok().and_then(parse_partition).is_none() || delay_ms(item, scene) == 0 {
             return;
         }
-        // A retry that goes astray is another matter.
+        // Invariant 52 covers a retry that is added to a partition.
         if field(fields, b"attempt").is_some() {
             return;
         }
@@ -142,7 +144,7 @@ impl Scheduling {
         };
         self.moved.entry(broker).or_default().push(id.clone());
         let elapsed = self.elapsed_ms(broker, &put, scene.at);
-        // Sender, server and this oracle count whole milliseconds: each may leave out a part of one.
+        // The producer, the server and this oracle each round down to whole milliseconds.
         if elapsed + 3 < put.delay_ms {
             return verdict.fail(53, scene.at, host, || {
                 format!("{item} was moved after {elapsed} ms of server time; it was due after {} ms", put.delay_ms)
@@ -151,7 +153,7 @@ impl Scheduling {
         verdict.mark("scheduled message due and moved");
     }
 
-    /// It leaves its bucket: into its partition, in the same step.
+    /// Checks that a message that leaves its bucket is added to its partition by the same script.
     fn taken_out(&self, broker: u32, bucket: &Bytes, id: &Bytes, scene: &Scene<'_>, verdict: &mut Verdict) {
         if !self.moved.get(&broker).is_some_and(|moved| moved.contains(id)) {
             verdict.fail(53, scene.at, Host::Broker(broker), || {

@@ -1,4 +1,4 @@
-//! A bench for oracles: observations by hand, one oracle, and what it says.
+//! A test bench that feeds hand-written observations to one oracle.
 
 use super::track::Lines;
 use super::{Ledger, Oracle, Scene, Verdict};
@@ -8,7 +8,7 @@ use crate::seen::{Host, Seen, What};
 
 pub(super) struct Bench {
     pub(super) plan: Plan,
-    /// True time of the next observation, in microseconds.
+    /// The simulated time of the next observation, in microseconds.
     pub(super) at: u64,
     ledger: Ledger,
     lines: Lines,
@@ -16,10 +16,10 @@ pub(super) struct Bench {
     verdict: Verdict,
 }
 
-/// What a bench says has been violated when everything held.
+/// The result of [`Bench::violated`] if no invariant was violated.
 pub(super) const NOTHING: [u8; 0] = [];
 
-/// So many services with exact clocks, announced brokers, and messages of service 0.
+/// Returns a plan with exact clocks and announced brokers, in which service 0 sends all messages.
 pub(super) fn plan(services: u32, brokers: u32, messages: u64) -> Plan {
     let broker = BrokerPlan { persistence: Persistence::Never, ..BrokerPlan::default() };
     let work = |at_ms| Work { at_ms, bytes: 20, ..Work::default() };
@@ -46,22 +46,22 @@ impl Bench {
         self.oracle.see(&seen, &scene, &mut self.verdict);
     }
 
-    /// Of service 0.
+    /// Feeds an observation of service 0.
     pub(super) fn service(&mut self, what: What) {
         self.see(Host::Service(0), what);
     }
 
-    /// Of broker 0.
+    /// Feeds an observation of broker 0.
     pub(super) fn broker(&mut self, what: What) {
         self.see(Host::Broker(0), what);
     }
 
-    /// On broker 0.
+    /// Feeds a data change on broker 0.
     pub(super) fn change(&mut self, change: Change) {
         self.broker(What::Changed(Box::new(change)));
     }
 
-    /// The time in which everything should have come right is over.
+    /// Runs the liveness checks.
     pub(super) fn late(&mut self) {
         let scene = Scene { at: self.at, plan: &self.plan, ledger: &self.ledger, lines: &self.lines };
         self.oracle.late(&scene, &mut self.verdict);
@@ -72,7 +72,7 @@ impl Bench {
         self.oracle.end(&scene, &mut self.verdict);
     }
 
-    /// The invariants that did not hold so far, in their order.
+    /// Returns the numbers of the violated invariants, sorted.
     pub(super) fn violated(&self) -> Vec<u8> {
         let mut numbers: Vec<u8> = self.verdict.violations.iter().map(|violation| violation.invariant).collect();
         numbers.sort_unstable();

@@ -1,4 +1,5 @@
-//! What several oracles follow: what is unanswered on each connection, and what a service's events say of its brokers.
+//! State that several oracles share: the unanswered commands of each connection, and each service's view of its
+//! brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +13,20 @@ use crate::fleeting::Fleeting;
 use crate::plan::Plan;
 use crate::seen::{Host, Line, Seen, What, Word};
 
-/// How much later than its time something may happen, in microseconds of the service's own clock: a turn takes in what
-/// arrives within a moment before it looks at what is due.
+/// How late a timer may fire, in microseconds on the service's clock. A turn collects inputs briefly before it checks
+/// timers.
 pub(super) const TURN_US: u64 = 1_000;
-/// For so long after it goes on a process may not have looked at what is due: what has arrived meanwhile comes first.
+/// How long after resuming a process may not have checked its timers, because it first handles the inputs that arrived
+/// meanwhile.
 pub(super) const RESUMED_US: u64 = 2 * TURN_US;
 
-/// A service's monotonic clock at a true time, in microseconds; differences are what counts.
+/// Returns a service's monotonic clock at a simulated time, in microseconds. Only differences are meaningful.
 pub(super) fn mono_us(plan: &Plan, service: u32, at: u64) -> u64 {
     let rate = plan.services.get(service as usize).map_or(0, |service| service.rate_ppm);
     HostClock::new(rate, 0, 0).now(at).mono.0
 }
 
-/// Microseconds as seconds, for people.
+/// Formats microseconds as seconds.
 pub(super) fn seconds(us: u64) -> String {
     format!("{}.{:03} s", us / 1_000_000, us / 1_000 % 1_000)
 }
@@ -34,21 +36,21 @@ pub(super) fn command_name(command: Option<Word>) -> String {
     command.map_or_else(|| "no command".to_string(), |command| command.to_string())
 }
 
-/// The connections of all services, and what the last observation meant for them.
+/// The connections of all services, and the effect of the last observation on them.
 #[derive(Default)]
 pub(crate) struct Lines {
-    /// Those that are open.
+    /// The open connections.
     open: Dense<Wire>,
     services: Vec<Wires>,
     fleets: Vec<Members>,
     news: News,
     /// The last observation changed the fleet of its service.
     fleet_changed: bool,
-    /// Before it, some broker could be sent to.
+    /// Whether any broker could take sends before the last observation.
     was_able: bool,
-    /// Those that their services have given up: what was written there may still be executed.
+    /// The connections that their services have closed. A broker may still execute commands that were written to them.
     given_up: Dense<()>,
-    /// Whose each connection is, or was.
+    /// The service that opened each connection.
     dialled: Dense<u32>,
 }
 
@@ -57,9 +59,9 @@ pub(crate) struct Lines {
 struct Wires {
     /// By address.
     to: BTreeSet<(Address, Line)>,
-    /// What was answered within the turn that is not over yet.
+    /// The commands answered in the current turn.
     fresh: Vec<(Line, Word)>,
-    /// Half of what a connection may have without an answer, and those that have more.
+    /// Half of the pipeline limit. `busy` has the connections with more unanswered commands than that.
     half: usize,
     busy: BTreeSet<Line>,
 }
@@ -68,7 +70,7 @@ struct Wires {
 #[derive(Debug)]
 pub(crate) struct Wire {
     pub(super) to: Address,
-    /// The dial has succeeded.
+    /// Whether the connection is established.
     pub(super) connected: bool,
     /// Commands without an answer, oldest first.
     pub(super) unanswered: Fleeting<Word>,
@@ -83,7 +85,7 @@ pub(crate) enum News {
     Wrote(Line, Word),
     /// The oldest unanswered command was answered.
     Answered(Line, Word),
-    /// It is gone, with what was unanswered.
+    /// The connection closed. Includes its unanswered commands.
     Gone(Wire),
 }
 
@@ -117,17 +119,17 @@ impl Lines {
         self.news = wires.map_or(News::Nothing, |wires| wires.see(&mut self.open, &seen.what));
     }
 
-    /// What the last observation meant.
+    /// Returns the effect of the last observation.
     pub(super) fn news(&self) -> &News {
         &self.news
     }
 
-    /// The fleet of a service's process, by what it told its application.
+    /// Returns the fleet of a service's process, according to its events.
     pub(super) fn fleet(&self, service: u32) -> Option<&Members> {
         self.fleets.get(service as usize)
     }
 
-    /// Whose connection it is, or was.
+    /// Returns the service that opened a connection.
     pub(super) fn service_of(&self, line: Line) -> Option<u32> {
         self.dialled.get(line.0).copied()
     }
@@ -137,12 +139,12 @@ impl Lines {
         self.fleet_changed
     }
 
-    /// Whether some broker could be sent to before the last observation of a service, or can be since.
+    /// Whether any broker could take the service's sends just before or after the last observation.
     pub(super) fn is_or_was_able(&self, service: u32) -> bool {
         self.was_able || self.fleet(service).is_some_and(Members::is_any_able)
     }
 
-    /// Whether a connection was given up by its service: whatever is executed for it, nobody hears of it.
+    /// Whether the service has closed a connection, so that replies on it are lost.
     pub(super) fn is_given_up(&self, line: Line) -> bool {
         self.given_up.get(line.0).is_some()
     }
@@ -158,7 +160,7 @@ impl Lines {
         lines.filter_map(|(_, line)| self.get(*line))
     }
 
-    /// Whether no connection of a service has more without an answer than half of what it may have.
+    /// Whether every connection of a service is at or below half of its pipeline limit.
     pub(super) fn are_drained(&self, service: u32) -> bool {
         self.services.get(service as usize).is_none_or(|wires| wires.busy.is_empty())
     }
@@ -219,7 +221,7 @@ impl Wires {
             What::Closed { line, .. } => self.remove(open, *line).map_or(News::Nothing, News::Gone),
             What::HungUp(line) => {
                 let Some(mut wire) = self.remove(open, *line) else { return News::Nothing };
-                // An engine that gave the connection up earlier in this turn ignored what was still answered on it.
+                // An engine that closed the connection earlier in this turn ignored the later replies on it.
                 for (_, word) in self.fresh.iter().rev().filter(|(answered, _)| answered == line) {
                     wire.unanswered.push_front(*word);
                 }
@@ -237,25 +239,25 @@ impl Wires {
     }
 }
 
-/// The fleet of one process, by what it told its application.
+/// The fleet of one process, according to its events.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     all: BTreeMap<BrokerId, Standing>,
     at: BTreeSet<(Address, BrokerId)>,
-    /// How many may be sent to.
+    /// The number of members that can take sends.
     able: usize,
 }
 
-/// A broker, by what the service told about it.
+/// A broker's state, according to the service's events.
 #[derive(Clone, Debug)]
 pub(crate) struct Standing {
     pub(super) address: Address,
     pub(super) ready: bool,
-    /// It said goodbye, or was silent for too long.
+    /// Whether it has withdrawn or expired.
     pub(super) leaving: bool,
-    /// Its memory was full when that was last known: a new connection says nothing about it.
+    /// Whether its memory was last known to be full. A new connection does not clear this.
     pub(super) full: bool,
-    /// It was being emptied when that was last known.
+    /// Whether it was last known to be draining.
     pub(super) draining: bool,
 }
 
@@ -288,7 +290,7 @@ impl Members {
         standing.address = address;
         match change {
             BrokerChange::Announced => standing.leaving = false,
-            // If nothing may be sent there for another reason, that is said next.
+            // If the broker is still full or draining, another event follows.
             BrokerChange::Ready => (standing.ready, standing.full, standing.draining) = (true, false, false),
             BrokerChange::Unready(why) if why.reason == UnreadyReason::Oom => standing.full = true,
             BrokerChange::Unready(why) if why.reason == UnreadyReason::Draining => standing.draining = true,
@@ -301,22 +303,22 @@ impl Members {
         self.all.insert(id, standing);
     }
 
-    /// Those that may be sent to.
+    /// Returns the members that can take sends.
     pub(super) fn able(&self) -> impl Iterator<Item = &Standing> {
         self.all.values().filter(|standing| standing.is_able())
     }
 
-    /// Whether any may be sent to.
+    /// Whether any member can take sends.
     pub(super) fn is_any_able(&self) -> bool {
         self.able > 0
     }
 
-    /// Where a member is.
+    /// Returns a member's address.
     pub(super) fn address(&self, id: BrokerId) -> Option<Address> {
         self.all.get(&id).map(|standing| standing.address)
     }
 
-    /// Those at an address: one, except in the moment in which one gives way to another.
+    /// Returns the members at an address. There is only one, except at the instant when one replaces another.
     pub(super) fn at(&self, address: Address) -> impl Iterator<Item = &Standing> {
         let ids = [BrokerId::from_parts(0, 0), BrokerId::from_parts(u32::MAX, u32::MAX)];
         let [first, last] = ids.map(|id| (address, id));
@@ -329,7 +331,7 @@ impl Standing {
         Self { address, ready: false, leaving: false, full: false, draining: false }
     }
 
-    /// Whether sends go there.
+    /// Whether the broker can take sends.
     pub(super) fn is_able(&self) -> bool {
         self.ready && !self.leaving && !self.full && !self.draining
     }

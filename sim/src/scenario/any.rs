@@ -10,7 +10,30 @@ use crate::plan::ExtendedPlan;
 pub enum AnyScenario {
     /// A scenario whose faults all heal.
     Basic(Scenario),
-    /// Some faults never heal.
+    /// One or two brokers fail under load and never recover, while at least one stays healthy.
+    ///
+    /// The workload is topics (shared or ordered, with retries and deduplication), lists, calls or broadcast, mostly
+    /// with a small `in_flight`. Some runs also restart a service. In full fidelity, half of the runs have consumer
+    /// loops await each receipt, and half of those leave `in_flight` unset.
+    ///
+    /// | Fault | Effect | Expected warning |
+    /// |---|---|---|
+    /// | `ProcessDead` | Connections are refused | `broker_unavailable` |
+    /// | `MachineDead`, `Frozen` | Connections or commands time out | `broker_unavailable` or `read_stalled` |
+    /// | `MemoryLimit` | `maxmemory` is a few kilobytes, or 1 byte so that trimming never helps | `memory_full` |
+    /// | `ReadsRefused` | Read connections are refused, while command connections work | `read_stalled` |
+    /// | `CloneOf` | A second server starts from a copy of a live broker's disk | `duplicate_store` |
+    ///
+    /// The safety invariants apply as in every run. Three more replace the liveness checks that assume a healed fleet:
+    ///
+    /// - Invariant 66: messages on every readable broker are finished 30 s after the workload ends (130 s for lists
+    ///   after a service restart or a clone). Calls that start 15 s after the last fault are answered.
+    /// - Invariant 67: a fully acknowledged stream is empty 30 s after its retention of 60 s has passed.
+    /// - Invariant 68: the warning comes within 8 s of the time at which the process can notice the fault.
+    ///
+    /// A plan file lists these faults under `permanent_faults`. Run such a plan with
+    /// [`Trial::extended`](crate::Trial::extended) and shrink it with
+    /// [`shrink_extended`](crate::shrink::shrink_extended).
     Permanent,
 }
 

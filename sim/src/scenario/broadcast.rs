@@ -1,12 +1,12 @@
-//! Channels: who publishes, who listens, and what goes wrong for them.
+//! The scenario `broadcast`: publishers, subscribers and their faults.
 
 use super::faults::{self, sprinkle};
 use crate::plan::{Fault, Knobs, Listens, Persistence, Plan, Trouble};
 use crate::rng::Rng;
 
-/// Two channels, and messages in bursts that a slow listener does not keep up with.
+/// Sets up two channels, with bursts that a slow subscriber cannot keep up with.
 pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
-    // Whoever is refused by a full fleet is not heard.
+    // A subscriber would not read a broker that its full fleet rejected.
     plan.knobs.fleet_max = Knobs::default().fleet_max;
     plan.knobs.keep = *rng.pick(&[100, 100, 10_000]);
     for service in &mut plan.services {
@@ -18,7 +18,7 @@ pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
             }
         }
     }
-    // Enough to push out what has not been read.
+    // Enough messages for the cap to trim unread ones.
     let more = plan.work.clone();
     plan.work.extend(more.iter().cycle().take(1_500 - more.len()).cloned());
     let bursts = rng.between(3, 10);
@@ -46,8 +46,8 @@ pub(super) fn faults(rng: &mut Rng, plan: &mut Plan) {
     back_in_time(rng, plan);
 }
 
-/// A machine dies, and comes back with a clock that is behind and without the last it was told: it gives ids again that were
-/// read before.
+/// Crashes a broker's machine and restarts it without its last writes and with its clock behind, so that it reuses
+/// entry ids that subscribers have read.
 fn back_in_time(rng: &mut Rng, plan: &mut Plan) {
     if !rng.chance(500_000) {
         return;

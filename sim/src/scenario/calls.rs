@@ -1,24 +1,25 @@
-//! Services: who calls, who answers, and what goes wrong for them.
+//! The scenario `calls`: callers, servers and their faults.
 
 use super::faults::{self, sprinkle};
 use crate::plan::{Calls, Fault, Knobs, Network, Plan, Serves, ServicePlan, Trouble};
 use crate::rng::Rng;
 
-/// Clocks differ by a minute at most: who calls and who serves may be in different minutes, and next to each other.
+/// The largest clock offset. Two clocks differ by at most a minute, so a caller and a server may be in adjacent
+/// minutes.
 const SKEW_MS: i64 = 30_000;
 const SLOW_US: u64 = 6_000_000;
 
 pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
-    // Whoever is refused by a full fleet is not called through, and calls wait in no queue of a few.
+    // Calls cannot use a broker that a full fleet rejected, and must not be refused by a tiny backlog.
     plan.knobs.fleet_max = Knobs::default().fleet_max;
     plan.knobs.backlog_ops = Knobs::default().backlog_ops;
-    // What takes seconds to arrive is answered too late, and that is nobody's fault.
+    // A request that takes seconds to arrive times out without any bug, so the network stays fast.
     plan.network = Network { spike: 0, send_buffer: 64 << 10, ..plan.network.clone() };
     plan.work.clear();
     for service in &mut plan.services {
         service.consumes.clear();
         service.subscribe_loop_ms = 0;
-        // Some differ by all of it.
+        // Some clocks have the maximum offset.
         service.offset_ms = match rng.below(3) {
             0 => *rng.pick(&[-SKEW_MS, SKEW_MS]),
             _ => rng.between(0, 2 * SKEW_MS as u64) as i64 - SKEW_MS,
@@ -52,7 +53,7 @@ pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
     }
 }
 
-/// Handlers take longer than a server may be silent. Nobody waits for them.
+/// Makes handlers outlast a server's heartbeat timeout. Callers do not wait for these replies.
 fn handle_slowly(service: &mut ServicePlan) {
     service.serves.iter_mut().for_each(|serves| serves.handler_us = SLOW_US);
     service.calls.iter_mut().for_each(|calls| calls.timeout_ms = 300);
@@ -60,7 +61,7 @@ fn handle_slowly(service: &mut ServicePlan) {
 
 pub(super) fn faults(rng: &mut Rng, plan: &mut Plan) {
     if plan.services.iter().flat_map(|service| &service.serves).any(|serves| serves.handler_us == SLOW_US) {
-        // Nothing but services that stop, and have the time for it.
+        // The only faults are shutdowns with a long enough grace period.
         for _ in 0..rng.between(1, 4) {
             let at_ms = rng.between(plan.warm_up_ms, plan.heal_at_ms);
             let what = Trouble::ServiceStop { service: faults::service(rng, plan), grace_ms: 20_000 };

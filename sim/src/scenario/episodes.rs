@@ -1,13 +1,13 @@
-//! Scenarios of episodes, one after the other: a burst of messages, and what goes wrong while they are on their way.
+//! Scenarios made of consecutive episodes: a burst of messages, and faults while those are in transit.
 //!
-//! Faults at any time meet a message in flight by chance, and two that must follow each other hardly ever do. Here they
-//! are timed to meet.
+//! A fault at a random time hits a message only by chance, and two faults rarely occur in the order that a bug needs.
+//! Episodes time them deliberately.
 
 use super::faults::CONDITIONS;
 use crate::plan::{Fault, Persistence, Plan, Trouble, Way};
 use crate::rng::Rng;
 
-/// What happens from some time on; says when it is over.
+/// Adds messages and faults from the stage's current time, and returns the time at which they are over.
 type Episode = fn(&mut Stage<'_>) -> u64;
 
 /// A plan to which episodes are added.
@@ -15,19 +15,19 @@ struct Stage<'a> {
     rng: &'a mut Rng,
     plan: &'a mut Plan,
     at_ms: u64,
-    /// The first message that belongs to no burst yet.
+    /// The index of the first message that is not yet in a burst.
     next: usize,
 }
 
-/// Brokers fill up, refuse, stand still and are trimmed by an operator, while services send and stop.
+/// Brokers run out of memory, refuse commands, freeze and are trimmed by an operator, while services send and stop.
 pub(super) fn conditions(rng: &mut Rng, plan: &mut Plan) {
     keep_everything(plan);
     far(rng, plan, 5_000, 20_000);
     plan.knobs.send_init_ms = *rng.pick(&[500, 1_000, 2_000]);
-    // Longer than a process that stops may take.
+    // Longer than a shutdown may take.
     plan.knobs.response_ms = rng.between(4_000, 5_000);
     plan.knobs.block_ms = rng.between(200, 500);
-    // Slow enough that much is in hand, or not read yet, whenever something happens.
+    // Handlers are slow enough that each fault finds many messages in flight or unread.
     for consume in plan.services.iter_mut().flat_map(|service| &mut service.consumes) {
         consume.in_flight = *rng.pick(&[1, 3, 16]);
         consume.handler_us = *rng.pick(&[20_000, 50_000, 200_000]);
@@ -35,7 +35,8 @@ pub(super) fn conditions(rng: &mut Rng, plan: &mut Plan) {
     play(rng, plan, &[fill, refuse, hiccup, stop_in_vain, trim, trouble]);
 }
 
-/// Connections end while answers are on their way, and nobody looks for what was lost but who lost it: surveys are rare.
+/// Connections close while replies are in transit. Claim scans are rare, so a consumer must recover its own lost
+/// entries.
 pub(super) fn answers(rng: &mut Rng, plan: &mut Plan) {
     keep_everything(plan);
     far(rng, plan, 10_000, 40_000);
@@ -43,30 +44,30 @@ pub(super) fn answers(rng: &mut Rng, plan: &mut Plan) {
     plan.knobs.claim_idle_ms = rng.between(8_000, 12_000);
     plan.knobs.handler_timeout_ms = plan.knobs.claim_idle_ms * 4 / 5;
     plan.knobs.claim_period_ms = rng.between(15_000, 30_000);
-    // What is retried over and over must come to its end, too.
+    // Messages that are retried repeatedly must still finish within the run.
     for consume in plan.services.iter_mut().flat_map(|service| &mut service.consumes) {
         consume.in_flight = *rng.pick(&[3, 16, 64]);
         consume.handler_us = *rng.pick(&[100, 5_000, 50_000]);
     }
-    // Whoever subscribes anew leaves what it had to others, who find it.
+    // A consumer that resubscribed would leave its entries to others, which would hide a missed recovery.
     plan.services.iter_mut().for_each(|service| service.subscribe_loop_ms = 0);
     play(rng, plan, &[lose, lose_one, lose_one, unplug]);
 }
 
-/// What was lost with a connection is told from what a crash forgot.
+/// Makes brokers durable, so that a loss can come only from a connection and not from a crash.
 fn keep_everything(plan: &mut Plan) {
     plan.brokers.iter_mut().for_each(|broker| broker.persistence = Persistence::Always);
 }
 
-/// So far apart that much is on its way at any time, and always equally far. Over a distance a small send buffer is a slow link, on which a long
-/// message takes longer than an answer may.
+/// Sets a constant latency high enough that many commands are always in transit. With such a latency, a small send
+/// buffer would make a large message outlast the response timeout.
 fn far(rng: &mut Rng, plan: &mut Plan, least_us: u64, most_us: u64) {
     plan.network.latency_us = rng.between(least_us, most_us);
     (plan.network.spike, plan.network.spike_us) = (0, 0);
     plan.network.send_buffer = 64 << 10;
 }
 
-/// Every episode in turn, in an order of the seed, for as long as there is time.
+/// Adds the episodes in an order chosen by the seed, repeating them until the workload phase ends.
 fn play(rng: &mut Rng, plan: &mut Plan, episodes: &[Episode]) {
     let mut order = episodes.to_vec();
     rng.shuffle(&mut order);
@@ -83,7 +84,7 @@ fn play(rng: &mut Rng, plan: &mut Plan, episodes: &[Episode]) {
 }
 
 impl Stage<'_> {
-    /// So many messages from now on, within so many milliseconds.
+    /// Schedules the next `messages` messages within `within_ms` of the current time.
     fn burst(&mut self, messages: usize, within_ms: u64) {
         let last_ms = self.plan.heal_at_ms - 1;
         for work in self.plan.work.iter_mut().skip(self.next).take(messages) {
@@ -111,7 +112,7 @@ impl Stage<'_> {
 
 // ---- conditions ----
 
-/// A broker's memory is full for long; what it has goes on being consumed.
+/// A broker's memory stays full for a long time, and its messages must still be consumed.
 fn fill(stage: &mut Stage<'_>) -> u64 {
     stage.burst(100, 300);
     let (broker, for_ms) = (stage.broker(), stage.rng.between(8_000, 11_000));
@@ -120,12 +121,12 @@ fn fill(stage: &mut Stage<'_>) -> u64 {
     stage.at_ms + after_ms + for_ms
 }
 
-/// Answers are lost, and then every broker refuses until senders give up.
+/// Replies are lost, and then every broker refuses commands until the sends fail.
 fn refuse(stage: &mut Stage<'_>) -> u64 {
     stage.burst(100, 200);
     let for_ms = stage.plan.knobs.send_init_ms + stage.rng.between(1_000, 2_500);
     let parted_ms = stage.rng.between(50, 180);
-    // What reaches a broker before it hears of the reset is executed, and answered to nobody.
+    // Commands that reach a broker before the reset does are executed, but their replies are lost.
     let refuses_ms = parted_ms + stage.plan.network.latency_us / 1_000 + 1;
     for broker in stage.brokers() {
         for service in 0..stage.plan.services.len() as u32 {
@@ -141,7 +142,7 @@ fn refuse(stage: &mut Stage<'_>) -> u64 {
     stage.at_ms + refuses_ms + for_ms
 }
 
-/// Memory is full for a moment only: of what is on its way together, some is refused and what follows is not.
+/// Memory is full only briefly, so that part of a pipeline is refused and the rest is accepted.
 fn hiccup(stage: &mut Stage<'_>) -> u64 {
     stage.burst(60, 60);
     for broker in stage.brokers() {
@@ -151,7 +152,7 @@ fn hiccup(stage: &mut Stage<'_>) -> u64 {
     stage.at_ms + 500
 }
 
-/// Services are to stop while no broker answers.
+/// Services shut down while no broker replies.
 fn stop_in_vain(stage: &mut Stage<'_>) -> u64 {
     stage.burst(40, 200);
     let for_ms = stage.rng.between(4_500, 6_000);
@@ -163,7 +164,7 @@ fn stop_in_vain(stage: &mut Stage<'_>) -> u64 {
     stage.at_ms + 210 + for_ms
 }
 
-/// An operator cuts streams short whose entries are in hand, or wait for a retry.
+/// An operator trims streams whose entries are in flight or waiting for a retry.
 fn trim(stage: &mut Stage<'_>) -> u64 {
     stage.burst(40, 300);
     for broker in stage.brokers() {
@@ -173,7 +174,7 @@ fn trim(stage: &mut Stage<'_>) -> u64 {
     stage.at_ms + 1_000
 }
 
-/// Whatever else a broker may be in.
+/// A broker enters one of the other refusing conditions.
 fn trouble(stage: &mut Stage<'_>) -> u64 {
     stage.burst(20, 300);
     for _ in 0..stage.rng.between(1, 3) {
@@ -188,7 +189,7 @@ fn trouble(stage: &mut Stage<'_>) -> u64 {
 
 // ---- answers ----
 
-/// Connections end while a burst is handled.
+/// Connections close while a burst is being handled.
 fn lose(stage: &mut Stage<'_>) -> u64 {
     stage.burst(40, 400);
     for _ in 0..stage.rng.between(1, 3) {
@@ -203,7 +204,7 @@ fn lose(stage: &mut Stage<'_>) -> u64 {
     stage.at_ms + stage.rng.between(1_000, 3_000)
 }
 
-/// Between each two one connection ends: what is read goes on, and what is said does not, or the other way round.
+/// One connection closes between each service and broker, so that reads continue without commands, or the reverse.
 fn lose_one(stage: &mut Stage<'_>) -> u64 {
     stage.burst(40, 400);
     for broker in stage.brokers() {
@@ -212,11 +213,11 @@ fn lose_one(stage: &mut Stage<'_>) -> u64 {
             stage.fault(after_ms, 1, Trouble::ResetOne { service, broker, nth });
         }
     }
-    // Quiet for long enough that what nobody looks for is missed.
+    // Stay quiet long enough for the oracle to detect an entry that was not recovered.
     stage.at_ms + stage.rng.between(5_000, 6_500)
 }
 
-/// Answers do not come for so long that connections are given up.
+/// Replies stop for so long that connections time out.
 fn unplug(stage: &mut Stage<'_>) -> u64 {
     stage.burst(40, 400);
     let (services, brokers) = (vec![stage.service()], vec![stage.broker()]);

@@ -1,4 +1,4 @@
-//! Groups whose partitions are exclusive: how they are drawn, and what goes wrong with their owners.
+//! Generates groups with exclusive partitions, and the faults that hit their owners.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,18 @@ use super::Scenario;
 use crate::plan::{Exclusive, Fault, Order, Plan, Trouble, Way};
 use crate::rng::Rng;
 
-/// Gives topics more partitions, and groups their way of having them: mostly each for itself.
+/// Gives topics more partitions and chooses each group's mode, which is usually exclusive.
 pub(super) fn arrange(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
     plan.partitions = *rng.pick(&[1, 2, 3, 4, 8]);
     plan.knobs.lease_ttl_ms = if rng.chance(150_000) { 15_000 } else { rng.between(3_000, 8_000) };
-    // A small one is a slow link, on which the script that shares partitions out takes longer than an answer may.
+    // With a smaller buffer, sending the lease script would take longer than the response timeout.
     plan.network.send_buffer = plan.network.send_buffer.max(4_096);
     let mut modes = BTreeMap::new();
     for consume in plan.services.iter_mut().flat_map(|service| &mut service.consumes) {
         let mode = *modes.entry((consume.topic, consume.group)).or_insert_with(|| mode(rng));
         consume.exclusive = mode;
         if mode.is_some_and(|mode| mode.has_lines()) {
-            // One after the other, and all must be done with in the end.
+            // Ordered messages are handled serially and must all finish within the run.
             consume.handler_us = consume.handler_us.min(50_000);
         }
         if scenario == Scenario::Takeover {
@@ -41,14 +41,14 @@ fn mode(rng: &mut Rng) -> Option<Exclusive> {
     Some(Exclusive { order, block: rng.chance(400_000), per_key })
 }
 
-/// Members stand still, or are cut off, for one to three times as long as a lease lives.
+/// Freezes or disconnects members for up to three lease TTLs.
 pub(super) fn pauses(rng: &mut Rng, plan: &mut Plan) {
     let mut at_ms = plan.warm_up_ms + rng.below(2_000);
     while at_ms < plan.heal_at_ms {
         let service = rng.below(plan.services.len() as u64) as u32;
         let ttl_ms = plan.knobs.lease_ttl_ms;
         let for_ms = match rng.below(6) {
-            // Not quite as long: it comes back to what is still its.
+            // Shorter than the TTL, so the member still owns its partitions afterwards.
             0 => rng.between(ttl_ms / 4, ttl_ms),
             1 | 2 => rng.between(ttl_ms * 9 / 10, ttl_ms * 11 / 10),
             _ => rng.between(ttl_ms, ttl_ms * 3),
@@ -65,7 +65,7 @@ pub(super) fn pauses(rng: &mut Rng, plan: &mut Plan) {
     }
 }
 
-/// Bursts of messages, and those who have taken them die before they are through.
+/// Sends bursts of messages and crashes their consumers before they finish.
 pub(super) fn takeovers(rng: &mut Rng, plan: &mut Plan) {
     let mut at_ms = plan.warm_up_ms + rng.below(1_000);
     let mut next = 0;

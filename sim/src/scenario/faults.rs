@@ -1,10 +1,10 @@
-//! Which faults a scenario draws, and when.
+//! Chooses the faults of each scenario and their times.
 
 use super::{BURST_MS, Scenario};
 use crate::plan::{Fault, FloodKind, Plan, Trouble, Way};
 use crate::rng::Rng;
 
-/// Draws one trouble of a kind.
+/// Generates one fault of a particular kind.
 pub(super) type Kind = fn(&mut Rng, &Plan) -> Trouble;
 
 pub(super) fn draw(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
@@ -26,7 +26,8 @@ pub(super) fn draw(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
             for _ in 0..rng.between(5, 60) {
                 let (service, broker) = (rng.below(2) as u32, broker(rng, plan));
                 let at_ms = plan.warm_up_ms + rng.below(plan.heal_at_ms - plan.warm_up_ms);
-                // A reset while an answer is on its way, or silence for as long as a sender waits.
+                // Either reset the connection while a reply is in transit, or drop replies until the producer times
+                // out.
                 let cut = Trouble::Partition { services: vec![service], brokers: vec![broker], way: Way::ToServices };
                 let what = if rng.chance(500_000) { Trouble::Reset { service, broker } } else { cut };
                 plan.faults.push(Fault { at_ms, for_ms: rng.between(1, 8_000), what });
@@ -48,7 +49,7 @@ pub(super) fn draw(rng: &mut Rng, scenario: Scenario, plan: &mut Plan) {
     plan.faults.sort_by_key(|fault| fault.at_ms);
 }
 
-/// A random subset of all kinds; each at its own rate, often an extreme one.
+/// Adds a random subset of all fault kinds, each at its own rate, often an extreme one.
 fn swarm(rng: &mut Rng, plan: &mut Plan) {
     let all: Vec<Kind> =
         [BROKERS, SERVICES, NETWORK, STRANGERS, CLOCKS, CONDITIONS].into_iter().flatten().copied().collect();
@@ -60,7 +61,7 @@ fn swarm(rng: &mut Rng, plan: &mut Plan) {
     }
 }
 
-/// As [`swarm`], without what no client can make up for: an operator who throws data away.
+/// Like [`swarm`], but without the faults that no client can recover from: an operator deleting data.
 pub(crate) fn chaos(rng: &mut Rng, plan: &mut Plan) {
     swarm(rng, plan);
     plan.faults.retain(|fault| !matches!(fault.what, Trouble::FlushAll { .. }));
@@ -81,17 +82,17 @@ pub(super) fn sprinkle(rng: &mut Rng, plan: &mut Plan, kinds: &[Kind], times: u6
     }
 }
 
-/// Keys move while messages of them are under way, and full brokers take some messages of a burst and refuse others.
+/// Moves keys while their messages are in transit, and makes full brokers accept only part of a burst.
 fn keys(rng: &mut Rng, plan: &mut Plan) {
     sprinkle(rng, plan, BROKERS, 6);
     sprinkle(rng, plan, &[reset, kill_clients, partition, broker_pause, broker_full, broker_loading], 12);
-    // Whoever comes back is given its keys six seconds later.
+    // A broker that returns gets its keys back six seconds later.
     const REHOME_MS: u64 = 6_000;
     let mut at_ms = plan.warm_up_ms;
     while at_ms + 3 * REHOME_MS < plan.heal_at_ms {
         let (away, holds) = (broker(rng, plan), broker(rng, plan));
         if plan.knobs.strict {
-            // A command takes so long that a burst outlasts a moment without memory.
+            // Slow commands make a burst last longer than a brief period of full memory.
             for broker in 0..plan.brokers.len() as u32 {
                 let what = Trouble::BrokerSlow { broker, times: 1_000 };
                 plan.faults.push(Fault { at_ms, for_ms: REHOME_MS, what });
@@ -104,7 +105,7 @@ fn keys(rng: &mut Rng, plan: &mut Plan) {
         } else {
             let for_ms = REHOME_MS + rng.between(1_000, 2_000);
             plan.faults.push(Fault { at_ms, for_ms, what: Trouble::BrokerStop { broker: away } });
-            // Who has the keys meanwhile stands still when they go, and never answers what it was sent.
+            // The broker that has the keys meanwhile freezes as they move back, and never replies to its last sends.
             let at = at_ms + for_ms + REHOME_MS - rng.below(2_500);
             plan.faults.push(Fault { at_ms: at, for_ms: REHOME_MS, what: Trouble::BrokerPause { broker: holds } });
             at_ms = at + REHOME_MS;
@@ -112,8 +113,8 @@ fn keys(rng: &mut Rng, plan: &mut Plan) {
     }
 }
 
-/// Strangers at drawn times, and two that are always there: newcomers, more than a small fleet can take, and what is
-/// nearly right, which names hosts among other things.
+/// Adds floods at random times, and two in every run: more new brokers than a small fleet admits, and near-valid
+/// announcements, some of which contain host names.
 fn strangers(rng: &mut Rng, plan: &mut Plan) {
     sprinkle(rng, plan, STRANGERS, 8);
     if rng.chance(700_000) {
@@ -127,7 +128,7 @@ fn strangers(rng: &mut Rng, plan: &mut Plan) {
     }
 }
 
-/// Every broker and service in turn, with time between.
+/// Restarts every broker and service in turn, with pauses in between.
 fn rolling(rng: &mut Rng, plan: &mut Plan) {
     let hosts = plan.brokers.len() + plan.services.len();
     let step = (plan.heal_at_ms - plan.warm_up_ms) / (hosts as u64 + 1);
@@ -279,7 +280,8 @@ fn service_step(rng: &mut Rng, plan: &Plan) -> Trouble {
     Trouble::ServiceStep { service: service(rng, plan), by_ms: step(rng) }
 }
 
-/// An hour, now and then: what a clock was set back by, everything that is measured by it waits for.
+/// Chooses the size of a clock jump. An hour is rare, because every deadline on a clock that is set back waits that
+/// much longer.
 fn step(rng: &mut Rng) -> i64 {
     let by = if rng.chance(60_000) { 3_600_000 } else { *rng.pick(&[10, 1_000, 10_000, 60_000, 60_000]) };
     if rng.chance(500_000) { by } else { -by }

@@ -1,14 +1,15 @@
-//! List queues: who pushes, who takes, and what goes wrong for them.
+//! The scenario `lists`: producers and consumers of list queues, and their faults.
 
 use super::faults::{self, sprinkle};
 use crate::plan::{Fate, Knobs, Plan, Takes};
 use crate::rng::Rng;
 
-/// Of two queues the first is kept while its messages are handled, of the second whoever dies loses what it had.
+/// Sets up two queues. The first keeps each message until it is handled. The second is at-most-once, so a consumer that
+/// crashes loses its messages.
 pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
-    // Whoever is refused by a full fleet is not read.
+    // A consumer would not read a broker that its full fleet rejected.
     plan.knobs.fleet_max = Knobs::default().fleet_max;
-    // Some have a message for longer than it is safe from others at first.
+    // Some handlers outlast the initial hold on their message, so the hold must be extended.
     plan.knobs.handler_timeout_ms = 200_000;
     for service in &mut plan.services {
         service.consumes.clear();
@@ -26,7 +27,7 @@ pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
         }
     }
     plan.brokers.iter_mut().for_each(|broker| broker.notifies = rng.chance(500_000));
-    // Who leaves every few seconds finishes nothing that takes minutes.
+    // A consumer that resubscribes every few seconds would never finish a handler that takes minutes.
     let stays = plan.services.iter().all(|service| service.subscribe_loop_ms == 0);
     for work in &mut plan.work {
         work.list = true;

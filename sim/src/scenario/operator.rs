@@ -1,15 +1,16 @@
-//! Operators: one empties a broker, pauses groups and replays dead letters, and dies of it now and then.
+//! The scenario `operator`: an operator drains a broker, pauses groups and replays dead letters, and sometimes crashes.
 
 use super::faults::{self, sprinkle};
 use crate::plan::{Chore, Errand, Fate, Fault, Fidelity, Knobs, Persistence, Plan, Trouble};
 use crate::rng::Rng;
 
-/// The last service is the operator. The one before it is away for so long that nobody waits for its group.
+/// Makes the last service the operator. The service before it stays down for so long that a drain stops waiting for its
+/// group.
 pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
-    // What operators do is in the client.
+    // The admin operations are in the client, which only full fidelity runs.
     plan.fidelity = Fidelity::Full;
     plan.knobs.fleet_max = Knobs::default().fleet_max;
-    // A small one is a slow link, on which a large message may be under way for longer than an operator waits for it.
+    // With a smaller buffer, a large message could be in transit for longer than the operator waits for it.
     plan.network.send_buffer = plan.network.send_buffer.max(4_096);
     for broker in &mut plan.brokers {
         broker.from_ms = broker.from_ms.min(500);
@@ -55,7 +56,7 @@ pub(super) fn arrange(rng: &mut Rng, plan: &mut Plan) {
 pub(super) fn faults(rng: &mut Rng, plan: &mut Plan) {
     let operator = plan.services.len() as u32 - 1;
     let (from, span) = (plan.warm_up_ms, plan.heal_at_ms - plan.warm_up_ms);
-    // Longer than it takes to be given up for dead.
+    // Longer than it takes for its consumers to count as dead.
     let what = Trouble::ServiceCrash { service: operator - 1, machine: false };
     plan.faults.push(Fault { at_ms: from + rng.below(span / 4), for_ms: rng.between(40_000, 90_000), what });
     for _ in 0..rng.between(1, 12) {

@@ -1,34 +1,35 @@
-//! What must happen sometimes: a scenario that no longer goes where it should go proves nothing by holding.
+//! The coverage minimums of each scenario. A scenario that no longer reaches the situations it was written for would
+//! pass without testing them.
 
 use super::Scenario;
 use crate::oracle::Marks;
 
-/// Of so many seeds the least hits are known.
+/// The number of seeds that the coverage minimums refer to.
 pub const SEEDS: u64 = 200;
-/// Fewer runs say nothing about how often things happen.
+/// Fewer runs than this are too small a sample for the minimums.
 const ENOUGH: u64 = SEEDS / 2;
 
-/// Something that happened too seldom in a batch of runs.
+/// A coverage mark that a batch of runs hit too rarely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seldom {
-    /// What.
+    /// The name of the mark. See [`Marks::describe`].
     pub mark: &'static str,
-    /// How often it happened.
+    /// The number of hits.
     pub hits: u64,
-    /// How often it should have happened at least.
+    /// The minimum expected for this number of runs.
     pub least: u64,
 }
 
 impl Scenario {
-    /// What happened too seldom in so many runs of this scenario, engines alone; nothing if they are fewer than
-    /// half of [`SEEDS`].
+    /// Returns the coverage marks that `runs` fast-fidelity runs of this scenario hit too rarely. Returns none for
+    /// fewer than half of [`SEEDS`] runs.
     #[must_use]
     pub fn seldom(self, runs: u64, marks: &Marks) -> Vec<Seldom> {
         seldom(self.sometimes(), runs, marks)
     }
 
-    /// What happens sometimes, and how often at least in [`SEEDS`] seeds: about a quarter of what was seen when it was
-    /// written down.
+    /// Returns the marks that this scenario must hit, each with its minimum hits in [`SEEDS`] seeds. A minimum is about
+    /// a quarter of the count measured when it was set.
     #[must_use]
     pub fn sometimes(self) -> &'static [(&'static str, u64)] {
         match self {
@@ -179,7 +180,7 @@ impl Scenario {
                 ("short write", 430000),
                 ("unsubscribed while handlers were running", 20),
             ],
-            // One run of the one says little, and nothing but time passes in the other.
+            // `large` is too slow to run in batches, and `idle` sends no messages.
             Self::Large | Self::Idle => &[],
         }
     }
@@ -190,7 +191,7 @@ pub(super) fn seldom(minimums: &[(&'static str, u64)], runs: u64, marks: &Marks)
     if runs < ENOUGH {
         return Vec::new();
     }
-    // What is rare scatters more in fewer runs.
+    // Rare events vary more in a small batch, so its minimums are halved.
     let share = if runs < SEEDS { runs / 2 } else { runs };
     let expected = minimums.iter().map(|(mark, least)| Seldom {
         mark,

@@ -1,4 +1,4 @@
-//! Observations as lines for people.
+//! Formats observations as lines of the text trace.
 
 use std::fmt;
 
@@ -9,7 +9,8 @@ use crate::broker::{Change, Why};
 use crate::world;
 
 impl Seen {
-    /// Whether it says something a reader of the last lines wants to know: not every turn and byte.
+    /// Returns whether the observation appears in the text trace. Frequent low-level ones, such as engine turns, socket
+    /// writes and datagrams, do not.
     #[must_use]
     pub fn is_transition(&self) -> bool {
         !matches!(

@@ -1,10 +1,10 @@
-//! Leaving out parts: the end of a run, hosts, subscriptions.
+//! Shrinking steps that remove the end of a run, hosts and subscriptions.
 
 use super::Shrinker;
 use crate::plan::{Fault, Plan, Trouble};
 
 impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
-    /// Cuts the end off.
+    /// Shortens the workload phase.
     pub(super) fn shorten(&mut self) {
         let floor = self.best.warm_up_ms + 1;
         self.lower(floor, self.best.heal_at_ms, |plan, ms| {
@@ -14,8 +14,9 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         });
     }
 
-    /// When nothing else helps: one to three messages, sent at the same moment shortly before a fault. What needs a
-    /// message on its way at that moment meets many by chance, but one that is well timed is enough.
+    /// A last resort: keeps one to three messages and sends them together just before a fault. Some failures need a
+    /// message in transit at that moment. A large workload provides one by chance, but one well-timed message is
+    /// enough.
     pub(super) fn few_messages(&mut self) -> bool {
         let faults: Vec<u64> = self.best.faults.iter().map(|fault| fault.at_ms).collect();
         if faults.len() > 4 {
@@ -42,7 +43,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         false
     }
 
-    /// Halves the hosts, then tries without each. The others move up: a host is its index.
+    /// Halves the hosts, then tries to remove each one. Later hosts are renumbered.
     pub(super) fn fewer_hosts(&mut self) {
         while self.best.brokers.len() > 1 && self.attempt(|plan| halve(plan.brokers.len(), plan, without_broker)) {}
         while self.best.services.len() > 1 && self.attempt(|plan| halve(plan.services.len(), plan, without_service)) {}
@@ -53,7 +54,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
             if self.attempt(|plan| without_service(plan, service)) {
                 continue;
             }
-            // Perhaps another can send what it sends.
+            // Try again with its messages sent by another service.
             let other = u32::from(service == 0);
             self.attempt(|plan| {
                 for work in plan.work.iter_mut().filter(|work| work.service == service) {
@@ -64,7 +65,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         }
     }
 
-    /// Takes subscriptions away, all of a service's or one.
+    /// Removes all of a service's subscriptions, or one at a time.
     pub(super) fn fewer_subscriptions(&mut self) {
         for service in 0..self.best.services.len() {
             self.attempt(|plan| plan.services[service].consumes.clear());
@@ -106,7 +107,7 @@ fn without_service(plan: &mut Plan, gone: u32) {
     });
 }
 
-/// Whether an index still names a host; it names the same one afterwards.
+/// Renumbers `host` after the host `gone` was removed. Returns false if `host` is the removed one.
 fn moves_up(host: &mut u32, gone: u32) -> bool {
     if *host > gone {
         *host -= 1;

@@ -1,4 +1,4 @@
-//! Replacing what is odd by what is plain: randomness by constants, numbers by lower ones.
+//! Shrinking steps that replace randomness with constants and unusual values with defaults.
 
 use super::Shrinker;
 use crate::plan::{
@@ -7,7 +7,7 @@ use crate::plan::{
 };
 
 impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
-    /// Partitions that everybody shares, or fewer of them; order and retries as they usually are.
+    /// Tries shared instead of exclusive partitions, default ordering and retries, and fewer partitions.
     pub(super) fn fewer_partitions(&mut self) {
         self.attempt(|plan| exclusives(plan).for_each(|of| *of = None));
         for plain in PLAIN_EXCLUSIVE {
@@ -16,7 +16,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         self.lower(1, u64::from(self.best.partitions), |plan, n| plan.partitions = n as u32);
     }
 
-    /// A network and limits that do nothing by themselves: all at once, or one by one.
+    /// Resets network noise and limits, all at once or else one by one.
     pub(super) fn calmer(&mut self) {
         if !self.attempt(calm) {
             for calm in CALMER {
@@ -26,7 +26,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         self.attempt(|plan| plan.network.latency_us = Network::default().latency_us);
     }
 
-    /// Hosts that start at once, with true clocks.
+    /// Resets hosts to start at time zero with exact clocks and default settings.
     pub(super) fn plainer_hosts(&mut self) {
         for index in 0..self.best.brokers.len() {
             if !self.attempt(|plan| PLAIN_BROKER.iter().for_each(|plain| plain(&mut plan.brokers[index]))) {
@@ -49,7 +49,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         }
     }
 
-    /// Messages that are short and are handled.
+    /// Makes messages short and their handlers successful.
     pub(super) fn plainer_work(&mut self) {
         self.attempt(|plan| plan.work.iter_mut().for_each(|work| PLAIN_WORK.iter().for_each(|plain| plain(work))));
         for plain in PLAIN_WORK {
@@ -62,7 +62,7 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         }
     }
 
-    /// Faults that are short and mild.
+    /// Makes faults shorter and milder.
     pub(super) fn plainer_faults(&mut self) {
         for index in 0..self.best.faults.len().min(FEW) {
             let Fault { for_ms, what, .. } = self.best.faults[index].clone();
@@ -76,17 +76,17 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
     }
 }
 
-/// A network and limits that do nothing by themselves.
+/// Resets all network noise and limits.
 pub(super) fn calm(plan: &mut Plan) {
     CALMER.iter().for_each(|calm| calm(plan));
 }
 
-/// Members of one group must agree, so all are changed at once.
+/// Returns the partition mode of every consumer. The members of a group must agree, so all are changed together.
 fn exclusives(plan: &mut Plan) -> impl Iterator<Item = &mut Option<Exclusive>> {
     plan.services.iter_mut().flat_map(|service| &mut service.consumes).map(|consume| &mut consume.exclusive)
 }
 
-/// More items than this are not looked at one by one: something else must make the lists shorter first.
+/// Only this many list items are simplified individually. Other steps must shorten a longer list first.
 const FEW: usize = 30;
 
 const CALMER: &[fn(&mut Plan)] = &[
@@ -139,7 +139,7 @@ const PLAIN_WORK: &[fn(&mut Work)] = &[
     |work| work.topic = 0,
 ];
 
-/// The same trouble, less of it.
+/// Returns milder variants of a fault.
 fn milder(what: &Trouble) -> Vec<Trouble> {
     match what.clone() {
         Trouble::ServiceCrash { service, machine: true } => vec![Trouble::ServiceCrash { service, machine: false }],

@@ -1,8 +1,8 @@
-//! A sorted map that nearly always has one entry, and keeps that one without memory of its own.
+//! A sorted map that usually has one entry, and stores that entry without allocating.
 
 use smallvec::SmallVec;
 
-/// By key, in the order of the keys.
+/// The entries, sorted by key.
 pub(super) struct Few<K, V>(SmallVec<[(K, V); 1]>);
 
 impl<K, V> Default for Few<K, V> {
@@ -25,7 +25,7 @@ impl<K: Ord + Copy, V: Default> Few<K, V> {
         self.0.get_mut(at).map(|(_, value)| value)
     }
 
-    /// The value under a key, made if there is none.
+    /// Returns the value for `key`, inserting a default if there is none.
     pub(super) fn at(&mut self, key: K) -> &mut V {
         let at = self.find(key).unwrap_or_else(|at| {
             self.0.insert(at, (key, V::default()));

@@ -1,7 +1,7 @@
-//! Who is in a fleet, and what may be dialled: invariants 9 to 15.
+//! Fleet membership and admission: invariants 9 to 15.
 //!
-//! Each process's events are compared with a reference [`Model`] of what it heard. What the model cannot know, and takes
-//! from the engine without judging it, its own documentation says.
+//! Each process's fleet events are compared with a reference [`Model`] of the datagrams that it received. The model's
+//! documentation lists the decisions that it takes from the engine without checking them.
 
 mod few;
 mod model;
@@ -26,20 +26,20 @@ pub(super) struct Fleet {
     services: Vec<Listener>,
 }
 
-/// A process that listens.
+/// A process that receives announcements.
 #[derive(Default)]
 struct Listener {
-    /// None while none runs.
+    /// `None` while the process is not running.
     model: Option<Model>,
     /// Subscriptions that have not ended.
     subs: u64,
     /// Connections that are not closed.
     lines: u64,
-    /// What the last datagram was refused for.
+    /// The reason that the last datagram was rejected, if it was.
     refused: Option<NotAdmitted>,
-    /// Some were refused in this turn, for such addresses.
+    /// The datagrams rejected in this turn, with their reasons.
     refused_now: Vec<(NotAdmitted, String)>,
-    /// Own clock, of the last refused one.
+    /// The time of the last rejected datagram, on the service's clock.
     refused_us: Option<u64>,
     paused: bool,
     resumed_at: u64,
@@ -61,7 +61,7 @@ impl Oracle for Fleet {
         let Host::Service(service) = seen.host else { return };
         let Some(listener) = self.services.get_mut(service as usize) else { return };
         match scene.lines.news() {
-            // In full fidelity it is written a moment after it was placed: a goodbye may come between.
+            // In full fidelity a message is written slightly after it is routed, and a `down` may arrive in between.
             News::Wrote(_, Word::Add(_)) if scene.plan.fidelity == Fidelity::Full => {}
             News::Wrote(line, word) => listener.wrote(*line, *word, &self.rules, seen, scene, verdict),
             News::Gone(_) => listener.lines = listener.lines.saturating_sub(1),
@@ -145,7 +145,7 @@ impl Listener {
         }
     }
 
-    /// 9, 12, 13 and 15: what it says of its fleet.
+    /// Checks a fleet event (9, 12, 13 and 15).
     #[allow(clippy::too_many_arguments, reason = "an event, and everything it is judged by")]
     fn told(
         &mut self,
@@ -187,8 +187,8 @@ impl Listener {
             },
             BrokerChange::Ready | BrokerChange::Unready(_) | BrokerChange::Restarted => Ok(()),
         };
-        // Which of two addresses a server is known by follows from the order of what an engine says and does in a turn,
-        // and a driver shows it in parts.
+        // Which of its two addresses identifies a server depends on the order of the engine's outputs within a turn,
+        // and a driver exposes only part of that order.
         if let Err(why) = wrong
             && scene.plan.fidelity == Fidelity::Fast
         {
@@ -211,7 +211,7 @@ impl Listener {
         }
     }
 
-    /// 13 and 14: whom it dials.
+    /// Checks a connection attempt (13 and 14).
     fn dialled(&mut self, to: &Endpoint, rules: &Rules, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         self.lines += 1;
         let Some(model) = &mut self.model else { return };
@@ -229,7 +229,7 @@ impl Listener {
         }
     }
 
-    /// 11 and 14: what it writes.
+    /// Checks a written command (11 and 14).
     fn wrote(&mut self, line: Line, word: Word, rules: &Rules, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(wire) = scene.lines.get(line) else { return };
         if word == Word::Auth && !rules.allows(wire.to) {
@@ -245,7 +245,7 @@ impl Listener {
         }
     }
 
-    /// 10, 12 and 15: what must be so when a turn ends.
+    /// Checks the state at the end of a turn (10, 12 and 15).
     fn turn(&mut self, service: u32, time_passed: bool, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(model) = &mut self.model else { return };
         let now_us = mono_us(scene.plan, service, seen.at);
@@ -301,7 +301,7 @@ impl Listener {
             )
         };
         verdict.fail(10, seen.at, seen.host, text);
-        // What should have been ignored may have kept it alive.
+        // A datagram that should have been ignored may have kept the member alive.
         if let Some(refused) = self.refused_us.filter(|refused| *refused >= overdue.last_up_us) {
             verdict.fail(13, seen.at, seen.host, || {
                 format!(

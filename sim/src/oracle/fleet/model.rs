@@ -1,9 +1,9 @@
-//! What a fleet must look like after what was heard: a sorted map of addresses, and the GUIDs that keep each alive.
+//! A reference model of a fleet: its addresses, and the GUIDs that keep each address alive.
 //!
-//! Written without a look at how the core does it. It knows what anybody on the segment knows: datagrams and a clock. Three
-//! things only an engine can know are taken from what it does, and therefore not judged: when it goes on at another address
-//! of the same member (its dials tell), when two members turn out to be one server process, and when an address turns out
-//! to be another process than the member it was announced for.
+//! The model is independent of the core's implementation and uses only datagrams and a clock. It takes three decisions
+//! from the engine without checking them, because only an engine can make them: moving to another address of a member
+//! (seen from its connection attempts), merging two members that are one server process, and splitting off an address
+//! that turns out to be a different process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use crate::oracle::address::Address;
 use crate::plan::Knobs;
 use crate::world::broker_at;
 
-/// The rules that a service was given.
+/// A service's admission rules and limits.
 pub(super) struct Rules {
     allow: Vec<(u32, u32)>,
     fleet_max: usize,
@@ -27,17 +27,17 @@ pub(super) struct Rules {
     alternatives_max: usize,
     newcomers_per_second: u64,
     newcomers_burst: u64,
-    /// Of the plan: tells whether two addresses are one server's.
+    /// The number of brokers in the plan, used to tell whether two addresses belong to one server.
     brokers: usize,
 }
 
 /// The name of the fleet.
 const NAME: &str = "imq-broker";
-/// What silence is forgiven on top of the interval, and the longest interval that counts; both in microseconds.
+/// The grace period after the announced interval, and the longest interval that counts, in microseconds.
 const GRACE_US: u64 = 5_001_000;
 const INTERVAL_MAX_US: u64 = 60_000_000;
 
-/// A fleet as one process must see it.
+/// The fleet that one process must see.
 #[derive(Default)]
 pub(super) struct Model {
     members: Dense<Box<Member>>,
@@ -47,30 +47,30 @@ pub(super) struct Model {
     ids: BTreeMap<BrokerId, u32>,
     sources: BTreeMap<IpAddr, (u64, u64)>,
     heard: u64,
-    /// When each member is to be looked at, in microseconds of the process's own clock: nothing of it lapses before.
+    /// The next check of each member, in microseconds on the process's clock. None of its GUIDs expires earlier.
     looks: BTreeSet<(u64, u32)>,
-    /// None of these is earlier: nearly every turn only asks for that.
+    /// A lower bound of `looks`, which is all that most turns need.
     next_look_us: u64,
-    /// Events that must be told before the turn ends.
+    /// Events that the engine must report before the turn ends.
     owed: Vec<(Owed, u32)>,
     /// Addresses dialled in this turn.
     dials: Vec<Address>,
-    /// Came back without a word: right if it turns out to be the same process as one that was present.
+    /// Members that rejoined without an announcement. That is valid only if they are merged with a present member.
     returned: Vec<u32>,
 }
 
 #[derive(Default)]
 struct Member {
     places: Few<Address, Place>,
-    /// The address it is dialled at.
+    /// The address that the engine connects to.
     in_use: Option<Address>,
     shown: Option<Guid>,
     state: State,
-    /// When it last said goodbye, in microseconds of the process's own clock.
+    /// The time of its last `down`, in microseconds on the process's clock.
     down_us: Option<u64>,
     /// The last accepted announcement of any of its addresses.
     last_up_us: u64,
-    /// When it is to be looked at, if at all.
+    /// The time of its next check, if any.
     look_us: Option<u64>,
 }
 
@@ -84,10 +84,10 @@ enum State {
 
 #[derive(Default)]
 struct Place {
-    /// In the order in which they were first heard.
+    /// The GUIDs announced at this address, in order of first arrival.
     guids: Vec<Heard>,
     configured: bool,
-    /// It has been dialled: who answers there may be known.
+    /// Whether the engine has connected here, and so may know which server this is.
     used: bool,
 }
 
@@ -98,44 +98,44 @@ struct Heard {
     first: u64,
 }
 
-/// An event that a datagram asks for.
+/// An event that a datagram must cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owed {
     Announced,
     Withdrawn,
 }
 
-/// What an admitted datagram is.
+/// The meaning of an accepted datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Taken {
-    /// Nothing new, or a goodbye that does not count.
+    /// A known announcement, or a `down` that does not count.
     Known,
     /// Another GUID at a known address.
     Alias,
     /// Another address of a known GUID.
     Alternative,
-    /// A newcomer.
+    /// A new member.
     Joined,
-    /// One that had left is back; after so many microseconds, if it had said goodbye.
+    /// A member that had left, with the microseconds since its `down` if it sent one.
     Rejoined(Option<u64>),
-    /// It said goodbye.
+    /// A `down` that withdraws the member.
     Withdrawn,
 }
 
-/// What an expiry is.
+/// The model's judgement of a reported expiry.
 pub(super) enum Expiry {
     Right,
-    /// An address of it is alive for so many microseconds more; whether it is the one in use.
+    /// The remaining microseconds of a live address, and whether it is the address in use.
     Early(u64, bool),
-    /// It had left, or is none that could expire.
+    /// The member had already left or cannot expire.
     Wrong(&'static str),
 }
 
-/// Something that should have happened by now.
+/// A change that the engine should have made by now.
 pub(super) enum Late {
-    /// A member whose last address has lapsed.
+    /// A member whose last address has expired.
     Alive(Overdue),
-    /// A member whose address lapsed and that has another one to go on at.
+    /// A member whose address expired and that has another address to move to.
     Unmoved(Address),
 }
 
@@ -167,7 +167,7 @@ impl Rules {
         self.allow.is_empty() || self.allow.iter().any(|(base, mask)| ip & mask == *base)
     }
 
-    /// What an admissible datagram says, and the address it says it of.
+    /// Parses a datagram and applies the admission rules. Returns the announcement and its address.
     pub(super) fn admit<'a>(&self, datagram: &'a [u8]) -> Result<(Announcement<'a>, Address), NotAdmitted> {
         let said = announce::parse(datagram).map_err(NotAdmitted::Malformed)?;
         if said.name != NAME {
@@ -186,7 +186,7 @@ impl Rules {
     }
 }
 
-/// Whose address it is in the plan.
+/// Returns the index of the broker that has this address.
 fn place_in_plan(address: Address, rules: &Rules) -> Option<u32> {
     broker_at(&Endpoint::Ip(address.v4()?.into()), rules.brokers)
 }
@@ -210,7 +210,7 @@ impl Model {
         model
     }
 
-    /// Takes what is admissible in; or says why it changes nothing.
+    /// Applies an admitted announcement, or returns the limit that rejects it.
     pub(super) fn hear(
         &mut self,
         now_us: u64,
@@ -291,7 +291,7 @@ impl Model {
         }
         let Some(member) = self.members.get_mut(label) else { return Ok(Taken::Known) };
         member.last_up_us = now_us;
-        // One that had departed has kept its address, and nothing of it here.
+        // A departed member kept its address but has no entry for it in `places`.
         let in_use = member.in_use == Some(address);
         let place = member.places.at(address);
         place.used |= in_use;
@@ -317,7 +317,8 @@ impl Model {
         Ok(Taken::Rejoined(gone_us))
     }
 
-    /// An alternative with an announcer of its own becomes a member if nobody can know who answers there.
+    /// Makes an alternative address with its own announcer a separate member, if the engine cannot know which server is
+    /// there.
     fn split_announced(&mut self, label: u32, address: Address, guid: Guid, rules: &Rules) {
         let has_room = self.members.len() < rules.fleet_max;
         let Some(member) = self.members.get_mut(label).filter(|_| has_room) else { return };
@@ -367,7 +368,7 @@ impl Model {
         Taken::Known
     }
 
-    /// A member may have to be looked at then.
+    /// Schedules a check of the member no later than `at_us`.
     fn look(&mut self, label: u32, at_us: u64) {
         let Some(member) = self.members.get_mut(label) else { return };
         if member.look_us.is_none_or(|look| at_us < look) {
@@ -379,7 +380,7 @@ impl Model {
         }
     }
 
-    /// One token for each newcomer, by its sender.
+    /// Takes one token from the sender's rate limit for new announcers.
     fn draw(&mut self, now_us: u64, from: IpAddr, rules: &Rules) -> Result<(), NotAdmitted> {
         let full = rules.newcomers_burst * 1_000_000;
         let (level, at) = self.sources.entry(from.to_canonical()).or_insert((full, now_us));
@@ -402,7 +403,7 @@ impl Model {
         label
     }
 
-    /// It has left: only the address in use stays known.
+    /// Handles a member's departure. Only its address in use stays known.
     fn depart(&mut self, label: u32) {
         let Some(member) = self.members.get_mut(label) else { return };
         let places = std::mem::take(&mut member.places);
@@ -415,7 +416,7 @@ impl Model {
         }
     }
 
-    /// Addresses that nothing keeps alive and nobody uses are gone.
+    /// Removes the addresses that are neither announced, configured nor in use.
     fn drop_dead(&mut self, label: u32) {
         self.look(label, 0);
         let Some(member) = self.members.get_mut(label) else { return };
@@ -461,22 +462,22 @@ impl Member {
         self.places.values().any(|place| place.configured)
     }
 
-    /// When the next GUID of any of its addresses lapses.
+    /// The next expiry of any of its GUIDs.
     fn next_us(&self) -> Option<u64> {
         self.places.values().flat_map(|place| &place.guids).map(|heard| heard.deadline_us).min()
     }
 
-    /// When the last GUID of one of its addresses lapses.
+    /// The expiry of the last GUID at `address`.
     fn end_us(&self, address: Address) -> u64 {
         let guids = self.places.get(address).into_iter().flat_map(|place| &place.guids);
         guids.map(|heard| heard.deadline_us).max().unwrap_or(0)
     }
 }
 
-// ---- what the engine says and does ----
+// ---- the engine's events and connections ----
 
 impl Model {
-    /// Whether "it became a member" is right.
+    /// Checks an `Announced` event.
     pub(super) fn announced(&mut self, id: BrokerId, address: Address) -> Result<(), &'static str> {
         let Some(label) = self.addresses.get(&address).copied() else {
             return Err("no accepted announcement named it");
@@ -500,20 +501,20 @@ impl Model {
         if self.members.get(label).is_some_and(|member| member.in_use == Some(address)) {
             return Err("it is already a member");
         }
-        // Another process than the member it was announced for.
+        // The address belongs to a different process from the member that it was announced for.
         let Some(split) = self.split(label, address) else { return Err("no accepted announcement named it") };
         self.pay(Owed::Announced, split);
         self.ids.insert(id, split);
         Ok(())
     }
 
-    /// Whether "it said goodbye" is right.
+    /// Checks a `Withdrawn` event.
     pub(super) fn withdrawn(&mut self, id: BrokerId) -> Result<(), &'static str> {
         let Some(label) = self.ids.get(&id).copied() else { return Err("it was never a member") };
         if self.pay(Owed::Withdrawn, label) { Ok(()) } else { Err("its newest announcer sent no `down`") }
     }
 
-    /// Whether "it was silent for too long" is right; it has left then.
+    /// Checks an `Expired` event and marks the member as departed.
     pub(super) fn expired(&mut self, id: BrokerId, now_us: u64) -> Expiry {
         let Some(label) = self.ids.get(&id).copied() else { return Expiry::Wrong("it was never a member") };
         let Some(member) = self.members.get_mut(label) else { return Expiry::Wrong("it was never a member") };
@@ -530,7 +531,7 @@ impl Model {
         if latest.0 > now_us { Expiry::Early(latest.0 - now_us, latest.1) } else { Expiry::Right }
     }
 
-    /// Whether "forgotten" is right: it has left, or is the same process as another member.
+    /// Checks a `Forgotten` event: the member must have left, or be the same process as another member.
     pub(super) fn forgotten(&mut self, id: BrokerId, rules: &Rules) -> Result<(), &'static str> {
         let Some(label) = self.ids.remove(&id) else { return Err("it was never a member") };
         let Some(mut member) = self.members.remove(label) else { return Err("it was never a member") };
@@ -566,7 +567,7 @@ impl Model {
         Ok(())
     }
 
-    /// Another member that is the same server, as the world knows it.
+    /// Returns another member that is the same server according to the plan.
     fn twin(&self, member: &Member, rules: &Rules) -> Option<u32> {
         let broker = place_in_plan(member.in_use?, rules)?;
         let is_it = |other: &Member| other.in_use.and_then(|at| place_in_plan(at, rules)) == Some(broker);
@@ -589,7 +590,8 @@ impl Model {
         }
     }
 
-    /// It dials an address, which its member uses from the end of this turn on. Whether it is a member's.
+    /// Records a connection attempt; the member uses that address from the end of this turn. Returns whether the
+    /// address belongs to a member.
     pub(super) fn dialled(&mut self, to: Address) -> bool {
         self.dials.push(to);
         self.addresses.contains_key(&to)
@@ -606,7 +608,7 @@ impl Model {
                     place.used = true;
                 }
                 member.show();
-                // One that had departed kept its address by using it alone: it is nobody's now.
+                // A departed member held this address only by using it, so the address is now free.
                 if let Some(left) = left.filter(|left| member.places.get(*left).is_none()) {
                     self.addresses.remove(&left);
                 }
@@ -626,7 +628,7 @@ impl Model {
         })
     }
 
-    /// A turn ends in which time has passed: what has lapsed is gone; what should have been told by now.
+    /// Ends a turn that handled a timeout: removes expired GUIDs and returns a change that the engine failed to make.
     pub(super) fn lapse(&mut self, now_us: u64) -> Option<Late> {
         let mut late = None;
         let mut gone = Vec::new();
@@ -660,7 +662,7 @@ impl Model {
         late
     }
 
-    /// A member that should have expired some time ago, seen without the passing of time: no timer was set for it.
+    /// Returns a member that is overdue in a turn without a timeout, which means that the engine set no timer for it.
     pub(super) fn overdue(&mut self, now_us: u64, slack_us: u64) -> Option<Overdue> {
         let mut overdue = None;
         for label in self.due(now_us.checked_sub(slack_us + 1)?) {
@@ -677,7 +679,7 @@ impl Model {
         overdue
     }
 
-    /// Who is to be looked at, in the order of their labels; each is asked for once.
+    /// Removes and returns the members whose check is due.
     fn due(&mut self, until_us: u64) -> BTreeSet<u32> {
         let mut due = BTreeSet::new();
         if until_us < self.next_look_us {
@@ -694,7 +696,7 @@ impl Model {
         due
     }
 
-    /// The turn is over: an event that should have been told and was not, and the address it is about.
+    /// Ends a turn and returns an event that the engine failed to report, with its address.
     pub(super) fn unpaid(&mut self) -> Option<(Owed, Address)> {
         // A merge reports the new owner of an address after the dial, so dials wait for the end of the turn.
         let dials = std::mem::take(&mut self.dials);
@@ -705,7 +707,7 @@ impl Model {
         Some((*what, address))
     }
 
-    /// The turn is over: a member that came back, and nothing has said why.
+    /// Ends a turn and returns a member that rejoined without a reason.
     pub(super) fn unexplained(&mut self) -> Option<Address> {
         let returned = std::mem::take(&mut self.returned);
         self.members.get(*returned.first()?)?.in_use

@@ -130,6 +130,8 @@ fn mark_of(change: &Change) -> Option<Mark> {
         Change::Added { key, .. } if key.ends_with(b":dlq") => Some(Mark::Dead),
         Change::Added { .. } => Some(Mark::Sent),
         Change::Pending { from: None, .. } => Some(Mark::Given),
+        // Mostly the periodic renewal of a message in flight, which is not a claim.
+        Change::Pending { from: Some(from), consumer, .. } if from == consumer => None,
         Change::Pending { from: Some(_), .. } => Some(Mark::Retried),
         Change::Acked { .. } => Some(Mark::Acked),
         _ => None,

@@ -1,6 +1,8 @@
 use super::*;
+use crate::broker::Change;
 use crate::plan::{Fault, Trouble};
 use crate::scenario::Scenario;
+use crate::seen::What;
 
 #[test]
 fn a_page_stands_alone_and_says_what_happened() {
@@ -31,6 +33,29 @@ fn an_image_stands_alone_and_shows_the_same_run() {
         assert!(image.contains(text), "no {text}");
     }
     assert!(!image.contains("<by hand>") && !image.contains("<div"));
+}
+
+#[test]
+fn renewing_a_message_in_flight_is_not_drawn_as_a_claim() {
+    let mut plan = Scenario::Calm.draw(7, 3_000);
+    plan.knobs.claim_idle_ms = 2_000;
+    plan.knobs.handler_timeout_ms = 1_600;
+    plan.services.iter_mut().for_each(|service| service.subscribe_loop_ms = 0);
+    plan.services.iter_mut().flat_map(|service| &mut service.consumes).for_each(|of| of.handler_us = 500_000);
+    plan.work.truncate(20);
+    let renewals = Rc::new(RefCell::new(0));
+    let count = Rc::clone(&renewals);
+    let _ = Trial::watched(plan.clone(), move |seen| {
+        if let What::Changed(change) = &seen.what
+            && let Change::Pending { from: Some(from), consumer, .. } = &**change
+        {
+            assert_eq!(from, consumer, "the run must have no claims");
+            *count.borrow_mut() += 1;
+        }
+    });
+    let (trial, page) = run(plan);
+    assert!(trial.report.is_ok() && *renewals.borrow() > 0, "{:?}", trial.failure());
+    assert_eq!(page.matches(" claimed</title>").count(), 1, "only the legend mentions claims");
 }
 
 #[test]

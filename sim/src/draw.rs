@@ -46,7 +46,7 @@ fn record(plan: &ExtendedPlan, render: fn(&Film, &Report) -> String) -> (Trial, 
 
 fn page(film: &Film, report: &Report) -> String {
     const WIDTH: f64 = 1_342.0;
-    let Timeline { elements, height } = lanes::timeline(film, report, WIDTH);
+    let Timeline { elements, height } = lanes::timeline(film, report, WIDTH, 300);
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width\"><title>{}</title>\n<style>{TIMELINE_STYLE}{PAGE_STYLE}</style></head>\n\
@@ -63,7 +63,7 @@ fn image(film: &Film, report: &Report) -> String {
     const WIDTH: f64 = 900.0;
     const MARGIN: f64 = 8.0;
     const HEADING: f64 = 22.0;
-    let Timeline { elements, height } = lanes::timeline(film, report, WIDTH - MARGIN);
+    let Timeline { elements, height } = lanes::timeline(film, report, WIDTH - MARGIN, 64);
     let (title, sizes, height) = (title(report), text::sizes(&report.plan), height + HEADING + MARGIN);
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height:.0}\" \

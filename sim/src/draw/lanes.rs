@@ -25,9 +25,9 @@ pub(super) struct Timeline {
     pub(super) height: f64,
 }
 
-/// Draws the legend and the lanes of a run, `width` units wide.
-pub(super) fn timeline(film: &Film, report: &Report, width: f64) -> Timeline {
-    let scale = Scale::to(film.end, film.healed_at().unwrap_or(0), width - 12.0);
+/// Draws the legend and the lanes of a run, `width` units wide and with `bins` bars in each histogram.
+pub(super) fn timeline(film: &Film, report: &Report, width: f64, bins: usize) -> Timeline {
+    let scale = Scale::to(film.end, film.healed_at().unwrap_or(0), width - 12.0, bins);
     let canvas = |y| Canvas { svg: String::new(), y, scale, end: film.end };
     let (mut back, mut over) = (canvas(0.0), canvas(0.0));
     let mut canvas = canvas(56.0);
@@ -84,7 +84,7 @@ const LEGEND: [(&str, &[(&str, &str)]); 3] = [
     ),
 ];
 const LEGEND_HEIGHT: f64 = 17.0;
-const LEGEND_COLUMN: f64 = 136.0;
+const LEGEND_COLUMN: f64 = 150.0;
 
 /// A drawing that grows downwards.
 struct Canvas {
@@ -228,7 +228,7 @@ impl Canvas {
             let mut what = fault.what.clone();
             what.broker_mut().is_none() && what.service_mut().is_none()
         };
-        if plan.faults.iter().any(common) {
+        if plan.faults.iter().any(|fault| common(fault) && fault.at_ms * 1000 <= self.end) {
             self.begin_lane("network");
             self.faults(plan, common);
             self.y += 4.0;

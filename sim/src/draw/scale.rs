@@ -3,15 +3,14 @@
 /// The x coordinate of time zero. Labels go to its left.
 pub(super) const LEFT: f64 = 92.0;
 
-/// The approximate width of one histogram bar.
-const BIN_WIDTH: f64 = 4.12;
-
 /// The time axis. The recovery phase can be long and has few events, so it may be compressed.
 #[derive(Clone, Copy)]
 pub(super) struct Scale {
     end: u64,
     /// The x coordinate of the end of the run.
     right: f64,
+    /// The number of histogram bars.
+    bins: usize,
     /// The time at which compression begins, in microseconds.
     bend: u64,
     /// The x coordinate of `bend`.
@@ -21,12 +20,12 @@ pub(super) struct Scale {
 impl Scale {
     /// Creates an axis from zero to `end`. The time after `healed` takes at most a quarter of it. Both are in
     /// microseconds.
-    pub(super) fn to(end: u64, healed: u64, right: f64) -> Self {
+    pub(super) fn to(end: u64, healed: u64, right: f64, bins: usize) -> Self {
         let end = end.max(1);
         if healed > 0 && end > healed + healed / 3 {
-            return Self { end, right, bend: healed, bend_x: LEFT + (right - LEFT) * 0.75 };
+            return Self { end, right, bins, bend: healed, bend_x: LEFT + (right - LEFT) * 0.75 };
         }
-        Self { end, right, bend: end, bend_x: right }
+        Self { end, right, bins, bend: end, bend_x: right }
     }
 
     pub(super) fn right(&self) -> f64 {
@@ -65,18 +64,17 @@ impl Scale {
     /// The part of the axis that a moment falls into, of [`Self::bins`].
     pub(super) fn bin(&self, at: u64) -> usize {
         let part = (self.x(at) - LEFT) / (self.right - LEFT);
-        ((part * self.bins() as f64) as usize).min(self.bins() - 1)
+        ((part * self.bins as f64) as usize).min(self.bins - 1)
     }
 
     /// Returns the x coordinate and the time at which a histogram bar begins.
     pub(super) fn bin_begins(&self, bin: usize) -> (f64, u64) {
-        let x = LEFT + (self.right - LEFT) * bin as f64 / self.bins() as f64;
+        let x = LEFT + (self.right - LEFT) * bin as f64 / self.bins as f64;
         (x, self.at(x))
     }
 
-    /// The number of histogram bars.
     pub(super) fn bins(&self) -> usize {
-        ((self.right - LEFT) / BIN_WIDTH) as usize
+        self.bins
     }
 }
 
@@ -122,17 +120,17 @@ mod tests {
     fn ticks_are_round_and_few() {
         for end in [1, 900_000, 3_000_000, 61_000_000, 400_000_000, 90_000_000_000] {
             for healed in [0, 60_000_000] {
-                let ticks = Scale::to(end, healed, RIGHT).ticks();
+                let ticks = Scale::to(end, healed, RIGHT, 300).ticks();
                 assert!(!ticks.is_empty() && ticks.len() <= 30 && ticks.is_sorted(), "{end}: {ticks:?}");
             }
         }
-        assert_eq!(Scale::to(61_000_000, 0, RIGHT).ticks().get(1), Some(&10_000_000));
+        assert_eq!(Scale::to(61_000_000, 0, RIGHT, 300).ticks().get(1), Some(&10_000_000));
     }
 
     #[test]
     fn what_comes_after_healing_takes_a_quarter() {
-        let scale = Scale::to(400, 50, RIGHT);
-        assert!(scale.is_bent() && !Scale::to(60, 50, RIGHT).is_bent());
+        let scale = Scale::to(400, 50, RIGHT, 300);
+        assert!(scale.is_bent() && !Scale::to(60, 50, RIGHT, 300).is_bent());
         assert_eq!((scale.x(0), scale.x(400), scale.x(999)), (LEFT, RIGHT, RIGHT));
         assert_eq!(scale.x(50), LEFT + (RIGHT - LEFT) * 0.75);
         assert!((1..=400).all(|at| scale.x(at) > scale.x(at - 1)));
@@ -140,7 +138,7 @@ mod tests {
 
     #[test]
     fn every_moment_has_a_bin() {
-        let scale = Scale::to(1_000_000, 100_000, RIGHT);
+        let scale = Scale::to(1_000_000, 100_000, RIGHT, 300);
         assert_eq!((scale.bin(0), scale.bin(1_000_000), scale.bin(u64::MAX)), (0, 299, 299));
         for at in [0, 1, 99_999, 100_001, 777_777, 1_000_000] {
             let bin = scale.bin(at);

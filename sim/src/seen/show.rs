@@ -224,6 +224,10 @@ fn data_change(change: &Change) -> String {
         Change::ConsumerGone { key, group, consumer, pending } => {
             (key, format!("consumer {} deleted from {} with {pending} pending", text(consumer), text(group)))
         }
+        // A retry or a scheduled message, which is stored as MessagePack.
+        Change::Field { key, field, value: Some(value) } if !value.is_ascii() => {
+            (key, format!("field {} set to {} bytes", text(field), value.len()))
+        }
         Change::Field { key, field, value: Some(value) } => {
             (key, format!("field {} set to \"{}\"", text(field), text(value)))
         }

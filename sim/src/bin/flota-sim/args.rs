@@ -218,7 +218,8 @@ fn mutant(name: &str) -> Result<Mutant, String> {
     if cfg!(not(feature = "mutants")) {
         return Err("this build has no mutants; rebuild with the `mutants` feature".to_string());
     }
-    name.parse().map_err(|error: flota_core::mutant::NoSuchMutant| error.to_string())
+    name.parse()
+        .map_err(|error: flota_core::mutant::NoSuchMutant| format!("{error}; `flota-sim mutants` prints the names"))
 }
 
 /// Parses a half-open range such as `3..17`.

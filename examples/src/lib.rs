@@ -56,3 +56,9 @@ mod packages {
     #[doc = include_str!("../../runtime-async-std/README.md")]
     struct AsyncStd;
 }
+
+#[cfg(doctest)]
+mod simulator {
+    #[doc = include_str!("../../docs/simulator.md")]
+    struct Simulator;
+}

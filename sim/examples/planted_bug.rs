@@ -1,8 +1,8 @@
-//! A handler with a mistake, the seed that shows it, and the handler without it.
+//! Finds a bug in a handler with the simulator, then shows that the corrected handler passes.
 //!
-//! Messages are delivered at least once, so the handler remembers which orders it has charged. It remembers them in its
-//! process: when that dies between the charge and the acknowledgement, or a sender in doubt stores the order twice, the
-//! customer pays twice.
+//! Messages are delivered at least once, so the handler must remember which orders it has charged. The buggy handler
+//! keeps that set in process memory. The customer is charged twice if the process crashes between the charge and the
+//! acknowledgement, or if a producer resends after an ambiguous failure and another process gets the duplicate.
 //!
 //! ```sh
 //! cargo run -p flota-sim --example planted_bug
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use flota_sim::sim::{Found, Sim, search};
 use flota_sim::{Job, Verdict};
 
-/// The payment provider: it outlives our processes. How often each order was charged.
+/// The payment provider, which survives crashes of the services. It counts the charges for each order.
 #[derive(Debug, Default)]
 pub(crate) struct Bank {
     charges: BTreeMap<String, u32>,
@@ -24,19 +24,19 @@ impl Bank {
         *self.charges.entry(order.to_string()).or_default() += 1;
     }
 
-    /// Charges an order unless it was charged: the order is the key of the request.
+    /// Charges an order at most once, using the order as an idempotency key.
     fn charge_once(&mut self, order: &str) {
         self.charges.entry(order.to_string()).or_insert(1);
     }
 
-    /// No order is charged twice.
+    /// Checks that no order was charged twice.
     fn is_fair(&self) -> Result<(), String> {
         let twice = self.charges.iter().find(|(_, times)| **times > 1);
         twice.map_or(Ok(()), |(order, times)| Err(format!("{order} was charged {times} times")))
     }
 }
 
-/// Remembers what it has charged in its process.
+/// The buggy handler: it remembers charged orders in process memory.
 pub(crate) fn forgetful() -> impl FnMut(&mut Bank, &Job) -> Verdict + Clone {
     let mut charged = BTreeSet::new();
     move |bank, job| {
@@ -48,7 +48,7 @@ pub(crate) fn forgetful() -> impl FnMut(&mut Bank, &Job) -> Verdict + Clone {
     }
 }
 
-/// Leaves it to the bank to remember.
+/// The correct handler: it lets the bank deduplicate.
 pub(crate) fn careful() -> impl FnMut(&mut Bank, &Job) -> Verdict + Clone {
     |bank, job| {
         bank.charge_once(&job.text());
@@ -56,7 +56,7 @@ pub(crate) fn careful() -> impl FnMut(&mut Bank, &Job) -> Verdict + Clone {
     }
 }
 
-/// Two billing processes, 100 orders, half a minute of faults.
+/// Builds a simulation with two billing services, 100 orders and 30 seconds of random faults.
 pub(crate) fn fleet<H>(seed: u64, handler: H) -> Sim<Bank>
 where
     H: FnMut(&mut Bank, &Job) -> Verdict + Clone + 'static,
@@ -72,20 +72,20 @@ where
         })
 }
 
-/// The first seed below `seeds` with which the forgetful handler charges twice.
+/// Returns the first seed below `seeds` with which the buggy handler charges twice.
 pub(crate) fn hunt(seeds: u64) -> Option<Found<Bank>> {
     search(0..seeds, |seed| fleet(seed, forgetful()))
 }
 
 fn main() {
-    let found = hunt(SEEDS).expect("a seed that shows the mistake");
+    let found = hunt(SEEDS).expect("a seed that shows the bug");
     println!("{found}\n");
     let last = found.run.report.seed;
     match search(0..=last, |seed| fleet(seed, careful())) {
-        None => println!("without the mistake the same seeds, 0 to {last}, hold"),
-        Some(found) => println!("without the mistake: {found}"),
+        None => println!("the correct handler passes the same seeds, 0 to {last}"),
+        Some(found) => println!("the correct handler also failed: {found}"),
     }
 }
 
-/// Enough to find it many times over.
+/// Enough seeds to find the bug many times.
 const SEEDS: u64 = 20;

@@ -5,6 +5,7 @@
 mod api;
 #[cfg(unix)]
 mod orders;
+mod simulator;
 
 use std::io::{BufRead, BufReader};
 use std::net::UdpSocket;

@@ -53,7 +53,7 @@ impl Failure {
         let style = Style::for_stream(io::stderr().is_terminal());
         eprintln!("{} {}", style.bad("error:"), self.message);
         if let Some(hint) = &self.hint {
-            eprintln!("{} {hint}", style.good("next:"));
+            eprintln!("{} {hint}", style.good("hint:"));
         }
         ExitCode::from(if self.usage { 2 } else { 1 })
     }

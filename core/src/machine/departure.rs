@@ -1,7 +1,8 @@
-//! Departed brokers: out of the send rotation, still read, given up when they hold nothing any more.
+//! Tracks departed brokers, which receive no sends but are read until they are empty.
 //!
-//! A `down` may be forged and an announcement lost, so departure stops sends and nothing else; but if one cannot be reached
-//! either, and its data set is found elsewhere, nobody waits for it to come back.
+//! A `down` can be forged and announcements can be lost, so a departure only takes the broker out of the send rotation:
+//! it may slow sends, but must not stop consumption. The exception is a departed broker that is also unreachable and
+//! whose store has appeared at another address. The engine does not wait for that broker to return.
 
 use core::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::id::{BrokerId, Table};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
-/// How often a departed broker is looked at.
+/// How often a departed broker is checked.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The departed brokers.
@@ -22,17 +23,17 @@ pub(crate) struct Departures {
 #[derive(Debug)]
 struct Departure {
     timer: TimerSlot,
-    /// Since when nothing is known to be left there.
+    /// Since when the broker has been empty.
     empty_since: Option<Mono>,
-    /// Since when it cannot be reached although something is left.
+    /// Since when the broker has been unreachable while not empty.
     closed_since: Option<Mono>,
 }
 
-/// What the engine knows about a departed broker when it looks.
+/// The state of a departed broker at one check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Look {
     pub(crate) connected: bool,
-    /// Nothing to read, nothing in hand, nothing unanswered.
+    /// The broker has no unread messages, no in-flight messages and no unanswered commands.
     pub(crate) empty: bool,
 }
 

@@ -1,7 +1,11 @@
-//! Brokers that are being emptied for good: a mark on the broker itself keeps sends away, and everything else goes on.
+//! Tracks draining brokers, which receive no sends but otherwise work normally.
 //!
-//! Whoever sends learns of the mark with the registration of a topic, which is repeated every ten seconds. From then on it
-//! has no reason to register anything there, so it asks whether the mark is still there.
+//! The drain mark is stored on the broker, so no service has to be notified and the mark outlives the `flota drain`
+//! process. A producer learns of it from the reply to a topic registration, which is renewed every 10 s. The `ensure`
+//! script reads the mark without receiving its key in `KEYS`: the key is a constant that every caller would otherwise
+//! have to pass.
+//!
+//! A producer stops registering topics with a draining broker, so this state machine polls for the removal of the mark.
 
 use crate::command::Command;
 use crate::effect::{Cx, Effect, Route, Timer};
@@ -11,7 +15,7 @@ use crate::reply::Reply;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::REGISTER_AGAIN;
 
-/// The brokers that are known to be marked.
+/// The brokers that are known to be draining.
 #[derive(Debug, Default)]
 pub(crate) struct Draining {
     brokers: Table<BrokerId, TimerSlot>,
@@ -22,7 +26,7 @@ impl Draining {
         self.brokers.get(broker).is_some()
     }
 
-    /// A broker has said whether it is marked. Whether that was news.
+    /// Records whether a broker has the drain mark. Returns whether that is a change.
     pub(crate) fn note(&mut self, broker: BrokerId, marked: bool, cx: &mut Cx<'_>) -> bool {
         let marked = marked && !cx.mutant(Mutant::MarkIgnored);
         match (self.brokers.get(broker).copied(), marked) {
@@ -47,7 +51,7 @@ impl Draining {
         cx.effect(Effect::Command { broker, command: Command::is_draining(), route: Route::Draining });
     }
 
-    /// The answer; a refusal says nothing.
+    /// Handles the reply to a poll. An error reply is ignored.
     pub(crate) fn on_answer(&self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
         if let Reply::Int(marked) = reply {
             cx.effect(Effect::Draining(broker, *marked != 0));

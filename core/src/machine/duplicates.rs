@@ -1,10 +1,12 @@
-//! Brokers that report the same store id: a cloned disk, or an old primary that is back after a failover.
+//! Handles brokers that report the same store id: a cloned disk, or an old primary that is back after a failover.
 //!
-//! One of them is *in use* and receives sends; the others are on *standby*. Processes may choose differently, so all of
-//! them are read, as separate stores.
+//! One of them is *in use* and receives sends; the others are on *standby*. All of them are read, as separate stores,
+//! because processes cannot agree on the one in use without a coordinator, and an old primary may hold messages that
+//! were never replicated.
 //!
-//! Equal ids alone do not prove a clone. The store may have moved while the old connection hangs, and without `INFO` one
-//! server may be known by two addresses. So each broker that becomes ready is compared with the others by a round trip.
+//! Equal ids alone do not prove a clone. The store may have moved while the old connection hangs, and without `INFO`
+//! one server may be known by two addresses. So each broker that becomes ready is compared with the others by a round
+//! trip.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -62,7 +64,7 @@ impl Duplicates {
         Self { stores: BTreeMap::new(), store_ids: Table::default(), process, comparisons: 0, timer: None }
     }
 
-    /// A broker is ready. Marks `identity` as cloned if that is already known.
+    /// Records that a broker is ready. Marks `identity` as cloned if that is already known.
     pub(crate) fn on_ready(
         &mut self,
         broker: BrokerId,
@@ -226,8 +228,8 @@ impl Duplicates {
 }
 
 impl Store {
-    /// At a cold start the longer-running server is preferred: a clone or a restarted primary started later, so a new
-    /// process usually agrees with the running ones.
+    /// Adds a broker. At a cold start the longer-running server is preferred: a clone or a restarted primary started
+    /// later, so a new process usually agrees with the running ones.
     fn add(&mut self, new: Member, cx: &Cx<'_>) {
         let has_sent = cx.stats.stored > 0 || cx.stats.calls > 0;
         let is_preferred = self.0.first().is_some_and(|current| {
@@ -266,7 +268,7 @@ impl Store {
         }
     }
 
-    /// Two brokers are distinct live servers.
+    /// Records and reports that two brokers are distinct live servers.
     fn confirm(&mut self, pair: [BrokerId; 2], cx: &mut Cx<'_>) {
         for member in self.0.iter_mut().filter(|member| pair.contains(&member.broker) && !member.identity.is_cloned()) {
             member.identity.mark_cloned();

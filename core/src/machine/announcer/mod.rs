@@ -1,7 +1,7 @@
-//! Announcing a broker: `up` while it answers, `down` when it does not or is about to go.
+//! Announces a broker: `up` while it responds, and `down` when it fails or the announcer stops.
 //!
-//! A broker is announced only while it answers `PING` and takes writes. Its GUID is made from the server's run id, so
-//! it changes exactly when the server restarts; where it does not say that, from the address.
+//! A broker is announced only while it answers `PING` and accepts writes. Its GUID is derived from the server's run id,
+//! so it changes exactly when the server restarts. If the run id is unavailable, the GUID is derived from the address.
 
 mod listeners;
 
@@ -24,17 +24,17 @@ use crate::reply::Reply;
 use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
 
-/// How long an answer may take before it counts as a miss.
+/// How long a `PING` may go unanswered before it counts as a miss.
 const ANSWER: Duration = Duration::from_secs(1);
-/// Misses before `down`.
+/// The number of consecutive misses after which `down` is sent.
 const MISSES: u32 = 2;
-/// Goodbyes at a shutdown: datagrams get lost.
+/// How many times `down` is sent at shutdown, because datagrams can be lost.
 const GOODBYES: usize = 3;
 
 /// The announcer's state.
 #[derive(Debug)]
 pub(crate) struct Announcer {
-    /// With the port and transport of the chosen listener.
+    /// The announcement settings, with the port and transport of the chosen listener.
     what: Announce,
     listeners: Listeners,
     /// Whether the server has a listener that may be advertised.
@@ -42,11 +42,11 @@ pub(crate) struct Announcer {
     timer: TimerSlot,
     broker: Option<BrokerId>,
     guid: Option<Guid>,
-    /// The last word was `up`.
+    /// Whether the last announcement was `up`.
     up: bool,
     asked: Option<Mono>,
     misses: u32,
-    /// It has said goodbye.
+    /// Whether the announcer has shut down.
     stopped: bool,
 }
 
@@ -68,7 +68,7 @@ impl Announcer {
         }
     }
 
-    /// The server can be used: the first announcement leaves at once.
+    /// Starts announcing a server that has become ready. The first `PING` is sent immediately.
     pub(crate) fn on_ready(&mut self, broker: BrokerId, run_id: &str, cx: &mut Cx<'_>) {
         if self.stopped {
             return;
@@ -85,7 +85,7 @@ impl Announcer {
         self.tick(cx);
     }
 
-    /// A refused or closed connection is certain; silence needs a second look.
+    /// Withdraws the broker when it becomes unready. A timeout is inconclusive, so it is left to the count of misses.
     pub(crate) fn on_unready(&mut self, why: &Unready, cx: &mut Cx<'_>) {
         self.broker = None;
         self.asked = None;
@@ -122,7 +122,7 @@ impl Announcer {
         self.say(status, 1, cx);
     }
 
-    /// The server's ports, which arrive just before the reply to `PING`.
+    /// Handles the reply that lists the server's ports, which arrives just before the reply to `PING`.
     pub(crate) fn on_listeners(&mut self, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(choice) = self.listeners.choose(reply) else { return };
         if choice.ok().is_none_or(|(port, _)| port != self.what.advertise.port()) {
@@ -186,7 +186,7 @@ impl Announcer {
 
     fn say(&self, status: Status, times: usize, cx: &mut Cx<'_>) {
         let Some(guid) = self.guid else { return };
-        // It was checked with the configuration: what cannot be said was refused there.
+        // Validation has already rejected any configuration that cannot be encoded.
         let Ok(text) = self.what.datagram(guid, status) else { return };
         let payload = Bytes::from(text);
         for _ in 0..times {
@@ -197,7 +197,7 @@ impl Announcer {
     }
 }
 
-/// The first 128 bits of the run id, marked as a UUID of the application's own making (version 8, RFC 9562 §5.8).
+/// Derives a GUID from the first 128 bits of the run id, marked as a custom UUID (version 8, RFC 9562 §5.8).
 fn guid_of(run_id: &str) -> Guid {
     let mut bytes = [0; 16];
     for (byte, pair) in bytes.iter_mut().zip(run_id.as_bytes().chunks(2)) {
@@ -208,8 +208,8 @@ fn guid_of(run_id: &str) -> Guid {
     Guid::from_bytes(*uuid::Builder::from_custom_bytes(bytes).as_uuid().as_bytes())
 }
 
-/// Where `INFO` is forbidden there is no run id, and two brokers of one GUID would be taken for one with two addresses: so the
-/// address stands in for it.
+/// Derives a GUID from the address, for servers that forbid `INFO` and so have no known run id. Two brokers with the
+/// same GUID would be mistaken for one broker with two addresses.
 fn guid_of_nameless(at: &Endpoint) -> Guid {
     let half = fnv1a(at.to_string().as_bytes()).to_be_bytes();
     let mut bytes = [0; 16];

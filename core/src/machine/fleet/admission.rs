@@ -1,7 +1,10 @@
-//! Which announcements are believed. Anyone can send one, so this is what a stranger can make a process do: be dialled
-//! where the configuration allows it, at a limited rate, up to a limited number.
+//! Decides which announcements are accepted.
 //!
-//! Saying no is as cheap as saying yes: a refused datagram costs no memory, and operators hear of it once a second.
+//! Announcements are unauthenticated. These checks limit what a forged one can cause: dials to addresses that the
+//! configuration allows, at a limited rate, up to a limited number of brokers.
+//!
+//! Rejecting a datagram is as cheap as accepting it: no memory is retained, and each reason is reported at most once
+//! per second.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -18,7 +21,7 @@ use crate::stats::Stats;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
-/// The rules that need no memory, in the order in which they are tested.
+/// Applies the stateless admission rules. The first rule that fails gives the reason.
 pub(super) fn check(discovery: &Discovery, from: SocketAddr, said: &Announcement<'_>) -> Result<(), NotAdmitted> {
     if discovery.name.as_deref().is_some_and(|name| name != said.name) {
         return Err(NotAdmitted::OtherName);
@@ -35,18 +38,18 @@ pub(super) fn check(discovery: &Discovery, from: SocketAddr, said: &Announcement
     {
         return Err(NotAdmitted::Network);
     }
-    // A host name has no address yet, so it is not known to be the sender's.
+    // A host name is not resolved yet, so it cannot be shown to match the sender.
     if discovery.same_sender && announced != Some(from.ip().to_canonical()) {
         return Err(NotAdmitted::Sender);
     }
     Ok(())
 }
 
-/// How many newcomers each sending address may still introduce: a token bucket per source.
+/// Limits how fast each source IP address can introduce brokers and GUIDs, with one token bucket per source.
 ///
-/// A fixed number of sources is remembered, four to a row, the row chosen by a keyed hash. A source that finds its row
-/// full takes the place of the one with the most tokens, which loses the least by being forgotten. Who forges source
-/// addresses gets a full bucket for each; what holds then is the limit on the fleet.
+/// The table has a fixed size, with four sources per row. A keyed hash selects the row. If the row is full, a new
+/// source replaces the one with the most tokens, which loses the least information. An attacker who forges source
+/// addresses gets a full bucket for each; the limit on the fleet size still applies.
 pub(super) struct Sources {
     key: HashKey,
     buckets: Vec<Bucket>,
@@ -77,7 +80,7 @@ impl Sources {
         }
     }
 
-    /// Takes a token of this source, if it has one.
+    /// Takes a token from the source's bucket, or fails if the bucket is empty.
     pub(super) fn draw(&mut self, source: IpAddr, now: Mono) -> Result<(), NotAdmitted> {
         let source = source.to_canonical();
         let (rate, full) = (self.tokens_per_second, self.full_microtokens);
@@ -92,7 +95,7 @@ impl Sources {
         Ok(())
     }
 
-    /// The source's own bucket, or the one in its row that it replaces.
+    /// Returns the source's bucket, or the bucket in its row to replace.
     fn bucket(&mut self, source: IpAddr, level: impl Fn(&Bucket) -> u64) -> Option<&mut Bucket> {
         let row = self.key.hash_ip(source) as usize % SOURCE_ROWS;
         let row = self.buckets.chunks_exact_mut(SOURCES_PER_ROW).nth(row)?;
@@ -100,7 +103,7 @@ impl Sources {
     }
 }
 
-/// Tells operators about refused datagrams: the first of a reason at once, the others as a number, once a second.
+/// Reports rejected datagrams: the first for each reason immediately, and later ones as a count once per second.
 pub(super) struct Reports {
     reports: Box<[Report; REASONS]>,
     timer: Option<TimerSlot>,
@@ -113,9 +116,9 @@ const EXAMPLE_BYTES_MAX: usize = 128;
 #[derive(Clone, Copy)]
 struct Report {
     last: Option<Mono>,
-    /// The reason and the number of those not yet told about.
+    /// The reason and the number of rejections not yet reported.
     waiting: Option<(NotAdmitted, u64)>,
-    /// The first of them, cut: here, so that remembering it takes no memory.
+    /// The first unreported datagram, truncated. It is stored inline to avoid an allocation.
     example: [u8; EXAMPLE_BYTES_MAX],
     example_bytes: usize,
 }
@@ -123,7 +126,7 @@ struct Report {
 impl Report {
     const NONE: Self = Self { last: None, waiting: None, example: [0; EXAMPLE_BYTES_MAX], example_bytes: 0 };
 
-    /// When the next event of this reason may be.
+    /// The earliest time for the next report of this reason.
     fn due(&self) -> Mono {
         self.last.map_or(Mono::default(), |last| last + REPORT_EVERY)
     }
@@ -173,7 +176,7 @@ impl Reports {
 }
 
 fn tell(why: NotAdmitted, count: u64, datagram: &[u8], cx: &mut Cx<'_>) {
-    // A stranger wrote it, and it goes to a terminal: only printable ASCII is left.
+    // The datagram is untrusted and may be shown on a terminal, so escape everything except printable ASCII.
     let example = format!("{}", cut(datagram).escape_ascii());
     cx.event(Event::Warning(Box::new(Warning::NotAdmitted { why, count, example })));
 }

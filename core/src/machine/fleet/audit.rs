@@ -1,4 +1,4 @@
-//! Recounts the members and what finds them.
+//! Consistency checks for the members and their index.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -13,12 +13,12 @@ use crate::id::BrokerId;
 use crate::timers::TimerSlot;
 
 impl Fleet {
-    /// Compares the members with the index and with the limits.
+    /// Checks the members against the index and the limits.
     pub(crate) fn audit(&self, config: &Config) -> Result<(), String> {
         let limits = &config.limits;
         same("fleet", "members", self.members.len(), self.members.keys().count())?;
         within("fleet", "members", self.members.len(), config.brokers.len().max(limits.brokers as usize))?;
-        // One that turned out to be another has given everything away, and is gone with the end of the input.
+        // A merged member has no indexed addresses, and is removed before the current input is finished.
         let members = || self.members.iter().map(|(_, member)| member).filter(|m| m.state != State::Merged);
         let places = || members().flat_map(Member::places);
         let guids: BTreeSet<[u8; 16]> = places().flat_map(|p| &p.guids).map(|heard| heard.guid.to_bytes()).collect();
@@ -34,7 +34,8 @@ impl Fleet {
         for member in members() {
             let dynamic = member.rest.alternatives.iter().filter(|place| !place.configured).count();
             let what = format!("alternatives of {}", member.address());
-            // The configured address in use makes room for itself when another is tried.
+            // When an alternative is tried, the configured address takes its slot, so a static member may have one
+            // extra.
             within("fleet", what, dynamic, limits.alternatives as usize + usize::from(member.is_static()))?;
         }
         Ok(())

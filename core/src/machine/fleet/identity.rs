@@ -1,7 +1,7 @@
-//! Which server process answers at which address: what a handshake knows and an announcement cannot.
+//! Tracks which server process answers at each address. Only a handshake reveals this; an announcement does not.
 //!
-//! Two addresses with one run id are one broker and must be read once. One GUID with two run ids is two brokers: a
-//! copied machine or container, which an operator should hear about.
+//! Two addresses with the same run id are one broker, which must be read only once. One GUID with two run ids means two
+//! brokers, typically a copied machine or container, and produces a warning.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,15 +15,15 @@ use crate::effect::{Cx, Effect};
 use crate::id::BrokerId;
 use crate::output::{BrokerChange, Event, Warning};
 
-/// Servers have run ids of 40 characters. Much longer ones are some other protocol's, and not worth keeping.
+/// The longest accepted run id. Redis uses 40 characters, so a much longer value comes from another protocol.
 const RUN_BYTES_MAX: usize = 64;
 
 impl Fleet {
-    /// The answer to [`Effect::AskIdentity`]: whether the process is the one it was.
+    /// Handles the result of [`Effect::AskIdentity`]. `same` is true if the server process has not changed.
     pub(crate) fn on_identity(&mut self, broker: BrokerId, same: bool, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         if same {
-            // The new GUID is another announcer's of the same process, unless another broker has it too.
+            // The new GUID belongs to another announcer of the same process, unless another broker also has it.
             return self.warn_of_shared_guids(broker, cx);
         }
         member.place.run = None;
@@ -35,10 +35,10 @@ impl Fleet {
         cx.effect(Effect::Restarted(broker));
     }
 
-    /// A handshake is through, and has read this run id; empty if the server does not say.
+    /// Records a completed handshake. `run` is the server's run id, or empty if the server does not report one.
     ///
-    /// Returns whether the broker can be used under this id. Otherwise it is another address of an earlier member, which
-    /// has taken that address, and [`Effect::Forget`] is on its way.
+    /// Returns whether the broker can be used under this id. If not, its address has been merged into an older member
+    /// and [`Effect::Forget`] has been queued.
     #[must_use]
     pub(crate) fn on_ready(&mut self, broker: BrokerId, run: &Arc<str>, cx: &mut Cx<'_>) -> bool {
         let Some(member) = self.members.get_mut(broker) else { return false };
@@ -92,13 +92,13 @@ impl Fleet {
         if restarted {
             tell(broker, member, BrokerChange::Restarted, cx);
         }
-        // One that has left is only read from: it is ready when it is back.
+        // A departed member is only read from. It is reported as ready when it rejoins.
         if !was_ready && !member.is_leaving() {
             tell(broker, member, BrokerChange::Ready, cx);
         }
     }
 
-    /// Gives the addresses of one member to an earlier one, since the same process answers at both.
+    /// Moves the addresses of `later` to `earlier`, because the same process answers at both.
     fn merge(&mut self, earlier: BrokerId, later: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(later) else { return };
         member.state = State::Merged;
@@ -138,13 +138,13 @@ impl Fleet {
         let Some(member) = self.members.get(earlier) else { return };
         let answered = member.rest.alternatives.iter().position(|place| place.address == address);
         if let Some(answered) = answered.filter(|_| !member.ready || !member.place.is_alive()) {
-            // The other address has just answered, so there is nothing to wait for; and nobody announces the one in use.
+            // The current address is not ready or no longer announced, and the other has just answered, so switch now.
             self.switch(earlier, answered, cx);
         }
         self.settle(earlier, cx);
     }
 
-    /// Those that would end first are the ones to go.
+    /// Drops the alternative addresses that exceed the limit, starting with those that expire first.
     pub(super) fn drop_surplus_alternatives(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         loop {
             let Some(member) = self.members.get_mut(broker) else { return };
@@ -159,7 +159,7 @@ impl Fleet {
         }
     }
 
-    /// Lets alternatives go at which another process was ready than at the address in use: their GUID speaks for two.
+    /// Splits off the alternatives whose run id differs from that of the current address: two servers share their GUID.
     fn split_others(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.split(broker, cx, |member, place| match (&member.place.run, &place.run) {
             (Some(run), Some(other)) => run != other,
@@ -167,9 +167,10 @@ impl Fleet {
         });
     }
 
-    /// An address of a member has an announcer of its own, and who answers there has never been seen. Whoever named the two
-    /// together may have been wrong, or a stranger who wants to hide one broker behind another: it becomes a member, and its
-    /// handshake will tell.
+    /// Splits off an unverified alternative that now has an announcer of its own.
+    ///
+    /// The announcement that linked the two addresses may have been wrong, or forged to hide one broker behind another.
+    /// The address becomes a separate member, and its handshake decides whether it is merged again.
     pub(super) fn split_announced(&mut self, broker: BrokerId, guid: Guid, cx: &mut Cx<'_>) {
         self.split(broker, cx, |member, place| {
             let is_there = place.guids.iter().any(|heard| heard.guid == guid);
@@ -177,7 +178,7 @@ impl Fleet {
         });
     }
 
-    /// There was no room for such members, and there is.
+    /// Performs the splits that were postponed while the fleet was full.
     pub(super) fn split_waiting(&mut self, cx: &mut Cx<'_>) {
         let is_it = |member: &Member, place: &Place| {
             is_doubtful(place) && place.guids.iter().any(|heard| member.places_of(heard.guid) == 1)
@@ -187,7 +188,7 @@ impl Fleet {
         all.into_iter().for_each(|broker| self.split(broker, cx, is_it));
     }
 
-    /// Makes members of those alternatives that are others.
+    /// Turns each alternative that matches `is_other` into a member of its own, while the fleet has room.
     fn split(&mut self, broker: BrokerId, cx: &mut Cx<'_>, is_other: impl Fn(&Member, &Place) -> bool) {
         loop {
             let has_room = self.members.len() < cx.config.limits.brokers as usize;
@@ -208,7 +209,7 @@ impl Fleet {
         }
     }
 
-    /// Once per member and GUID, when both processes are known.
+    /// Warns that two server processes share a GUID, once per member and GUID. Both run ids must be known.
     fn warn_of_shared_guids(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some((guid, addresses)) = self.shared_guid(broker) else { return };
         let Some(member) = self.members.get_mut(broker) else { return };
@@ -223,7 +224,7 @@ impl Fleet {
         let guids = member.places().flat_map(|place| &place.guids).map(|heard| heard.guid);
         let mut shared = guids.filter(|&guid| self.index.places_of(guid) > member.places_of(guid));
         shared.find_map(|guid| {
-            // A rare case, so a walk over the fleet is cheap enough.
+            // This case is rare, so scanning the fleet is cheap enough.
             let is_other = |other: &Member| {
                 other.places_of(guid) > 0 && other.rest.run.as_deref().is_some_and(|other| other != run)
             };
@@ -233,7 +234,7 @@ impl Fleet {
     }
 }
 
-/// Nobody has ever answered there, and nobody has configured it.
+/// Whether the address is not configured and no handshake there has reported a run id.
 fn is_doubtful(place: &Place) -> bool {
     place.run.is_none() && !place.configured
 }

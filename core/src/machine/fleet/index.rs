@@ -1,7 +1,7 @@
-//! Who is known by an address, a GUID or a run id.
+//! Looks up members by address, GUID or run id.
 //!
-//! Strangers choose addresses and GUIDs, so the tables are keyed with secrets from the seed: nobody outside can make
-//! two entries meet. Nothing ever iterates over a table, so those secrets show in no output.
+//! Untrusted senders choose addresses and GUIDs, so the hash tables use secret keys derived from the seed, which
+//! prevents forced collisions. The tables are never iterated, so the keys cannot affect the order of any output.
 
 use core::hash::Hasher;
 use core::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::config::Endpoint;
 use crate::id::{BrokerId, Slab};
 use crate::rng::{Purpose, Rng, Seed};
 
-/// The key of every table a stranger can fill.
+/// The secret hash key for all tables that hold untrusted input.
 #[derive(Clone, Copy)]
 pub(super) struct HashKey(u64, u64);
 
@@ -39,8 +39,8 @@ impl HashKey {
     }
 }
 
-/// An address as it is compared, borrowed from a datagram or an [`Endpoint`]. An IPv4-mapped IPv6 address is the IPv4
-/// address: it leads to the same server.
+/// An address in comparable form, borrowed from a datagram or an [`Endpoint`]. An IPv4-mapped IPv6 address equals its
+/// IPv4 address, because both lead to the same server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct AddressKey<'a> {
     host: HostKey<'a>,
@@ -49,7 +49,7 @@ pub(super) struct AddressKey<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HostKey<'a> {
-    /// With the scope that a link-local address needs; 0 for all others.
+    /// An IP address and its scope id, which is 0 unless the address is link-local.
     Ip(IpAddr, u32),
     Name(&'a str),
 }
@@ -78,7 +78,7 @@ impl<'a> From<&'a Endpoint> for AddressKey<'a> {
 }
 
 impl AddressKey<'_> {
-    /// The address to dial and to show. The only place where an announced address is copied.
+    /// Returns the address to dial and display. This is the only place that copies an announced address.
     pub(super) fn to_endpoint(self) -> Endpoint {
         match self.host {
             HostKey::Ip(ip, _) => Endpoint::Ip((ip, self.port).into()),
@@ -110,7 +110,7 @@ impl AddressKey<'_> {
     }
 }
 
-/// Three tables into one slab of members.
+/// Three hash tables that point into the slab of members.
 pub(super) struct Index {
     key: HashKey,
     /// One entry per address of every member, departed ones included.
@@ -120,8 +120,8 @@ pub(super) struct Index {
     runs: HashTable<Entry>,
 }
 
-/// Compared by what the member says, so that a name is held once. The hash is kept because one member can be found by
-/// several.
+/// A table entry. Lookups compare against the member's own data, so a host name is stored only once. The hash is stored
+/// because one member can have several entries.
 struct Entry {
     hash: u64,
     broker: BrokerId,
@@ -129,9 +129,9 @@ struct Entry {
 
 struct GuidEntry {
     guid: Guid,
-    /// The member that heard it first, of those that still hear it.
+    /// Of the members that currently have this GUID, the one that received it first.
     first: BrokerId,
-    /// At how many addresses it is heard, of all members.
+    /// The number of addresses, across all members, that are announced with this GUID.
     places: u32,
 }
 
@@ -151,22 +151,22 @@ impl Index {
         self.addresses.insert_unique(hash, Entry { hash, broker }, |entry| entry.hash);
     }
 
-    /// Nothing happens when the address is another member's.
+    /// Removes an address, unless it belongs to a different member.
     pub(super) fn remove_address(&mut self, address: AddressKey<'_>, broker: BrokerId) {
         remove(&mut self.addresses, address.hash(self.key), broker);
     }
 
-    /// The member that heard the GUID first.
+    /// Returns the member that received the GUID first.
     pub(super) fn by_guid(&self, guid: Guid) -> Option<BrokerId> {
         self.guids.find(self.key.hash(&guid.to_bytes()), |entry| entry.guid == guid).map(|entry| entry.first)
     }
 
-    /// At how many addresses the GUID is heard, of all members.
+    /// Counts the addresses, across all members, that are announced with the GUID.
     pub(super) fn places_of(&self, guid: Guid) -> u32 {
         self.guids.find(self.key.hash(&guid.to_bytes()), |entry| entry.guid == guid).map_or(0, |entry| entry.places)
     }
 
-    /// The GUID is heard at one address more.
+    /// Records that one more address is announced with the GUID.
     pub(super) fn add_guid(&mut self, guid: Guid, broker: BrokerId) {
         let key = self.key;
         let hash = key.hash(&guid.to_bytes());
@@ -179,7 +179,7 @@ impl Index {
         }
     }
 
-    /// The GUID is heard at one address less: one that the member had until just now.
+    /// Records that one of the member's addresses has just lost the GUID.
     pub(super) fn remove_guid(&mut self, guid: Guid, broker: BrokerId, members: &Slab<BrokerId, Member>) {
         let hash = self.key.hash(&guid.to_bytes());
         let Ok(mut found) = self.guids.find_entry(hash, |entry| entry.guid == guid) else {
@@ -190,13 +190,13 @@ impl Index {
         if entry.places == 0 {
             found.remove();
         } else if entry.first == broker && members.get(broker).map_or(0, |m| m.places_of(guid)) < entry.places {
-            // Others hear it too: a GUID of two brokers, which is somebody's mistake and rare. Making it on purpose
-            // costs a newcomer's token for each member, so the scan is no lever.
+            // Another member has the same GUID, which is a rare misconfiguration. An attacker would need one admission
+            // token per member to cause it, so this scan cannot be used to amplify load.
             self.find_first(guid, members);
         }
     }
 
-    /// Looks again who hears a GUID first, after addresses have changed hands.
+    /// Recomputes which member received a GUID first, after addresses have moved between members.
     pub(super) fn find_first(&mut self, guid: Guid, members: &Slab<BrokerId, Member>) {
         let hearers = members.iter().filter_map(|(broker, member)| Some((member.first_heard(guid)?, broker)));
         if let Some((_, first)) = hearers.min()

@@ -1,4 +1,4 @@
-//! One member: its addresses, who announces them, and until when.
+//! A fleet member: its addresses, their announcers and their deadlines.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -14,53 +14,53 @@ use crate::output::Unready;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
-/// A broker the fleet knows: announced, configured, or departed and not yet done with.
+/// A known broker: announced, configured, or departed but not yet forgotten.
 ///
-/// What every announcement touches comes first and in this order, so that a large fleet costs few cache lines for each.
+/// The fields that every announcement touches come first, in this order, to minimise cache misses in a large fleet.
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct Member {
-    /// When its timer is due, which may be too early: an announcement prolongs a member without a word to the timer,
-    /// which looks again when it is due. `NEVER` while the timer is not armed.
+    /// When the liveness timer fires, or `NEVER` if it is not armed. This may be earlier than necessary: an
+    /// announcement extends the deadline without moving the timer, which checks again when it fires.
     pub(super) armed: Mono,
-    /// The last accepted announcement, of whichever address.
+    /// When the last announcement for any of its addresses was accepted.
     pub(super) last_up: Mono,
     pub(super) announcements: u64,
     pub(super) state: State,
     pub(super) ready: bool,
-    /// The address in use.
+    /// The current address.
     pub(super) place: Place,
     pub(super) timer: TimerSlot,
     pub(super) rest: Box<Rest>,
 }
 
-/// What changes with a member's state, and not with each announcement.
+/// The fields of a member that change with its state rather than with each announcement.
 #[derive(Debug)]
 pub(super) struct Rest {
-    /// Other addresses of the same broker, in no order.
+    /// Other addresses of the same broker, unordered.
     pub(super) alternatives: Vec<Place>,
-    /// The newest GUID of the address in use; stays for the events after that GUID is gone.
+    /// The newest GUID of the current address. It is kept after the GUID expires, for use in events.
     pub(super) shown: Option<Guid>,
-    /// Orders members by when they joined, also within one tick of the clock.
+    /// The logical time of joining, which orders members that joined at the same instant.
     pub(super) born: u64,
     pub(super) joined: Mono,
-    /// Why it was last not ready; none when it is, and before its first attempt has failed.
+    /// Why the member is not ready. `None` if it is ready or has not failed yet.
     pub(super) unready: Option<Unready>,
-    /// Since when the address in use has not been ready, while it is not.
+    /// When the current address stopped being ready. Only meaningful while it is not ready.
     pub(super) unready_since: Mono,
-    /// The process that was last ready here; indexed. Forgotten when the address in use changes.
+    /// The indexed run id from the last handshake. It is cleared when the current address changes.
     pub(super) run: Option<Arc<str>>,
-    /// The GUID that an operator has been warned about.
+    /// The shared GUID that has already been reported.
     pub(super) shared_guid: Option<Guid>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Announced or configured: it takes sends.
+    /// Announced or configured, and eligible for sends.
     Present,
-    /// Withdrawn or expired, and still read. It has no GUIDs and no alternatives.
+    /// Withdrawn or expired, but still read. The member has no GUIDs and no alternatives.
     Leaving,
-    /// Turned out to be another member, which has taken its addresses. Its end is on the way.
+    /// Merged into another member, which has taken its addresses. Its removal is queued.
     Merged,
 }
 
@@ -69,14 +69,14 @@ pub(super) enum State {
 #[repr(C)]
 pub(super) struct Place {
     pub(super) address: Endpoint,
-    /// Who announces it, in the order first heard: the last one is the newest. Nearly always there is just one.
+    /// The GUIDs of its announcers, oldest first. There is nearly always just one.
     pub(super) guids: SmallVec<[Heard; 1]>,
-    /// Configured, so it needs no announcement to live and no `down` ends it: who has written down an address knows
-    /// better than a datagram without a signature.
+    /// A configured address needs no announcements and ignores `down`: the configuration is trusted more than an
+    /// unsigned datagram.
     pub(super) configured: bool,
-    /// The process that was last ready at this address.
+    /// The run id from the last handshake at this address.
     pub(super) run: Option<Arc<str>>,
-    /// Which switch of address last led here; 0 for none.
+    /// The logical time of the last switch to this address, or 0 if there was none.
     pub(super) tried: u64,
 }
 
@@ -84,20 +84,20 @@ pub(super) struct Place {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Heard {
     pub(super) guid: Guid,
-    /// It counts until here, exclusively.
+    /// The GUID is valid until this time, exclusive.
     pub(super) deadline: Mono,
-    /// Which announcement of the fleet's was its first here, and which its latest: they order what the clock cannot.
+    /// The logical times of its first and latest announcements at this address.
     pub(super) first: u64,
     pub(super) last: u64,
 }
 
-/// What a member needs now.
+/// The action that a member needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Stay,
-    /// Its address is gone or does not work: go on at this alternative.
+    /// The current address has expired or does not work: switch to the alternative at this index.
     Switch(usize),
-    /// Nothing of it is left.
+    /// All of the member's addresses have expired.
     Expire,
 }
 
@@ -118,7 +118,7 @@ impl Place {
         self.guids.iter_mut().find(|heard| heard.guid == guid)
     }
 
-    /// Adds a GUID that is not there. At the limit the one that would lapse next makes room, and is returned.
+    /// Adds a new GUID. At the limit, evicts and returns the GUID that would expire first.
     pub(super) fn hear(&mut self, heard: Heard, limit: u32) -> Option<Guid> {
         let full = self.guids.len() >= limit as usize;
         let next = self.guids.iter().enumerate().min_by_key(|(_, heard)| (heard.deadline, heard.first));
@@ -127,12 +127,12 @@ impl Place {
         pushed_out
     }
 
-    /// The announcement that was its latest.
+    /// The logical time of the latest announcement for this address.
     fn last_heard(&self) -> u64 {
         self.guids.iter().map(|heard| heard.last).max().unwrap_or(0)
     }
 
-    /// When its last GUID lapses.
+    /// When the last GUID of this address expires.
     pub(super) fn end(&self) -> Mono {
         if self.configured {
             return Mono::NEVER;
@@ -146,32 +146,32 @@ impl Member {
         &self.place.address
     }
 
-    /// The newest GUID of its address; none for a configured broker that nobody announces.
+    /// The newest GUID of the current address. `None` for a configured broker that was never announced.
     pub(crate) fn guid(&self) -> Option<Guid> {
         self.rest.shown
     }
 
-    /// Configured, so it never expires.
+    /// Whether the member is configured and therefore never expires.
     pub(crate) fn is_static(&self) -> bool {
         self.places().any(|place| place.configured)
     }
 
-    /// Departed: it takes no sends.
+    /// Whether the member has departed and therefore receives no sends.
     pub(crate) fn is_leaving(&self) -> bool {
         self.state != State::Present
     }
 
-    /// Why it was last not ready; none when it is, and before its first attempt has failed.
+    /// Why the member is not ready. `None` if it is ready or has not failed yet.
     pub(crate) fn unready(&self) -> Option<&Unready> {
         self.rest.unready.as_ref()
     }
 
-    /// Since when it has been a member.
+    /// When the member joined or last rejoined.
     pub(crate) fn joined(&self) -> Mono {
         self.rest.joined
     }
 
-    /// How often it has been announced.
+    /// The number of announcements accepted for this member.
     pub(crate) fn announcements(&self) -> u64 {
         self.announcements
     }
@@ -181,7 +181,7 @@ impl Member {
     }
 
     pub(super) fn is_at(&self, address: AddressKey<'_>) -> bool {
-        // The address in use first and alone: the others are a cache line further.
+        // Check the current address first: reading the alternatives touches another cache line.
         let is_it = |place: &Place| AddressKey::from(&place.address) == address;
         is_it(&self.place) || self.rest.alternatives.iter().any(is_it)
     }
@@ -193,19 +193,19 @@ impl Member {
         self.rest.alternatives.iter_mut().find(|place| AddressKey::from(&place.address) == address)
     }
 
-    /// The announcement in which it first heard a GUID that it still hears.
+    /// The logical time at which the member first received `guid`, if it still has that GUID.
     pub(super) fn first_heard(&self, guid: Guid) -> Option<u64> {
         let heard = self.places().flat_map(|place| &place.guids).filter(|heard| heard.guid == guid);
         heard.map(|heard| heard.first).min()
     }
 
-    /// At how many of its addresses a GUID is heard.
+    /// Counts the member's addresses that are announced with `guid`.
     pub(super) fn places_of(&self, guid: Guid) -> u32 {
         let of_place = |place: &&Place| place.guids.iter().any(|heard| heard.guid == guid);
         self.places().filter(of_place).map(|_| 1).sum()
     }
 
-    /// When it must be looked at again.
+    /// When the next GUID expires or the next address switch is due.
     pub(super) fn due(&self, alternative_after: Duration) -> Option<Mono> {
         let lapse = self.places().flat_map(|place| &place.guids).map(|heard| heard.deadline).min();
         let switch = self.may_switch().then(|| self.rest.unready_since + alternative_after);
@@ -216,7 +216,7 @@ impl Member {
         self.state == State::Present && !self.ready && !self.rest.alternatives.is_empty()
     }
 
-    /// Takes out the GUIDs that have lapsed, and the alternatives that lapsed with their last.
+    /// Removes expired GUIDs, and the alternatives that are left without one.
     pub(super) fn lapse(&mut self, now: Mono, gone: &mut Gone) {
         for place in core::iter::once(&mut self.place).chain(&mut self.rest.alternatives) {
             place.guids.retain(|heard| {
@@ -236,7 +236,7 @@ impl Member {
             .extend(self.rest.alternatives.extract_if(.., |place| !place.is_alive()).map(|place| place.address));
     }
 
-    /// The newest GUID of the address in use is the one to show; the last one stays when there is none.
+    /// Updates the displayed GUID to the newest of the current address. Keeps the previous value if there is none.
     pub(super) fn show(&mut self) {
         self.rest.shown = self.place.newest().or(self.rest.shown);
     }
@@ -247,20 +247,20 @@ impl Member {
         }
         let numbered = self.rest.alternatives.iter().enumerate();
         if !self.place.is_alive() {
-            // The address that was announced latest is the likeliest to answer.
+            // The most recently announced address is the most likely to answer.
             let latest = numbered.max_by_key(|(_, place)| place.last_heard());
             return latest.map_or(Step::Expire, |(index, _)| Step::Switch(index));
         }
         if !self.may_switch() || self.rest.unready_since + alternative_after > now {
             return Step::Stay;
         }
-        // Each gets its turn, also when none works.
+        // Try the least recently tried address, so that all are tried in turn even if none works.
         let next = numbered.min_by_key(|(_, place)| (place.tried, u64::MAX - place.last_heard()));
         next.map_or(Step::Stay, |(index, _)| Step::Switch(index))
     }
 }
 
-/// What has left a member and is to leave the index.
+/// GUIDs and addresses that were removed from a member and must be removed from the index.
 #[derive(Default)]
 pub(super) struct Gone {
     pub(super) guids: SmallVec<[Guid; 8]>,

@@ -1,11 +1,12 @@
-//! Who is in the fleet: members come and go by what is announced, what is configured, and the passing of time.
+//! Fleet membership, driven by announcements, configuration and timeouts.
 //!
-//! A member is one broker: one server process, known for certain by its run id once a handshake has read it, until then
-//! by its address. Each address has a few GUIDs, one for each announcer that speaks for it, and each GUID its own
-//! deadline. An address lives as long as any of its GUIDs, so the silence of an old announcer never ends a broker for
-//! which a new one speaks. A GUID that is heard at a second address makes that one an alternative of the same member.
+//! A member is one broker, that is, one server process. It is identified by its address until a handshake has read its
+//! run id. Each address has one GUID per announcer, and each GUID has its own deadline. An address stays alive while
+//! any of its GUIDs does, so a broker does not expire when its announcer is replaced. If a known GUID is announced with
+//! a second address, that address becomes an alternative of the same member.
 //!
-//! A departed member stays, as leaving, until somebody else is done with it; an announcement brings it back as it was.
+//! A departed member stays in the `Leaving` state until `departure` decides to forget it. A new announcement before
+//! then restores it.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -45,7 +46,7 @@ pub(crate) struct Fleet {
     names: names::Names,
     sources: Sources,
     reports: Reports,
-    /// Counts what has happened here: it orders what the clock cannot.
+    /// A logical clock that orders events with the same timestamp.
     turn: u64,
 }
 
@@ -62,7 +63,7 @@ impl Fleet {
         }
     }
 
-    /// Lets the configured brokers join. They never expire, whatever is announced.
+    /// Adds the configured brokers. They never expire, regardless of announcements.
     pub(crate) fn start(&mut self, cx: &mut Cx<'_>) {
         for address in &cx.config.brokers {
             if self.index.by_address(address.into(), &self.members).is_none() {
@@ -71,7 +72,7 @@ impl Fleet {
         }
     }
 
-    /// A datagram arrived. A refused one changes counters and nothing else.
+    /// Handles a datagram. A rejected datagram is counted and reported, but does not affect membership.
     pub(crate) fn on_datagram(&mut self, from: SocketAddr, datagram: &[u8], cx: &mut Cx<'_>) {
         cx.stats.datagrams += 1;
         if let Err(why) = self.hear(from, datagram, cx) {
@@ -102,7 +103,8 @@ impl Fleet {
         }
     }
 
-    /// This is what every broker sends every second: one look-up, one comparison, one store.
+    /// Handles an `up` announcement. Every broker sends one per second, so the common case is one lookup, one
+    /// comparison and one store.
     fn on_up(
         &mut self,
         from: SocketAddr,
@@ -127,8 +129,8 @@ impl Fleet {
         known.last = heard.last;
         member.announcements += 1;
         member.last_up = cx.now.mono;
-        // A later deadline is for the timer to find out: moving it every second costs more memory accesses than all of
-        // the above, and looking in vain happens once in a member's patience.
+        // A later deadline does not move the timer. Moving it every second would cost more memory accesses than all of
+        // the above, whereas the timer fires needlessly only once per expiry period.
         if deadline < member.armed {
             rearm(member, cx);
         }
@@ -177,7 +179,7 @@ impl Fleet {
         rearm(member, cx);
     }
 
-    /// Another announcer speaks for a known address, or a departed member is back.
+    /// Handles a new GUID at a known address: the address has another announcer, or a departed member is back.
     fn on_new_guid(
         &mut self,
         from: SocketAddr,
@@ -191,7 +193,8 @@ impl Fleet {
         if is_back && cx.mutant(Mutant::RejoinIgnored) {
             return Ok(());
         }
-        // A forged `down` must not let a flood of forged newcomers keep the real one out.
+        // A returning GUID needs no token. Otherwise a forged `down` followed by a flood of forged brokers could keep
+        // the real broker out.
         let is_new = !(is_back && member.rest.shown == Some(heard.guid));
         if is_new {
             self.sources.draw(from.ip(), cx.now.mono)?;
@@ -222,7 +225,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Says goodbye to an address, if its newest announcer says so: a late one of an earlier process changes nothing.
+    /// Withdraws an address if the `down` comes from its newest announcer. A late `down` from an earlier process is
+    /// ignored.
     fn on_down(&mut self, said: &Announcement<'_>, cx: &mut Cx<'_>) {
         let address = AddressKey::from(said.address);
         let Some(broker) = self.index.by_address(address, &self.members) else { return };
@@ -230,7 +234,7 @@ impl Fleet {
         let in_use = AddressKey::from(&member.place.address) == address;
         let is_static = member.is_static();
         let Some(place) = member.place_mut(address) else { return };
-        // A configured address is not ended by a datagram without a signature.
+        // An unsigned datagram cannot remove a configured address.
         let is_newest = place.newest() == Some(said.guid) || cx.mutant(Mutant::DownOfAnyone);
         if place.configured || !is_newest || cx.mutant(Mutant::DownIgnored) {
             return;
@@ -244,7 +248,7 @@ impl Fleet {
         self.settle(broker, cx);
     }
 
-    /// A member's timer is due.
+    /// Handles a member's liveness timer.
     pub(crate) fn on_liveness(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         let mut gone = Gone::default();
@@ -253,12 +257,12 @@ impl Fleet {
         self.settle(broker, cx);
     }
 
-    /// The timer of the reports is due.
+    /// Handles the timer for reports of rejected datagrams.
     pub(crate) fn on_admission_report(&mut self, cx: &mut Cx<'_>) {
         self.reports.report(cx);
     }
 
-    /// A member cannot be used.
+    /// Records that a member cannot be used, and reports it if the reason is new.
     pub(crate) fn on_unready(&mut self, broker: BrokerId, why: Unready, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         if member.ready {
@@ -273,7 +277,7 @@ impl Fleet {
         }
     }
 
-    /// A ready member's memory is full, or no longer. It stays ready for everything but sends.
+    /// Reports that a ready member has run out of memory or has recovered. Only sends are affected.
     pub(crate) fn on_memory(&mut self, broker: BrokerId, full: bool, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get(broker).filter(|member| member.ready) else { return };
         let detail = "memory is full: sends are paused, reads continue".into();
@@ -281,7 +285,7 @@ impl Fleet {
         tell(broker, member, if full { oom } else { BrokerChange::Ready }, cx);
     }
 
-    /// It is being emptied for good, or not any more.
+    /// Reports that a ready member has started or stopped draining.
     pub(crate) fn on_draining(&mut self, broker: BrokerId, draining: bool, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get(broker).filter(|member| member.ready) else { return };
         let detail = "marked by `flota drain`: sends are stopped, reads continue".into();
@@ -289,7 +293,7 @@ impl Fleet {
         tell(broker, member, if draining { why } else { BrokerChange::Ready }, cx);
     }
 
-    /// A departed member is done with: [`Effect::Forget`] is carried out.
+    /// Removes a departed member, in response to [`Effect::Forget`].
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.remove(broker) else { return };
         assert!(member.state != State::Present, "{broker:?} is forgotten after it has departed");
@@ -309,22 +313,22 @@ impl Fleet {
         self.members.get(broker)
     }
 
-    /// Every member, departed ones included, in the order of their slots.
+    /// Iterates over all members, including departed ones, in slot order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (BrokerId, &Member)> {
         self.members.iter()
     }
 
-    /// Where to dial a member now.
+    /// Returns the address at which to dial a member.
     pub(crate) fn address(&self, broker: BrokerId) -> Option<&Endpoint> {
         self.members.get(broker).map(Member::address)
     }
 
-    /// Whether a member has departed; `false` for one that is not known.
+    /// Whether a member has departed. Returns `false` for an unknown id.
     pub(crate) fn is_leaving(&self, broker: BrokerId) -> bool {
         self.members.get(broker).is_some_and(Member::is_leaving)
     }
 
-    /// Makes a member of an address that nobody has.
+    /// Creates a member for an address that no member has yet.
     fn join(&mut self, place: Place, cx: &mut Cx<'_>) -> BrokerId {
         self.turn += 1;
         let now = cx.now.mono;
@@ -360,14 +364,14 @@ impl Fleet {
         broker
     }
 
-    /// Brings a departed member back as it was: its connection, if it has one, goes on.
+    /// Restores a departed member. Any existing connection stays open.
     fn rejoin(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         member.state = State::Present;
         member.rest.joined = cx.now.mono;
         if !member.ready {
             member.rest.unready_since = cx.now.mono;
-            // A newcomer's reason is told at its first failure, also if it is the one it had before it left.
+            // Report the first failure after rejoining, even if the reason is the same as before the departure.
             member.rest.unready = None;
         }
         tell(broker, member, BrokerChange::Announced, cx);
@@ -377,7 +381,7 @@ impl Fleet {
         cx.effect(Effect::Rejoined(broker));
     }
 
-    /// Takes a member out. Its address stays known, so that an announcement can bring it back.
+    /// Marks a member as departed. Its current address stays indexed, so that an announcement can restore it.
     fn depart(&mut self, broker: BrokerId, change: BrokerChange, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         member.state = State::Leaving;
@@ -391,7 +395,7 @@ impl Fleet {
         self.unindex(broker, &gone);
     }
 
-    /// Does what the state of a member's addresses asks for, and waits for the next time that it will.
+    /// Switches address or expires the member if that is due, then rearms its timer.
     fn settle(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         match member.step(cx.now.mono, cx.config.timing.alternative_after) {
@@ -407,7 +411,7 @@ impl Fleet {
         }
     }
 
-    /// Makes an alternative the address in use. Which process answers there is not known yet.
+    /// Makes an alternative the current address. The run id is unknown until the next handshake.
     fn switch(&mut self, broker: BrokerId, alternative: usize, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         self.turn += 1;
@@ -437,7 +441,7 @@ impl Fleet {
     }
 }
 
-/// How long a broker may be silent, by its own latest announcement. A millisecond more than what it promises.
+/// Returns how long a broker may stay silent: its announced interval (capped), plus the grace period, plus 1 ms.
 fn silence(interval: Interval, config: &Config) -> Duration {
     let interval = Duration::from_millis(interval.as_millis()).min(config.timing.interval_cap);
     let times =

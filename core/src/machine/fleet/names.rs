@@ -19,7 +19,7 @@ pub(super) struct Names(BTreeMap<Endpoint, Addresses>);
 #[derive(Default)]
 struct Addresses {
     listed: Vec<Endpoint>,
-    /// No longer listed, but still read.
+    /// Addresses that DNS no longer lists but that are still read.
     departed: Vec<Endpoint>,
     limit_reported: bool,
 }
@@ -90,7 +90,7 @@ impl Fleet {
         true
     }
 
-    /// Removes an address, unless it is also announced.
+    /// Removes a configured address, unless it is also announced.
     fn unconfigure(&mut self, address: &Endpoint, cx: &mut Cx<'_>) {
         let Some(broker) = self.index.by_address(address.into(), &self.members) else { return };
         let Some(member) = self.members.get_mut(broker) else { return };
@@ -103,8 +103,8 @@ impl Fleet {
             self.drop_surplus_alternatives(broker, cx);
             return self.settle(broker, cx);
         }
-        // A connected name is merged with its server's address later. Strict placement hashes the address under which a
-        // member joined, so there the name must go.
+        // A connected name is later merged with its server's address. Strict placement hashes the address under which a
+        // member joined, so in that mode the name must be removed now.
         let is_obsolete = !member.ready || cx.config.placement == Placement::Strict;
         self.depart(broker, BrokerChange::Withdrawn, cx);
         if is_obsolete && matches!(address, Endpoint::Name(..)) {

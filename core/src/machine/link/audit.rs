@@ -1,4 +1,4 @@
-//! Recounts connections.
+//! Consistency checks for connections.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -12,7 +12,7 @@ use crate::id::{BrokerId, ConnId};
 use crate::timers::TimerSlot;
 
 impl Links {
-    /// Compares the connections with who owns them, and each one's watermark with what it has sent.
+    /// Checks that each connection has exactly one owner and consistent command counters.
     pub(crate) fn audit(&self) -> Result<(), String> {
         same("connections", "connections", self.conns.len(), self.conns.keys().count())?;
         let mut owned: BTreeSet<ConnId> = BTreeSet::new();
@@ -34,7 +34,7 @@ impl Links {
         Ok(())
     }
 
-    /// The brokers that have connections, or wait for some.
+    /// The brokers that have connections or are waiting to be dialled.
     pub(crate) fn brokers(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.links.iter().map(|(broker, _)| broker)
     }

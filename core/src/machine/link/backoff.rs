@@ -1,4 +1,4 @@
-//! How long to wait before the next dial.
+//! The delay before the next dial.
 
 use core::time::Duration;
 
@@ -7,15 +7,15 @@ use crate::output::UnreadyReason;
 use crate::rng::Rng;
 use crate::time::Mono;
 
-/// Doubling delays with jitter. The count starts over only after a connection has stayed ready for a while: a server
-/// that accepts and drops must not be dialled in a tight loop.
+/// Exponential backoff with jitter. It resets only after a connection has stayed ready for `Timing::stable_after`, so
+/// that a server that accepts and then drops connections is not dialled in a tight loop.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backoff {
     attempts: u32,
     ready_since: Option<Mono>,
 }
 
-/// A server that loads its data says so itself; it is looked at more often than one that is down.
+/// The longest delay for a server that replies `LOADING`. It is known to be alive, so it is retried more often.
 const LOADING_CAP: Duration = Duration::from_secs(1);
 
 impl Backoff {
@@ -23,10 +23,10 @@ impl Backoff {
         self.ready_since = Some(now);
     }
 
-    /// The delay after a lost or failed connection: uniform between half of `min(cap, base·2ⁿ)` and all of it.
+    /// Returns the delay after a lost or failed connection: uniform in `[d/2, d]`, where `d = min(cap, base·2ⁿ)`.
     ///
-    /// Half, not zero, is the lower end: with draws from zero about one run in a hundred dials a dead address more
-    /// than a dozen times in half a minute, and twenty clients still spread over a range as wide as the delay's half.
+    /// With a lower bound of zero, about one run in a hundred would dial a dead address more than twelve times in 30 s.
+    /// Half the range is still enough to spread out clients that lost a broker at the same time.
     pub(super) fn after_loss(&mut self, why: UnreadyReason, now: Mono, timing: &Timing, rng: &mut Rng) -> Duration {
         if self.ready_since.take().is_some_and(|since| now.since(since) >= timing.stable_after) {
             self.attempts = 0;
@@ -36,9 +36,9 @@ impl Backoff {
             _ => timing.backoff_cap,
         };
         let grown = timing.backoff_base.saturating_mul(1u32.checked_shl(self.attempts).unwrap_or(u32::MAX));
-        // Other credentials are an operator's doing, and each attempt costs the server a handshake and a log line.
+        // Wrong credentials need an operator, and each attempt costs the server a handshake and a log line.
         let most = if why == UnreadyReason::Auth { cap } else { grown.min(cap) };
-        // One that loads is alive and says how it is: however long that takes, it is no reason to wait long afterwards.
+        // Stop growing while the server loads, so that a long load does not slow the redial after a later failure.
         if grown < cap || why != UnreadyReason::Loading {
             self.attempts = self.attempts.saturating_add(1).min(31);
         }

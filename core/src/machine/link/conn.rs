@@ -1,7 +1,7 @@
-//! One connection: what was sent on it, whose answers are awaited, and which of them may have reached the server.
+//! One connection: its unanswered commands, and which of them may have reached the server.
 //!
-//! Redis answers in order, so correlation is a queue of plain data. Cancelling rewrites a slot's route; it never
-//! removes the slot, because the answer comes all the same.
+//! Redis replies in order, so a queue of plain data is enough to match replies with commands. A cancelled command keeps
+//! its slot and its reply is ignored. Removing the slot would give every later command its predecessor's reply.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -21,16 +21,16 @@ use crate::script::Script;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
-/// What a connection is for.
+/// The role of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Everything that does not block, pipelined: one per broker.
+    /// The pipelined connection for all non-blocking commands. Each broker has one.
     Command,
     /// The blocking reads of one subscription.
     Reader(SubId),
 }
 
-/// How far a connection has come; named for what it waits for.
+/// The progress of a connection's handshake. Each phase is named after the event that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     ExpectConnect,
@@ -41,7 +41,7 @@ pub(crate) enum Phase {
     Ready,
 }
 
-/// How far the driver has come with a dial.
+/// The driver's progress with a dial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver reports stages"))]
 pub(crate) enum DialStage {
@@ -61,50 +61,51 @@ pub(crate) struct Conn {
     pub(crate) broker: BrokerId,
     pub(crate) lane: Lane,
     pub(crate) phase: Phase,
-    /// The server can say something there without being asked.
+    /// The connection uses RESP3, so the server can send push messages.
     pub(crate) pushes: bool,
-    /// The server's number for it, for `CLIENT UNBLOCK` and `CLIENT KILL`.
+    /// The server's client id for this connection, for `CLIENT UNBLOCK` and `CLIENT KILL`.
     pub(crate) client: Option<i64>,
-    /// What the handshake has learned so far; who is ready has told its link.
+    /// The server details collected so far. They are taken when the handshake completes.
     pub(crate) facts: Option<Box<Facts>>,
-    /// The server process, for a reader.
+    /// The server's run id. Only set on read connections.
     pub(crate) run: Arc<str>,
     pub(crate) timer: TimerSlot,
     slots: VecDeque<Slot>,
     answered: u64,
     accepted: u64,
-    /// A part of the next command has left, and the rest has not.
+    /// The next command has been partly written.
     begun: bool,
     dialled: Mono,
     stage: DialStage,
-    /// The last command on a silent line, or reply, or part of either.
+    /// The time of the last progress: a command on an idle connection, a reply, or part of a large command or reply.
     progress: Mono,
-    /// When the next reply is due, if there is reason to believe that the line is dead.
+    /// A shortened deadline for the next reply, set when the connection is suspected to be dead.
     doubt: Option<Mono>,
 }
 
 /// What the handshake learned about the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Facts {
-    /// One server process; empty where `INFO` is forbidden.
+    /// Identifies the server process. Empty if `INFO` is forbidden.
     pub(crate) run_id: Arc<str>,
-    /// One data set; empty until it could be written.
+    /// The store id. Empty until it could be written.
     pub(crate) store: Arc<str>,
     pub(crate) version: String,
     pub(crate) replica: bool,
     pub(crate) loading: bool,
     pub(crate) cluster: bool,
-    /// The eviction policy, where memory is limited and the policy can remove messages.
+    /// The eviction policy, if memory is limited and the policy can remove messages.
     pub(crate) evicts: Option<String>,
-    /// Server time less local monotonic time, in milliseconds, as of the handshake.
+    /// Server time minus local monotonic time at the handshake, in milliseconds.
     pub(crate) clock_offset_ms: i64,
-    /// For how many seconds the process had run when it was asked.
+    /// The server's uptime at the handshake, in seconds.
     pub(crate) uptime_s: i64,
-    /// When the process started, by its own clock, in milliseconds since 1970.
+    /// When the server process started, in Unix milliseconds on the server's clock.
     pub(crate) started_ms: i64,
-    /// Whether it logs what it is told, so that little is missing after a crash.
+    /// Whether the append-only file is enabled, so that a crash loses little data.
     pub(crate) logs: bool,
-    /// When it last wrote a snapshot, or started if it has written none, in seconds of its clock; none if it does not say.
+    /// `rdb_last_save_time`, if reported: the Unix time in seconds of the last snapshot, or of the start if there is
+    /// none.
     pub(crate) saved_s: Option<i64>,
 }
 
@@ -114,17 +115,17 @@ struct Slot {
     expect: Expect,
     names: Option<Names>,
     block_ms: u32,
-    /// A script, kept because the server may have forgotten it, and how it was named.
+    /// The script and how it was sent, kept for resending after `NOSCRIPT`.
     script: Option<(Arc<Eval>, By)>,
 }
 
-/// An answer with its place in the correlation.
+/// The details of the command that a reply belongs to.
 pub(crate) struct Matched {
     pub(crate) route: Route,
     pub(crate) script: Option<(Arc<Eval>, By)>,
     /// Where the reply has names that start with the namespace.
     pub(crate) names: Option<Names>,
-    /// Whether its shape is one this command can have.
+    /// Whether the reply has a type that this command can return.
     pub(crate) fits: bool,
 }
 
@@ -167,15 +168,15 @@ impl Conn {
         }
     }
 
-    /// The stream accepted a part of a large command: a sign of life. After its deadline only an answer helps: a stream that
-    /// does not say when it has room must not go on for ever.
+    /// Records that the socket accepted part of a large command, which counts as progress. After the deadline only a
+    /// reply counts, so that a stream that never signals writability cannot extend it forever.
     pub(crate) fn accept_part(&mut self, timing: &Timing, now: Mono) {
         self.begun = true;
         self.note_acceptance(timing, now);
     }
 
-    /// The stream accepted this many more commands whole. That is no sign of life, because the system takes small ones for a
-    /// dead line, too; unless it is the rest of a large one.
+    /// Records that the socket accepted `commands` more whole commands. This counts as progress only if it completes a
+    /// partly written command, because the kernel also buffers small writes on a dead connection.
     pub(crate) fn accept(&mut self, commands: u64, timing: &Timing, now: Mono) {
         if core::mem::take(&mut self.begun) {
             self.note_acceptance(timing, now);
@@ -190,24 +191,24 @@ impl Conn {
         }
     }
 
-    /// A part of a reply has arrived, or a part of a command has left: the line is alive.
+    /// Records that part of a reply arrived or part of a command was written, so the connection is alive.
     pub(crate) fn note_progress(&mut self, now: Mono) {
         self.progress = now;
         self.doubt = None;
     }
 
-    /// Takes the slot that a reply answers; `None` when nothing was asked.
+    /// Removes the slot that a reply belongs to. Returns `None` if no command is unanswered.
     pub(crate) fn pop(&mut self, reply: &Reply, now: Mono) -> Option<Matched> {
         let slot = self.slots.pop_front()?;
         self.answered += 1;
-        // An answer proves that the command left, whatever was reported.
+        // A reply proves that the command was written, even if the driver has not reported that yet.
         self.accepted = self.accepted.max(self.answered);
         self.progress = now;
         self.doubt = None;
         Some(Matched { route: slot.route, script: slot.script, names: slot.names, fits: slot.expect.fits(reply) })
     }
 
-    /// Like [`pop`](Self::pop), and the slot stays: only a planted fault asks for it.
+    /// Like [`pop`](Self::pop), but keeps the slot. Only a mutant uses this.
     pub(crate) fn peek(&mut self, reply: &Reply, now: Mono) -> Option<Matched> {
         let slot = self.slots.front()?;
         self.progress = now;
@@ -219,12 +220,12 @@ impl Conn {
         })
     }
 
-    /// Removes a slot: only a planted fault asks for it.
+    /// Removes the slots of a route. Only a mutant uses this.
     pub(crate) fn forget_route(&mut self, route: Route) {
         self.slots.retain(|slot| slot.route != route);
     }
 
-    /// Whether the watermark lies between what was answered and what was sent.
+    /// Checks that the count of written commands lies between the counts of answered and emitted commands.
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn audit(&self) -> Result<(), String> {
         let (answered, accepted) = (crate::audit::size(self.answered), crate::audit::size(self.accepted));
@@ -232,7 +233,7 @@ impl Conn {
         crate::audit::within("slots", "accepted, of those sent", accepted, answered + self.slots.len())
     }
 
-    /// Everything still unanswered, oldest first, with whether it may have reached the server.
+    /// Removes all unanswered commands, oldest first, each with whether it may have reached the server.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = (Route, bool)> + '_ {
         let sent = self.accepted.saturating_sub(self.answered);
         self.slots.drain(..).zip(0u64..).map(move |(slot, n)| (slot.route, n < sent))
@@ -242,9 +243,10 @@ impl Conn {
         self.slots.len()
     }
 
-    /// Another connection, dialled then, has been answered: what was asked here before is due by `until`.
+    /// Shortens the reply deadline to `until` if this connection has been waiting since before `dialled`, when another
+    /// connection was dialled that has since been answered. Returns whether that is the case.
     ///
-    /// A server answers in turn, so it is not the server that is slow. Whether that means anything for this line.
+    /// Redis serves its clients in turn, so a slow server cannot explain the silence.
     pub(crate) fn doubt(&mut self, dialled: Mono, until: Mono) -> bool {
         let silent = self.phase == Phase::Ready && !self.slots.is_empty() && self.progress < dialled;
         if silent && self.doubt.is_none() {
@@ -268,7 +270,7 @@ impl Conn {
         }
     }
 
-    /// When the line has been silent for too long: before the handshake is done, with an answer outstanding, or idle.
+    /// When the handshake or the next reply times out, or when an idle connection is due for a `PING`.
     pub(crate) fn deadline(&self, timing: &Timing) -> Mono {
         let usual = match (self.phase, self.slots.front()) {
             (Phase::Ready, None) => self.progress + timing.idle_ping,
@@ -282,7 +284,7 @@ impl Conn {
         self.doubt.map_or(usual, |doubt| doubt.min(usual))
     }
 
-    /// Since when the server has owed an answer.
+    /// When the current silence began. The time for which a read is allowed to block does not count.
     pub(crate) fn silent_since(&self) -> Mono {
         match (self.phase, self.slots.front()) {
             (Phase::Ready, Some(slot)) => self.progress + Duration::from_millis(u64::from(slot.block_ms)),
@@ -291,7 +293,7 @@ impl Conn {
         }
     }
 
-    /// Nothing is asked and nothing will be for a while: a process may have thousands of connections, most of them idle.
+    /// Frees the queue's buffer if it is empty. A process may have thousands of connections, most of them idle.
     pub(crate) fn rest(&mut self) {
         if self.slots.is_empty() {
             self.slots = VecDeque::new();
@@ -307,8 +309,8 @@ impl Conn {
     }
 }
 
-/// The shapes that an answer may have, errors aside. Another shape means that the correlation slipped, and everything
-/// after it would be somebody else's.
+/// The reply types that a command can return, apart from errors. Any other type means that replies and commands are out
+/// of step, so all later replies would go to the wrong commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expect {
     Any,
@@ -385,7 +387,7 @@ impl Expect {
     }
 }
 
-/// Reads what `INFO` says about a server.
+/// Parses an `INFO` reply into `facts`.
 pub(crate) fn read_info(info: &str, facts: &mut Facts) {
     let mut limited = false;
     let mut policy = "";
@@ -409,14 +411,14 @@ pub(crate) fn read_info(info: &str, facts: &mut Facts) {
     facts.evicts = (limited && policy != "noeviction" && !policy.is_empty()).then(|| policy.into());
 }
 
-/// What endangers messages on a server that can be used, in plain words, with what to do about it.
+/// Returns warnings, with remedies, about settings that can lose messages: eviction and missing persistence.
 pub(crate) fn risks(facts: &Facts) -> [Option<String>; 2] {
     let evicts = facts.evicts.as_ref().map(|policy| {
         alloc::format!(
             "maxmemory-policy is {policy}: under memory pressure the server deletes whole streams; set noeviction"
         )
     });
-    // Its start is known to the second.
+    // The start time is only accurate to a second, so allow a margin.
     let saved = |saved_s: i64| saved_s.saturating_mul(1_000) > facts.started_ms.saturating_add(2_000);
     let forgets = !facts.logs && facts.saved_s.is_some_and(|at| !saved(at));
     let forgets = forgets.then(|| {
@@ -438,7 +440,7 @@ pub(crate) fn unsupported_mode(mode: &str) -> Option<&'static str> {
     }
 }
 
-/// Why a server that answered the handshake still cannot be used.
+/// Why a server that completed the handshake still cannot be used, if there is a reason.
 pub(crate) fn objection(facts: &Facts) -> Option<Unready> {
     let no = |reason, detail: String| Some(Unready { reason, detail });
     if facts.cluster {

@@ -1,4 +1,4 @@
-//! What the driver reports about dials and credentials, and the explanations of handshakes that fail early.
+//! Handles the driver's reports about dials and credentials, and explains early connection failures.
 
 use alloc::format;
 use alloc::string::String;
@@ -48,7 +48,7 @@ pub(super) fn timeout_detail(stage: DialStage) -> &'static str {
     match stage {
         DialStage::Resolving => "the host name lookup timed out; check the DNS servers",
         DialStage::Connecting => "the connection attempt timed out",
-        // A plaintext server waits for the end of what it takes for an inline command.
+        // A plaintext server treats the TLS handshake as an inline command and waits for its end.
         DialStage::Tls => {
             "connected, but the TLS handshake got no reply; if this port is plaintext, use the TLS port or turn TLS off"
         }

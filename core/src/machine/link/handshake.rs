@@ -1,9 +1,9 @@
-//! The handshake: from the first byte on a connection to "this can be used".
+//! The connection handshake.
 //!
-//! `HELLO 3 [AUTH …] SETNAME …` first, in one round trip; where the server does not know it, `AUTH` and
-//! `CLIENT SETNAME` and RESP2. `SELECT` follows if the broker has a database number.
-//! Then, in one more round trip, everything worth knowing: who it is, which data it has,
-//! whether it takes writes. `PING` comes last, because `HELLO` succeeds while a server is still loading.
+//! The first round trip is `HELLO 3 [AUTH …] SETNAME …`. If the server does not support it, the connection uses RESP2
+//! with `AUTH` and `CLIENT SETNAME`. `SELECT` follows if the broker has a database number. The last round trip reads
+//! the client id, `INFO`, the store id and the server's time. It ends with `PING`, because `HELLO` succeeds even while
+//! a server is loading.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -18,7 +18,7 @@ use crate::output::UnreadyReason;
 use crate::reply::{ErrorClass, Reply, View};
 
 impl Links {
-    /// An answer to a command that the connection sent for itself.
+    /// Handles the reply to a command that the connection layer sent for its own purposes.
     pub(super) fn on_own(&mut self, id: ConnId, own: Own, reply: &Reply, cx: &mut Cx<'_>) {
         match own {
             Own::Hello => self.on_hello(id, reply, cx),
@@ -27,7 +27,7 @@ impl Links {
                     self.fail(id, refusal_reason(error.class()), without_arguments(error.text()), cx);
                 }
             }
-            // A server that refuses a name still serves.
+            // The server is usable even if it refuses the client name.
             Own::SetName => self.select_database(id, cx),
             Own::Select => self.on_selected(id, reply, cx),
             Own::ClientId => self.on_client_id(id, reply, cx),
@@ -108,7 +108,7 @@ impl Links {
         self.fail(id, refusal_reason(error.class()), &detail, cx);
     }
 
-    /// The last round trip. A read connection needs only its client id and the run id.
+    /// Sends the last round trip of the handshake. A read connection needs only its client id and the run id.
     fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(lane) = self.conns.get(id).map(|conn| conn.lane) else { return };
         self.emit(id, Command::ClientId, Route::Own(Own::ClientId), cx);
@@ -136,7 +136,7 @@ impl Links {
     fn on_info(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         match reply {
             Reply::Error(error) => match error.class() {
-                // Without INFO no restart is ever noticed by it; everything else works.
+                // Without `INFO`, restarts cannot be detected by run id. Everything else works.
                 class if is_unavailable(class) => {}
                 class => self.fail(id, refusal_reason(class), error.text(), cx),
             },
@@ -160,7 +160,7 @@ impl Links {
         }
     }
 
-    /// The last answer of the handshake, a sign of life, or the end of a refusal.
+    /// Handles the reply to `PING`, which completes the handshake, proves liveness or ends a period of refusals.
     fn on_pong(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         conn.rest();
@@ -174,7 +174,8 @@ impl Links {
         }
     }
 
-    /// Whether a server that refused everything takes writes again. Full memory is not its state but the next send's.
+    /// Handles the reply to the write that polls a refusing server. `OOM` counts as recovery here, because full memory
+    /// is detected and tracked through sends.
     fn on_poll(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(broker) = self.conns.get(id).map(|conn| conn.broker) else { return };
         match reply {
@@ -185,7 +186,7 @@ impl Links {
         }
     }
 
-    /// Everything is known: usable, or not and why.
+    /// Completes the handshake: marks the command connection as ready, or closes it if the server is unusable.
     fn finish(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let facts = conn.facts.take().map(|facts| *facts).unwrap_or_default();
@@ -224,11 +225,11 @@ impl Links {
         let Some(broker) = self.conns.get(id).map(|conn| conn.broker) else { return };
         let Some(link) = self.links.get(broker) else { return };
         if let Reply::Error(error) = reply {
-            // It will never say. But it has answered, on the connection that it has had all the time.
+            // `INFO` will never be available. The reply came on the existing connection, so the process is the same.
             if is_unavailable(error.class()) {
                 self.identity_answer(broker, true, cx);
             }
-            // No answer to the question: a script may be running. The deadline decides.
+            // Other errors, such as `BUSY` during a script, are inconclusive. Wait for the deadline.
             return;
         }
         let mut facts = super::conn::Facts::default();
@@ -240,7 +241,7 @@ impl Links {
     }
 }
 
-/// A server that does not know a command quotes its arguments, which may include the password.
+/// Strips the arguments that a server quotes in an unknown-command error, because they may include the password.
 fn without_arguments(error: &str) -> &str {
     error.split_once(", with args beginning with").map_or(error, |(start, _)| start)
 }
@@ -250,7 +251,7 @@ pub(super) fn is_unavailable(class: ErrorClass) -> bool {
     matches!(class, ErrorClass::NoPerm | ErrorClass::UnknownCommand)
 }
 
-/// What an error in the handshake says about the server.
+/// Maps an error during the handshake to the reason why the server is not ready.
 pub(super) fn refusal_reason(class: ErrorClass) -> UnreadyReason {
     match class {
         ErrorClass::NoAuth | ErrorClass::WrongPass | ErrorClass::NoPerm => UnreadyReason::Auth,
@@ -272,7 +273,7 @@ pub(super) fn refusal_reason(class: ErrorClass) -> UnreadyReason {
     }
 }
 
-/// The name of this process's connections: who it is, for `CLIENT LIST`.
+/// Returns the client name that identifies this process in `CLIENT LIST`.
 pub(crate) fn client_name(service: &str, incarnation: u64) -> String {
     alloc::format!("flota.{service}.{incarnation:016x}")
 }

@@ -20,10 +20,11 @@ use crate::time::Mono;
 
 /// The shortest `timeout` is one second. The margin is for a last reply that was read late.
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(900);
-/// A server counts whole seconds, so the observed time can be twice its timeout. Half of the rest is a margin.
+/// The server counts whole seconds, so the observed idle time can be twice its timeout. A further factor of two is a
+/// safety margin.
 const PINGS_PER_TIMEOUT: u32 = 4;
-/// The interval on a command connection that must not be lost to find the timeout: that would fail the calls that await
-/// replies, or make an announcer withdraw its broker.
+/// The ping interval for a command connection that cannot be sacrificed to learn the timeout: losing it would fail the
+/// calls that await replies, or make an announcer withdraw its broker.
 const PRECAUTION: Duration = Duration::from_millis(500);
 
 /// What is known about one server's idle timeout.
@@ -51,14 +52,14 @@ fn is_idle(conn: &Conn) -> bool {
 }
 
 impl Links {
-    /// An idle connection has just been lost.
+    /// Records that a connection was closed after being idle for `idle`.
     pub(super) fn suspect_idle_timeout(&mut self, broker: BrokerId, idle: Duration) {
         if let Some(link) = self.links.get_mut(broker) {
             link.keepalive.suspected = Some((idle, link.facts.run_id.clone()));
         }
     }
 
-    /// A connection has become ready. Confirms a suspected timeout, and starts the connection's pings.
+    /// Starts the pings on a connection that has become ready, and confirms a suspected idle timeout.
     pub(super) fn start_keepalive(&mut self, id: ConnId, broker: BrokerId, cx: &mut Cx<'_>) {
         self.keep_alive(id, cx);
         let Some(link) = self.links.get_mut(broker) else { return };
@@ -79,20 +80,20 @@ impl Links {
         }
     }
 
-    /// A call has begun to wait for its reply.
+    /// Keeps the command connection alive while a call waits for its reply.
     pub(super) fn keep_alive_for_call(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(id) = self.links.get(broker).and_then(|link| link.command) {
             self.keep_alive(id, cx);
         }
     }
 
-    /// Pings if that is due, and arms the timer. The timer runs all the time, so that replies need not move it.
+    /// Sends `PING` if one is due, and arms the timer. The timer runs continuously, so that replies need not move it.
     pub(super) fn keep_alive(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get(id).filter(|conn| conn.phase == Phase::Ready) else { return };
         let Some(interval) = self.ping_interval(conn, cx.config) else { return };
         let (timer, now) = (conn.timer, cx.now.mono);
         let mut since = if is_idle(conn) { conn.silent_since() } else { now };
-        // A ping that is almost due leaves now, which saves a wake-up.
+        // Send a ping that is almost due now, to save a wake-up.
         if now.since(since) >= interval - interval / 8 {
             self.emit(id, Command::Ping, Route::Discard, cx);
             since = now;

@@ -1,4 +1,4 @@
-//! How connections end, from either side, and what follows: orphans, a backoff, the next dial.
+//! Handles closed and failed connections: orphans their unanswered commands and schedules the next dial.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use crate::output::{Output, Unready, UnreadyReason};
 use crate::reply::ErrorClass;
 
 impl Links {
-    /// An error that says something about the server rather than about the command.
+    /// Handles an error reply that describes the state of the server rather than the command.
     pub(super) fn on_refusal(&mut self, id: ConnId, class: ErrorClass, text: String, cx: &mut Cx<'_>) {
         match class {
             ErrorClass::ReadOnly => self.fail(id, UnreadyReason::Replica, &text, cx),
@@ -37,7 +37,7 @@ impl Links {
         }
     }
 
-    /// Keeps the connection of a server that refuses everything, and asks now and then.
+    /// Marks a server as refusing commands. The connection stays open and is polled until the server recovers.
     pub(super) fn refuse(&mut self, id: ConnId, reason: UnreadyReason, detail: String, cx: &mut Cx<'_>) {
         let Some(broker) = self.conns.get(id).map(|conn| conn.broker) else { return };
         let Some(link) = self.links.get_mut(broker) else { return };
@@ -48,13 +48,13 @@ impl Links {
         }
     }
 
-    /// Ends a connection from this side.
+    /// Closes a connection because of an error and schedules the next dial.
     pub(super) fn fail(&mut self, id: ConnId, reason: UnreadyReason, detail: &str, cx: &mut Cx<'_>) {
         cx.out.push_back(Output::Hangup(id));
         self.lose(id, Unready { reason, detail: detail.to_string() }, cx);
     }
 
-    /// A connection is gone: its unanswered commands are orphans, and the next dial is scheduled.
+    /// Handles a lost connection: orphans its unanswered commands and schedules the next dial.
     pub(super) fn lose(&mut self, id: ConnId, why: Unready, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let timed_out = self.conns.get(id).filter(|_| why.reason == UnreadyReason::Timeout);
@@ -93,7 +93,7 @@ impl Links {
         }
     }
 
-    /// Removes a connection and orphans what it owed.
+    /// Removes a connection and orphans its unanswered commands.
     pub(super) fn bury(&mut self, id: ConnId, cx: &mut Cx<'_>) -> Option<(BrokerId, Lane, Option<Client>, Phase)> {
         let mut conn = self.conns.remove(id)?;
         cx.stats.closes += 1;
@@ -107,7 +107,8 @@ impl Links {
                 cx.effects.push_back(Effect::Orphan { broker, route, sent });
             }
         }
-        // A connection without a client id belongs to no known process, so it is waited out instead of killed.
+        // A connection without a client id cannot be ended with `CLIENT KILL`. The empty run id matches no process, so
+        // its owner waits for the blocked read to time out instead.
         let client = Some(match conn.client {
             Some(id) => Client { run: (*conn.run).into(), id },
             None => Client { run: "".into(), id: 0 },
@@ -124,7 +125,7 @@ impl Links {
         }
     }
 
-    /// Closes everything to a broker and dials it at once: another process is expected there.
+    /// Closes all connections to a broker and redials immediately, because a different process is expected there.
     pub(crate) fn restart(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let why = Unready {
             reason: UnreadyReason::Closed,

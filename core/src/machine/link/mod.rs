@@ -1,7 +1,9 @@
-//! The connections to each broker: when to dial, which is ready, what a lost one leaves behind.
+//! Manages the connections to each broker.
 //!
-//! A broker has one pipelined command lane and one connection for each subscription that blocks there. This machine
-//! dials, shakes hands, notices silence, backs off, and correlates answers with whoever asked.
+//! A broker has one pipelined command connection, plus one read connection for each subscription that makes blocking
+//! reads there. This state machine dials, performs handshakes, detects timeouts, backs off and matches replies with
+//! commands. When a connection is lost, its unanswered commands become *orphans*: their owners learn that no reply will
+//! come, and whether the command may have reached the server.
 
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
@@ -40,7 +42,7 @@ use crate::rng::{Purpose, Rng, Seed};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
-/// How often a server that refuses everything is asked whether it still does.
+/// How often a refusing server is polled. Also the shortest interval between dials that skip the backoff.
 const POLL: Duration = Duration::from_secs(1);
 
 /// All connections.
@@ -65,16 +67,16 @@ struct Link {
     state: State,
     readers: Vec<Reader>,
     backoff: Backoff,
-    /// The next dial, or the next question whether a refusing server still refuses, or the end of an identity question.
+    /// Fires for the next dial, the next poll of a refusing server, or the deadline of an identity check.
     timer: TimerSlot,
     facts: Facts,
-    /// What was last said of what endangers messages there.
+    /// The last warning reported for each of the server's [`risks`].
     told: [Option<String>; 2],
-    /// Scripts that this server process is believed to have.
+    /// A bit set of the scripts that this server process is assumed to have cached.
     loaded: u64,
-    /// The time by which an identity question must be answered.
+    /// The deadline of the pending identity check.
     asked: Option<Mono>,
-    /// When it was last dialled out of turn.
+    /// When a dial last skipped the backoff.
     hurried: Option<Mono>,
     full: bool,
     mismatch_reported: bool,
@@ -87,7 +89,7 @@ struct Link {
 enum State {
     Down,
     Ready,
-    /// Connected, and the server refuses everything for now.
+    /// Connected, but the server currently refuses commands.
     Refusing,
 }
 
@@ -105,7 +107,7 @@ struct Reader {
 }
 
 impl Link {
-    /// Arms the timer for the next poll or the end of an identity question, whichever is first.
+    /// Arms the timer for the next poll or the deadline of the identity check, whichever is earlier.
     fn wait(&self, poll: Option<Mono>, cx: &mut Cx<'_>) {
         match poll.into_iter().chain(self.asked).min() {
             Some(at) => cx.timers.arm(self.timer, at),
@@ -156,7 +158,7 @@ impl Links {
         self.dial(broker, Lane::Command, cx);
     }
 
-    /// Dials another address of the same member, from the start.
+    /// Reconnects to a member at another address, with a fresh backoff.
     pub(crate) fn move_to(&mut self, broker: BrokerId, endpoint: Endpoint, access: Access, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         link.endpoint = endpoint;
@@ -164,13 +166,13 @@ impl Links {
         self.restart(broker, cx);
     }
 
-    /// There is a fresh sign of life of a member: what waits out its backoff is dialled now. What was learned about its
-    /// connections is kept, so that signs of life alone do not lead to a tight loop.
+    /// Dials a member's waiting connections now, because it has shown a new sign of life. The backoff state is kept, so
+    /// that announcements alone cannot cause a tight loop.
     pub(crate) fn hurry(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let Some(link) = self.links.get_mut(broker) else { return };
         if link.hurried.is_some_and(|last| now.since(last) < POLL) {
-            // A stranger can bring this about: not more often than that.
+            // Forged announcements can trigger this, so it is rate-limited.
             return;
         }
         link.hurried = Some(now);
@@ -190,7 +192,7 @@ impl Links {
         }
     }
 
-    /// Gives a member up: its connections close, what was asked there has no answer.
+    /// Closes all connections to a member for good and orphans their unanswered commands.
     pub(crate) fn close(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let detail = || Unready { reason: UnreadyReason::Closed, detail: "the broker left the fleet".to_string() };
         self.hang_up_all(broker, &detail(), cx);
@@ -202,18 +204,18 @@ impl Links {
         }
     }
 
-    /// Whether a broker's command lane is up; sends may go there unless it has no room.
+    /// Whether a broker's command connection is ready. Its pipeline may still be full.
     pub(crate) fn is_ready(&self, broker: BrokerId) -> bool {
         self.links.get(broker).is_some_and(|link| link.state == State::Ready)
     }
 
-    /// Whether nothing is unanswered on a broker's command lane.
+    /// Whether a broker's command connection has no unanswered commands.
     pub(crate) fn is_quiet(&self, broker: BrokerId) -> bool {
         let conn = self.links.get(broker).and_then(|link| link.command).and_then(|conn| self.conns.get(conn));
         conn.is_none_or(|conn| conn.unanswered() == 0)
     }
 
-    /// Whether the command lane is connected at all, ready or not.
+    /// Whether a broker's command connection is established, even if the server refuses commands.
     pub(crate) fn is_connected(&self, broker: BrokerId) -> bool {
         self.links.get(broker).is_some_and(|link| link.state != State::Down)
     }
@@ -226,12 +228,12 @@ impl Links {
         self.links.get(broker).map(|link| &link.endpoint)
     }
 
-    /// The client name of a subscription's read connection, while the subscription wants one.
+    /// The client name of a subscription's read connection, from `open_reader` until `close_reader`.
     pub(crate) fn reader_name(&self, broker: BrokerId, sub: SubId) -> Option<&str> {
         self.reader(broker, sub).map(|reader| &*reader.name)
     }
 
-    /// Asks whether the server process is still the one from the handshake.
+    /// Starts an identity check, which tests whether the server still has the run id from the handshake.
     pub(crate) fn ask_identity(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         let (State::Ready | State::Refusing, Some(conn), None) = (link.state, link.command, link.asked) else { return };
@@ -241,7 +243,7 @@ impl Links {
         self.emit(conn, Command::Info, Route::Own(Own::Identity), cx);
     }
 
-    /// Sends on a broker's command lane; without one the route is orphaned at once, as never sent.
+    /// Sends a command on a broker's command connection. If that is down, the command is orphaned as not sent.
     pub(crate) fn send(&mut self, broker: BrokerId, command: Command, route: Route, cx: &mut Cx<'_>) {
         match self.links.get(broker) {
             Some(Link { command: Some(conn), state: State::Ready | State::Refusing, .. }) => {
@@ -253,7 +255,7 @@ impl Links {
         }
     }
 
-    /// Sends on a subscription's own connection.
+    /// Sends a command on a subscription's read connection. If that is not ready, the command is orphaned as not sent.
     pub(crate) fn send_reader(
         &mut self,
         sub: SubId,
@@ -275,7 +277,7 @@ impl Links {
         }
     }
 
-    /// Opens a subscription's own connection to a broker and keeps it open.
+    /// Opens a subscription's read connection to a broker, and redials it whenever it is lost.
     pub(crate) fn open_reader(&mut self, sub: SubId, broker: BrokerId, name: Arc<str>, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         if link.readers.iter().any(|reader| reader.sub == sub) && !cx.mutant(Mutant::ReaderDoubled) {
@@ -294,7 +296,8 @@ impl Links {
         self.dial(broker, Lane::Reader(sub), cx);
     }
 
-    /// Closes it for good. A blocked read dies with it: the caller has made sure that it holds nothing.
+    /// Closes a subscription's read connection for good. This aborts a blocked read, so the caller must ensure that the
+    /// read cannot have fetched messages.
     pub(crate) fn close_reader(&mut self, sub: SubId, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         let Some(at) = link.readers.iter().position(|reader| reader.sub == sub) else { return };
@@ -306,12 +309,12 @@ impl Links {
         }
     }
 
-    /// Removes the place of an answer: only a planted fault asks for it.
+    /// Removes the reply slots of a route. Only a mutant uses this.
     pub(crate) fn forget_route(&mut self, route: Route) {
         self.conns.iter_mut().for_each(|(_, conn)| conn.forget_route(route));
     }
 
-    // ---- what sockets report ----
+    // ---- socket events ----
 
     pub(crate) fn on_connected(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return stale(cx) };
@@ -322,7 +325,8 @@ impl Links {
         }
     }
 
-    /// Says to which broker they went, if they were no reader's. None at all is a part of a large one.
+    /// Records that `commands` more commands were fully written; 0 means that part of a large command was. Returns the
+    /// broker if whole commands were written on its command connection.
     pub(crate) fn on_sent(&mut self, id: ConnId, commands: u64, cx: &mut Cx<'_>) -> Option<BrokerId> {
         let Some(conn) = self.conns.get_mut(id) else {
             stale(cx);
@@ -367,7 +371,7 @@ impl Links {
         self.keep_alive(id, cx);
     }
 
-    /// A connection has been silent: for too long, or just until the next sign of life is due.
+    /// Closes a connection whose deadline has passed, or sends `PING` if it is an idle command connection.
     fn check_deadline(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let deadline = conn.deadline(&cx.config.timing);
@@ -380,7 +384,7 @@ impl Links {
                 if conn.lane == Lane::Command {
                     self.emit(id, Command::Ping, Route::Own(Own::Ping), cx);
                 } else {
-                    // A reader without a read outstanding has nothing to lose; its next read will find out.
+                    // An idle read connection has nothing to lose. Its next read detects any failure.
                     cx.timers.disarm(conn.timer);
                 }
             }
@@ -397,7 +401,7 @@ impl Links {
         }
     }
 
-    /// A broker's own timer: dial, ask again, or give an identity question up.
+    /// Handles a broker's timer: dials, polls a refusing server, or fails an overdue identity check.
     pub(crate) fn on_link_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         match (link.state, link.command) {
@@ -408,7 +412,7 @@ impl Links {
             }
             (State::Refusing, Some(conn)) => {
                 link.wait(Some(cx.now.mono + POLL), cx);
-                // A write, because a server without its replicas answers PING.
+                // Poll with a write, because a server that replies `NOREPLICAS` to writes still answers `PING`.
                 let probe = self.name_store();
                 self.emit(conn, probe, Route::Own(Own::Poll), cx);
             }
@@ -422,7 +426,7 @@ impl Links {
         }
     }
 
-    // ---- inside ----
+    // ---- internals ----
 
     fn reader(&self, broker: BrokerId, sub: SubId) -> Option<&Reader> {
         self.links.get(broker)?.readers.iter().find(|reader| reader.sub == sub)
@@ -454,7 +458,7 @@ impl Links {
 
     fn emit(&mut self, id: ConnId, mut command: Command, route: Route, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
-        // A script goes by text where the server is not known to have it, which also loads it.
+        // Send the script as text unless the server is known to have it. `EVAL` also caches it.
         if let Command::Eval(eval, by) = &mut command
             && self.links.get(conn.broker).is_none_or(|link| link.loaded & eval.script.bit() == 0)
         {
@@ -473,9 +477,11 @@ impl Links {
         cx.out.push_back(Output::Send { conn: id, command });
     }
 
-    /// A reader that was dialled then has been answered: the server is well. If the command lane has been waiting since
-    /// before, it is given little more time: it may have died silently together with that reader's predecessor, and what
-    /// the predecessor held is claimed back on it.
+    /// Shortens the command connection's reply deadline, because a read connection dialled at `dialled` has shown that
+    /// the server is responsive.
+    ///
+    /// If the command connection has been waiting since before that dial, it may have died silently with the previous
+    /// read connection. It is needed to reclaim the entries that the lost read fetched.
     fn doubt_command_lane(&mut self, broker: BrokerId, dialled: Mono, cx: &mut Cx<'_>) {
         let Some(command) = self.links.get(broker).and_then(|link| link.command) else { return };
         let Some(conn) = self.conns.get_mut(command) else { return };
@@ -484,7 +490,7 @@ impl Links {
         }
     }
 
-    /// Says when a lane fills up and when it has drained to half.
+    /// Emits [`Effect::Room`] when the command pipeline becomes full, and again when it has drained to half.
     fn note_room(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         let Some(conn) = link.command.and_then(|conn| self.conns.get(conn)) else { return };
@@ -505,7 +511,7 @@ impl Links {
         }
     }
 
-    /// Names the data set, unless it has a name.
+    /// Builds the command that sets a random store id if the broker has none.
     fn name_store(&mut self) -> Command {
         let mut store = [0; 16];
         self.rng.fill(&mut store);
@@ -517,7 +523,7 @@ impl Links {
         Command::Hello(hello.into())
     }
 
-    /// What a connection is called on the server.
+    /// Returns a connection's client name.
     fn name_of(&self, id: ConnId) -> Arc<str> {
         let reader = self.conns.get(id).and_then(|conn| match conn.lane {
             Lane::Reader(sub) => self.reader(conn.broker, sub),
@@ -526,7 +532,7 @@ impl Links {
         reader.map_or(&self.client_name, |reader| &reader.name).clone()
     }
 
-    /// Says what endangers messages there, each thing once however often the connection is lost.
+    /// Warns about server settings that can lose messages. A reconnect does not repeat an unchanged warning.
     fn warn_risky(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         for (what, told) in risks(&link.facts).into_iter().zip(&mut link.told) {

@@ -67,7 +67,7 @@ impl Links {
         {
             cx.stats.noscript += 1;
             let command = Command::Eval(eval, By::Text);
-            // Behind a read it would wait until that ends.
+            // On this connection the script would have to wait behind a blocked read.
             let has_read = |conn: &Conn| conn.lane != Lane::Command && conn.unanswered() > 0;
             if self.conns.get(id).is_some_and(has_read) {
                 self.send(broker, command, matched.route, cx);
@@ -89,12 +89,12 @@ impl Links {
         is_somebodys.then_some(Answered { broker, route: matched.route, reply })
     }
 
-    /// Remembers what the server has loaded. Whether the script must be sent again as text.
+    /// Tracks which scripts the server has cached. Returns whether this script must be resent as text.
     fn note_script(&mut self, _: ConnId, broker: BrokerId, eval: &Arc<Eval>, by: By, reply: &Reply) -> bool {
         let Some(link) = self.links.get_mut(broker) else { return false };
         match reply {
             Reply::Error(error) if error.class() == ErrorClass::NoScript => {
-                // One flush forgets them all.
+                // `SCRIPT FLUSH` removes all scripts, so assume that none is left.
                 link.loaded = 0;
                 by == By::Sha1
             }

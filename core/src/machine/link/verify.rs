@@ -28,7 +28,7 @@ const REDIAL_WITHIN: Duration = Duration::from_millis(500);
 const MISMATCH: &str = "a read connection reached a different server than the command connection";
 
 impl Links {
-    /// A read connection has reported its client id and, if permitted, its run id.
+    /// Starts verifying a read connection that has reported its client id and, if permitted, its run id.
     pub(super) fn on_reader_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id).filter(|conn| conn.lane != Lane::Command) else { return };
         conn.run = conn.facts.take().map(|facts| facts.run_id).unwrap_or_default();
@@ -39,7 +39,7 @@ impl Links {
         self.verify(id, cx);
     }
 
-    /// A new command connection is ready: closes read connections that are not known to reach its server.
+    /// Closes the read connections that are not known to reach the same server as a new command connection.
     pub(super) fn close_stale_readers(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         for id in self.readers_in(broker, Phase::Ready) {
             if !self.has_same_run_id(id) {
@@ -48,7 +48,7 @@ impl Links {
         }
     }
 
-    /// A new command connection is ready: resumes read connections that wait for verification or for a redial.
+    /// Resumes the read connections that wait for verification or a redial, once a new command connection is ready.
     pub(super) fn resume_readers(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         for id in self.readers_in(broker, Phase::ExpectProof) {
             if self.conns.get(id).is_some_and(|conn| conn.unanswered() == 0) {
@@ -98,7 +98,7 @@ impl Links {
         }
     }
 
-    /// Without a command connection, verification starts over when the next one is ready.
+    /// Sends a verification command on the command connection. If that is down, verification restarts when it is ready.
     fn ask_command_connection(&mut self, id: ConnId, command: Command, cx: &mut Cx<'_>) {
         let link = self.conns.get(id).and_then(|conn| self.links.get(conn.broker));
         if let Some(conn) = link.filter(|link| link.state != State::Down).and_then(|link| link.command) {
@@ -106,7 +106,7 @@ impl Links {
         }
     }
 
-    /// The command connection's reply concerning the read connection `id`.
+    /// Handles the command connection's reply to the verification of read connection `id`.
     pub(super) fn on_verified(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         if !self.conns.contains(id) {
             return;

@@ -27,7 +27,7 @@ impl Links {
         }
     }
 
-    /// Records what a reply to `CLIENT UNBLOCK` says about the permission.
+    /// Records whether the server permits `CLIENT UNBLOCK`, based on its reply.
     pub(super) fn on_unblocked(&mut self, id: ConnId, reply: &Reply) {
         let Some(link) = self.conns.get(id).and_then(|conn| self.links.get_mut(conn.broker)) else { return };
         match reply.error() {
@@ -37,12 +37,12 @@ impl Links {
         }
     }
 
-    /// Shortens a read that could not be woken on this connection.
+    /// Shortens a read's `BLOCK` time if the read cannot be woken on this connection.
     pub(super) fn limit_block(&self, id: ConnId, command: &mut Command) {
         let Some((conn, link)) = self.conns.get(id).and_then(|conn| Some((conn, self.links.get(conn.broker)?))) else {
             return;
         };
-        // `-@dangerous` forbids both `INFO` and `CLIENT UNBLOCK`, so the first is the best guess at the second.
+        // `-@dangerous` forbids both `INFO` and `CLIENT UNBLOCK`, so a missing run id suggests that waking will fail.
         if conn.client.is_some() && link.allows_unblock.unwrap_or(!link.facts.run_id.is_empty()) {
             return;
         }

@@ -1,9 +1,12 @@
-//! Where messages of a key go: to one broker for as long as it may come back soon, then to the next, and back when it has
-//! been there for a while.
+//! Assigns each message key to a broker, called the key's *home*.
 //!
-//! Every broker that has ever answered is a home of keys, those that a rendezvous hash gives it. One that cannot take
-//! messages keeps its keys for [`Timing::rehome_after`](crate::config::Timing::rehome_after), and longer while nobody else
-//! could have them.
+//! Rendezvous hashing spreads keys over the brokers that have been ready. The hash uses the store id, which survives
+//! restarts and address changes and is the same in every process. Strict placement uses the configured address instead,
+//! and never moves a key.
+//!
+//! Moving a key risks reordering, and most outages are short. An unavailable broker therefore keeps its keys for
+//! [`Timing::rehome_after`](crate::config::Timing::rehome_after) (6 s by default), or longer if no other broker can
+//! take them. It gets them back once it has been available for the same time.
 
 use alloc::vec::Vec;
 
@@ -18,7 +21,7 @@ use crate::timers::TimerSlot;
 /// The brokers that keys are spread over.
 #[derive(Debug, Default)]
 pub(super) struct Homes {
-    /// Those that have keys, whether they can take messages or not.
+    /// The brokers that own keys, whether or not they are available.
     spread: Router,
     brokers: Table<BrokerId, Home>,
     /// How many brokers are in each state.
@@ -29,41 +32,43 @@ pub(super) struct Homes {
 #[derive(Debug)]
 struct Home {
     state: State,
-    /// The broker's share in rendezvous hashing.
+    /// The broker's seed for rendezvous hashing.
     seed: u64,
     /// The hash of the address at which it joined or was last ready.
     address: u64,
     timer: Option<TimerSlot>,
 }
 
-/// What became different for keys, for whoever holds messages back.
+/// Changes in key ownership, for the code that holds keyed messages back.
 #[derive(Debug, Default)]
 pub(crate) struct News {
-    /// Brokers that have keys from now on, or again.
+    /// Brokers that have gained or regained keys.
     pub(crate) joined: Vec<BrokerId>,
-    /// Brokers whose keys went to others, with the seeds that had brought them there.
+    /// Brokers that have lost their keys, each with the seed that it had.
     pub(crate) left: Vec<(BrokerId, u64)>,
-    /// Some keys can be sent that could not.
+    /// Some keys that were blocked may now have an available home.
     pub(crate) opened: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// A member that has not answered yet, nor failed to.
+    /// The first connection attempt has neither succeeded nor failed yet.
     Untried,
-    /// It has no keys: it has never answered, or is on standby.
+    /// Owns no keys: it has never been ready, or is on standby.
     Unknown,
-    /// The first that answered, while others are yet to: where keys belong shows when they have.
+    /// Ready during a cold start, while other members are still untried. Keyed messages wait until all have answered or
+    /// failed, for at most `Timing::connect` (2 s by default). Otherwise the first broker to answer would get all keys,
+    /// and it would be a different one in each process.
     First,
-    /// It has keys and takes their messages.
+    /// Owns keys and accepts their messages.
     Open,
-    /// It has keys, and may be back soon.
+    /// Unavailable, but keeps its keys until `rehome_after` has passed.
     Away,
-    /// It has keys, and nobody else could take them.
+    /// Unavailable, but keeps its keys because no other broker can take them or placement is strict.
     Late,
-    /// Its keys have gone to others.
+    /// Its keys have moved to other brokers.
     Out,
-    /// … and it is back, if it stays.
+    /// Available again after `Out`. It regains its keys if it stays available for `rehome_after`.
     Returning,
 }
 
@@ -76,7 +81,7 @@ impl State {
 }
 
 impl Homes {
-    /// A new member. Where a key's broker is fixed it has keys at once, by its address.
+    /// Adds a member. Under strict placement it owns keys immediately, based on its address.
     pub(super) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
         let strict = cx.config.placement == Placement::Strict;
         let state = if strict { State::Late } else { State::Untried };
@@ -114,7 +119,7 @@ impl Homes {
         }
     }
 
-    /// It answers, and this is its data set, which has the same keys wherever it is reached.
+    /// Seeds a broker's hash with its store id, so that a store owns the same keys at any address.
     pub(super) fn name(&mut self, broker: BrokerId, store: &str, cx: &Cx<'_>) {
         let Some(home) = self.brokers.get_mut(broker).filter(|_| cx.config.placement != Placement::Strict) else {
             return;
@@ -127,7 +132,7 @@ impl Homes {
         }
     }
 
-    /// Whether it can take messages of its keys now.
+    /// Records whether a broker can currently accept keyed messages.
     pub(super) fn set_able(&mut self, broker: BrokerId, able: bool, cx: &mut Cx<'_>) {
         let Some(home) = self.brokers.get(broker) else { return };
         let wait = cx.config.timing.rehome_after;
@@ -165,13 +170,14 @@ impl Homes {
         self.settle(cx);
     }
 
-    /// Takes a broker's keys away at once: the broker in use with the same store id has exactly the same keys.
+    /// Removes a standby broker's keys immediately: the broker in use with the same store id owns exactly the same
+    /// keys.
     pub(super) fn exclude(&mut self, broker: BrokerId, cx: &Cx<'_>) {
         self.enter(broker, State::Unknown);
         self.settle(cx);
     }
 
-    /// It could not be reached, or has left before it ever answered: nobody waits to hear which keys it has.
+    /// Stops waiting for an untried broker that was unreachable or has departed.
     pub(super) fn on_failed(&mut self, broker: BrokerId, cx: &Cx<'_>) {
         if self.brokers.get(broker).is_some_and(|home| home.state == State::Untried) {
             self.enter(broker, State::Unknown);
@@ -204,34 +210,34 @@ impl Homes {
         self.settle(cx);
     }
 
-    /// The broker that has this key, if it can take a message now.
+    /// Returns the key's home, if it can accept a message now.
     pub(super) fn pick(&self, key: u64) -> Option<BrokerId> {
         self.home(key).filter(|home| self.is_open(*home))
     }
 
-    /// The broker that has this key.
+    /// Returns the key's home, whether or not it is available.
     pub(super) fn home(&self, key: u64) -> Option<BrokerId> {
         self.spread.pick_highest(|broker| self.weight(broker, key))
     }
 
-    /// Whether its keys wait for it, and will go to others before long.
+    /// Whether the broker is unavailable and its keys are waiting out `rehome_after`.
     pub(super) fn is_away(&self, broker: BrokerId) -> bool {
         self.brokers.get(broker).is_some_and(|home| home.state == State::Away)
     }
 
-    /// How many brokers have keys.
+    /// The number of brokers that own keys.
     pub(super) fn len(&self) -> usize {
         self.spread.len()
     }
 
-    /// Whether a key that had its home there has it elsewhere since these changes.
+    /// Whether the changes have moved `key` away from its home `from`.
     pub(super) fn has_moved(&self, key: u64, from: BrokerId, news: &News) -> bool {
-        // As much weight has another way to the same data.
+        // An equal weight means the same store at another address.
         let beats = |broker: &BrokerId| *broker != from && self.weight(*broker, key) >= self.weight(from, key);
         news.left.iter().any(|(broker, _)| *broker == from) || news.joined.iter().any(beats)
     }
 
-    /// Whether this key had its home there before its keys went to others.
+    /// Whether the given broker was the key's home before it lost its keys.
     pub(super) fn was_home(&self, key: u64, (_, seed): (BrokerId, u64)) -> bool {
         self.home(key).is_none_or(|best| weigh(seed, key) > self.weight(best, key))
     }
@@ -252,7 +258,7 @@ impl Homes {
         self.brokers.get(broker).is_some_and(|home| home.state == State::Open)
     }
 
-    /// What follows for others when one has changed.
+    /// Applies the transitions that one broker's state change causes for the others.
     fn settle(&mut self, cx: &Cx<'_>) {
         if self.of(State::First) > 0 && (self.of(State::Untried) == 0 || self.of(State::Open) > 0) {
             self.enter_all(State::First, State::Open);
@@ -283,7 +289,7 @@ impl Homes {
             (true, false) => {
                 self.spread.remove(broker);
                 self.news.left.push((broker, seed));
-                // Its keys may have an open home now.
+                // The new home of its keys may be available.
                 self.news.opened = true;
             }
             _ => {}
@@ -305,7 +311,7 @@ impl Homes {
         self.brokers.get(broker).is_some_and(|home| home.timer == Some(slot))
     }
 
-    /// Compares who has keys, and who is open, with what is known of each broker.
+    /// Checks the key owners and the count of open brokers against each broker's state.
     #[cfg(any(test, feature = "mutants"))]
     pub(super) fn audit(&self, able: impl Fn(BrokerId) -> bool) -> Result<(), alloc::string::String> {
         let with_keys = self.brokers.iter().filter(|(_, home)| home.state.has_keys()).count();

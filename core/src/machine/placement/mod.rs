@@ -1,4 +1,13 @@
-//! Which brokers may be sent to: ready, present, with room on the lane and in memory.
+//! Chooses the broker for each send and call.
+//!
+//! A broker is eligible if it is present, ready, neither draining nor on standby, and has free memory and pipeline
+//! capacity. Messages without a key rotate over the eligible brokers. Messages with a key go to the key's home; see
+//! `homes`.
+//!
+//! With eight or more brokers, up to 32 messages that are flushed together go to the same broker, which then skips
+//! turns until the others have caught up. A socket write costs more than all other work for a message, and a burst
+//! spread over 64 brokers would need 64 writes. Messages sent one at a time still rotate, and with fewer brokers a
+//! burst is large enough to batch on each. The [`Router`] implements this.
 
 mod homes;
 
@@ -16,15 +25,17 @@ use crate::mutant::Mutant;
 use crate::router::Router;
 use crate::timers::TimerSlot;
 
-/// The router, and what keeps a broker out of it.
+/// The send rotation, and the state that decides which brokers are in it.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
     router: Router,
-    /// Where keys have their homes: a full lane does not move them.
+    /// The homes of keys. A keyed message goes to its home even if the pipeline there is full: that lasts only
+    /// milliseconds, and using another broker would break the order.
     homes: Homes,
-    /// Where calls are in their rotation: whoever sends a message after each call would send all of them to one broker.
+    /// The position of calls in the rotation. If it were shared with messages, an application that alternates calls and
+    /// sends could direct all calls to one broker.
     next_call: usize,
-    /// Some message had a key.
+    /// Whether any message so far has had a key.
     keyed: bool,
     brokers: Table<BrokerId, Standing>,
 }
@@ -34,14 +45,14 @@ struct Standing {
     present: bool,
     ready: bool,
     room: bool,
-    /// Enough messages wait for its word on their topic.
+    /// Too many messages are waiting for this broker's reply to a topic registration.
     crowded: bool,
-    /// It is being emptied for good.
+    /// The broker is marked by `flota drain`.
     draining: bool,
     /// Another broker with the same store id is in use.
     standby: bool,
     memory: Memory,
-    /// The name of its data set.
+    /// The store id.
     store: Arc<str>,
     timer: Option<TimerSlot>,
 }
@@ -49,9 +60,9 @@ struct Standing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Memory {
     Enough,
-    /// The last send was refused for lack of it.
+    /// The last send was refused with `OOM`.
     Full,
-    /// One send may find out whether it still is.
+    /// One send may test whether memory is still full.
     Probe,
 }
 
@@ -72,7 +83,7 @@ impl Standing {
 }
 
 impl Placement {
-    /// A new member, by its address.
+    /// Adds a member with its address.
     pub(crate) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
         let store = "".into();
         let standing = Standing {
@@ -102,7 +113,7 @@ impl Placement {
         self.homes.on_address(broker, address, store, cx);
     }
 
-    /// `store` names the data set: the same one keeps its keys wherever it is reached.
+    /// Records that a broker is ready. `store` is its store id, which determines the keys that it owns.
     pub(crate) fn on_ready(&mut self, broker: BrokerId, store: &str, cx: &mut Cx<'_>) {
         self.homes.name(broker, store, cx);
         self.change(broker, cx, |standing| {
@@ -134,7 +145,7 @@ impl Placement {
         self.change(broker, cx, |standing| standing.standby = standby);
     }
 
-    /// A send was refused for lack of memory, or one went through.
+    /// Records that a send was refused with `OOM` (`full`), or that a write succeeded.
     pub(crate) fn on_memory(&mut self, broker: BrokerId, full: bool, cx: &mut Cx<'_>) {
         let Some(standing) = self.brokers.get_mut(broker) else { return };
         if full {
@@ -149,8 +160,10 @@ impl Placement {
         self.brokers.get(broker).is_some_and(|standing| standing.memory != Memory::Enough)
     }
 
-    /// One message may find out whether there is memory again. Messages with a key must not: the next ones would overtake
-    /// it. So where there are any, a command that changes nothing is refused, or not, in their place.
+    /// Lets one message probe whether a full broker has free memory again.
+    ///
+    /// A keyed message must not be the probe, because later messages would overtake it if it were refused. If keys are
+    /// in use, a `SET … NX` of the existing store id probes instead: it changes nothing, but a full server refuses it.
     pub(crate) fn on_memory_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(standing) = self.brokers.get(broker).filter(|standing| standing.memory != Memory::Enough) else {
             return;
@@ -164,7 +177,7 @@ impl Placement {
         self.change(broker, cx, |standing| standing.memory = Memory::Probe);
     }
 
-    /// Looks after a moment whether a broker that was full still is.
+    /// Schedules the next memory probe if the broker is still considered full.
     fn ask_for_memory(&self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(standing) = self.brokers.get(broker)
             && standing.memory != Memory::Enough
@@ -186,53 +199,53 @@ impl Placement {
         self.homes.on_timer(broker, cx);
     }
 
-    /// Whether anything has changed for keys.
+    /// Whether key ownership or availability has changed.
     pub(crate) fn has_news(&self) -> bool {
         self.homes.has_news()
     }
 
-    /// What has changed for keys since this was last asked for.
+    /// Takes the changes to keys since the previous call.
     pub(crate) fn take_news(&mut self) -> Option<News> {
         self.homes.take_news()
     }
 
-    /// Whether messages of its keys wait for a broker to come back: it must not be forgotten before they go elsewhere.
+    /// Whether keys are waiting for this broker to return. It must not be forgotten until they have moved.
     pub(crate) fn waits_with_keys(&self, broker: BrokerId) -> bool {
         self.keyed && self.homes.is_away(broker)
     }
 
-    /// Whether messages of this key can be sent now.
+    /// Whether messages with this key can be sent now.
     pub(crate) fn is_home_open(&self, key: u64) -> bool {
         self.homes.pick(key).is_some()
     }
 
-    /// Whether the key's home has moved from there with these changes.
+    /// Whether the changes have moved `key` away from its home `from`.
     pub(crate) fn has_moved(&self, key: u64, from: BrokerId, news: &News) -> bool {
         self.homes.has_moved(key, from, news)
     }
 
-    /// Whether these changes move keys of messages, and do not only say where they are at the beginning.
+    /// Whether the changes move keys that are in use, as opposed to assigning them for the first time.
     pub(crate) fn moves_keys(&self, news: &News) -> bool {
         self.keyed && (!news.left.is_empty() || (self.homes.len() > news.joined.len() && !news.joined.is_empty()))
     }
 
-    /// Whether the key's home is there, open or not.
+    /// Whether `broker` is the key's home, available or not.
     pub(crate) fn is_home(&self, key: u64, broker: BrokerId) -> bool {
         self.homes.home(key) == Some(broker)
     }
 
-    /// Whether the key's home was there, before its keys went to others.
+    /// Whether the broker in `left` was the key's home before it lost its keys.
     pub(crate) fn was_home(&self, key: u64, left: (BrokerId, u64)) -> bool {
         self.homes.was_home(key, left)
     }
 
-    /// The rotation begins anew: only a planted fault asks for it.
+    /// Resets the rotation. Only a mutant uses this.
     pub(crate) fn restart(&mut self) {
         self.router.restart();
     }
 
-    /// The broker for the next message: in turn, or the key's home. None while nobody can take it; other keys have other
-    /// homes.
+    /// Picks the broker for a message: the key's home, or the next in the rotation if there is no key. Returns `None`
+    /// if this message has to wait; messages with other keys may still be sendable.
     pub(crate) fn pick(&mut self, key: Option<u64>, cx: &mut Cx<'_>) -> Option<BrokerId> {
         if let Some(key) = key {
             if !core::mem::replace(&mut self.keyed, true) {
@@ -251,13 +264,13 @@ impl Placement {
         Some(broker)
     }
 
-    /// Whether one gets what leaves together, because there are many.
+    /// Whether the fleet is large enough that messages flushed together go to one broker.
     #[cfg(feature = "std")]
     pub(crate) fn has_many_brokers(&self) -> bool {
         self.router.has_many()
     }
 
-    /// What a broker was sent has left.
+    /// Ends a broker's current batch, because its commands have been written.
     pub(crate) fn on_written(&mut self, broker: BrokerId) {
         self.router.close(broker);
     }
@@ -273,7 +286,7 @@ impl Placement {
         }
     }
 
-    /// The broker for the next call, in turn.
+    /// Picks the next broker in the rotation of calls.
     pub(crate) fn pick_for_call(&mut self, cx: &mut Cx<'_>) -> Option<BrokerId> {
         let broker = self.router.pick_by(&mut self.next_call)?;
         self.spend_any_probe(broker, cx);
@@ -286,8 +299,8 @@ impl Placement {
         }
     }
 
-    /// A probe is a single message: until its answer, the broker stays out. The next probe does not wait for that
-    /// answer, which may never come.
+    /// Takes the broker out of the rotation again after one probe message. The next probe is scheduled without waiting
+    /// for the reply, which may never arrive.
     fn spend_probe(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.change(broker, cx, |standing| standing.memory = Memory::Full);
         self.ask_for_memory(broker, cx);
@@ -308,7 +321,7 @@ impl Placement {
         self.brokers.iter().map(|(broker, _)| broker)
     }
 
-    /// Compares the rotation and the homes of keys with what is known of each broker.
+    /// Checks the rotation and the homes of keys against each broker's state.
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn audit(&self) -> Result<(), alloc::string::String> {
         for broker in self.router.ready() {

@@ -1,4 +1,4 @@
-//! Recounts what waits for a broker.
+//! Consistency checks for the send backlog.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -11,7 +11,7 @@ use crate::id::{BrokerId, OpId};
 use crate::timers::TimerSlot;
 
 impl Producer {
-    /// Compares the accounts of the backlog with its queues and its limits.
+    /// Checks the backlog's counters against its queues and limits.
     pub(crate) fn audit(&self, limits: &Limits) -> Result<(), String> {
         same("backlog", "operations", self.ops.len(), self.ops.keys().count())?;
         same("backlog", "waiting operations", self.waiting, self.queued().count())?;
@@ -38,7 +38,7 @@ impl Producer {
         self.audit_limits(limits)
     }
 
-    /// Nobody waits in a line whose key could go on: something blocks it, or its home is closed.
+    /// Checks that every held message has a reason to wait: its key is blocked or its home is unavailable.
     pub(crate) fn audit_lines(&self, is_open: impl Fn(u64) -> bool) -> Result<(), String> {
         let mut ahead = BTreeSet::new();
         for (_, pending) in self.ops.iter() {
@@ -56,11 +56,11 @@ impl Producer {
         Ok(())
     }
 
-    /// What came back from a broker may exceed the limits: it was accepted once.
+    /// Checks the backlog limits. Requeued messages are exempt, because they were already accepted.
     fn audit_limits(&self, limits: &Limits) -> Result<(), String> {
         let new = || self.backlog.iter().filter_map(|op| self.queued_send(*op));
         within("backlog", "operations never placed", new().count(), limits.backlog_ops.max(1) as usize)?;
-        // A single message is accepted whatever its size.
+        // A single message is accepted regardless of its size.
         if new().count() > 1 {
             let bytes = new().map(|sending| sending.bytes).sum();
             within("backlog", "bytes never placed", size(bytes), size(limits.backlog_bytes))?;
@@ -68,7 +68,7 @@ impl Producer {
         Ok(())
     }
 
-    /// The brokers it has told of topics.
+    /// The brokers for which the producer has state.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.brokers.iter().map(|(broker, _)| broker)
     }
@@ -81,7 +81,7 @@ impl Producer {
         self.ops.len()
     }
 
-    /// How many operations wait for a broker, and their bytes.
+    /// The number of operations that are waiting for a broker, and their size in bytes.
     pub(crate) fn backlog(&self) -> (usize, u64) {
         (self.waiting, self.waiting_bytes)
     }

@@ -1,8 +1,11 @@
-//! Messages with a key that may not go out yet: each key's in one line, in the order of their submits.
+//! Holds back keyed messages that cannot be sent yet, in one ordering queue per key, in submission order. Messages with
+//! other keys are not delayed.
 //!
-//! They wait while the key's home is away for a moment, and while earlier messages of the key have no answer yet from the
-//! broker that had the key before. Where keys stay on their broker for ever, each message also waits for the answer to the
-//! one before it: only then nothing that a broker refuses or loses is overtaken.
+//! A message waits while its key's home is unavailable. After a key has moved, it also waits until the previous home
+//! has answered all earlier messages of that key.
+//!
+//! Under strict placement, only one message per key is in flight. Otherwise a broker that refuses one message and
+//! accepts the next would reorder them. It also keeps a resent message adjacent to its duplicate.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,31 +13,31 @@ use alloc::vec::Vec;
 use super::{Pending, Producer, Sending};
 use crate::id::{BrokerId, OpId};
 
-/// What keeps messages of a key back.
+/// The ordering queues of all keys.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
-    /// One message of a key at a time.
+    /// Whether only one message per key may be in flight.
     single: bool,
-    /// Who waits: by key, and in the order of submits.
+    /// The held messages, by key hash and submission order.
     waiting: BTreeMap<(u64, u64), OpId>,
-    /// Messages under way that the next ones of their key wait for, by key.
+    /// For each key, the number of in-flight messages that later messages must wait for.
     blocking: BTreeMap<u64, u32>,
-    /// Keys that nothing blocks any more.
+    /// Keys that may have become unblocked.
     free: Vec<u64>,
-    /// Somebody has come to wait since this was last asked.
+    /// Whether a message has been held since the last call to `take_held`.
     news: bool,
 }
 
-/// How a message with a key stands to the others of its key.
+/// The state of a message relative to others with the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// It goes out behind those before it, or is on its way.
+    /// Queued or in flight, without blocking later messages.
     Next,
-    /// It waits in the key's line.
+    /// Held in the key's ordering queue.
     Waits,
-    /// It was called from there.
+    /// Released from the ordering queue and about to be placed.
     Called,
-    /// It is on its way, and the next ones wait for its answer.
+    /// In flight, and later messages wait for its reply.
     Blocks,
 }
 
@@ -52,7 +55,7 @@ impl Lines {
         *self.blocking.entry(key).or_default() += 1;
     }
 
-    /// A message leaves its state; what that means for the others of its key.
+    /// Resets a message's ordering state, and unblocks its key if this message was the last to block it.
     pub(super) fn leave(&mut self, sending: &mut Sending) {
         let Some(key) = sending.key_hash else { return };
         match core::mem::replace(&mut sending.turn, Turn::Next) {
@@ -78,12 +81,13 @@ impl Lines {
 }
 
 impl Producer {
-    /// Whether a message that comes to the front of a queue has to wait for others of its key.
+    /// Whether a message at the front of the send queue must wait for others with the same key.
     pub(super) fn waits_for_key(&self, sending: &Sending) -> bool {
         sending.turn != Turn::Called && sending.key_hash.is_some_and(|key| self.lines.has_line(key))
     }
 
-    /// The operation that [`next_waiting`](Self::next_waiting) named waits for its key's home; others go on.
+    /// Moves the operation returned by [`next_waiting`](Self::next_waiting) to its key's ordering queue, so that other
+    /// messages can proceed.
     pub(crate) fn hold(&mut self, op: OpId) {
         self.pop_waiting();
         self.join_line(op);
@@ -98,12 +102,12 @@ impl Producer {
         self.deadlines.insert((sending.deadline, op));
     }
 
-    /// Whether anybody has come to wait since this was last asked: deadlines count.
+    /// Whether a message has been held since the last call, in which case the deadline timer must be armed.
     pub(crate) fn take_held(&mut self) -> bool {
         core::mem::take(&mut self.lines.news)
     }
 
-    /// Keys have moved: the next messages of each wait until those on their way to the broker that had it are answered.
+    /// Blocks each moved key until its previous home has answered the messages in flight there.
     pub(crate) fn hold_moved(&mut self, has_moved: impl Fn(u64, BrokerId) -> bool) {
         for (_, pending) in self.ops.iter_mut() {
             if let Pending::Send(sending) = pending
@@ -116,7 +120,7 @@ impl Producer {
         }
     }
 
-    /// How many keys wait for which this is so, and how many messages of them.
+    /// Counts the waiting keys that match the predicate, and their messages.
     pub(crate) fn waiting_keys(&self, is_one: impl Fn(u64) -> bool) -> (u32, u32) {
         let (mut last, mut keys, mut messages) = (None, 0, 0);
         for (key, _) in self.lines.waiting.keys() {
@@ -134,12 +138,13 @@ impl Producer {
         (keys, messages)
     }
 
-    /// Whether there are keys that nothing blocks any more.
+    /// Whether any key may have become unblocked.
     pub(crate) fn has_free_keys(&self) -> bool {
         !self.lines.free.is_empty()
     }
 
-    /// Lets go on what can: of the keys that nothing blocks any more, or of all.
+    /// Releases the held messages of keys that are unblocked and have an available home. Checks every waiting key if
+    /// `all` is set, and otherwise only those that were recently unblocked.
     pub(crate) fn call_lines(&mut self, all: bool, is_open: impl Fn(u64) -> bool) {
         let mut keys = core::mem::take(&mut self.lines.free);
         if self.lines.waiting.is_empty() {
@@ -160,7 +165,7 @@ impl Producer {
         let most = if self.lines.single { 1 } else { usize::MAX };
         let line = self.lines.waiting.range((key, 0)..=(key, u64::MAX)).take(most);
         let called: Vec<(u64, OpId)> = line.map(|((_, place), op)| (*place, *op)).collect();
-        // Their deadlines stay known.
+        // The messages keep their entries in `deadlines`.
         for (place, op) in called {
             self.lines.waiting.remove(&(key, place));
             if let Some(Pending::Send(sending)) = self.ops.get_mut(op) {
@@ -170,7 +175,7 @@ impl Producer {
         }
     }
 
-    /// A message with a key goes out.
+    /// Assigns a message to a broker. Under strict placement, this blocks its key.
     pub(super) fn set_out(&mut self, op: OpId, broker: BrokerId) {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return };
         sending.broker = Some(broker);
@@ -181,19 +186,19 @@ impl Producer {
         }
     }
 
-    /// A message that was on its way, or was to be, is to be placed again. True if it waits in line.
+    /// Unassigns a message that must be placed again. Returns true if it is now held in its key's ordering queue.
     pub(super) fn come_back(&mut self, op: OpId) -> bool {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return false };
         sending.broker = None;
         self.lines.leave(sending);
         let Some(key) = sending.key_hash.filter(|key| self.lines.has_line(*key)) else { return false };
-        // Nothing may call it but the end of what blocks it, and its home.
+        // Have the key checked again: otherwise only a reply or a change of its home would release the message.
         self.lines.free.push(key);
         self.join_line(op);
         true
     }
 
-    /// Nobody waits for anybody any more.
+    /// Releases all held messages and stops enforcing key order, for shutdown.
     pub(super) fn dissolve_lines(&mut self) {
         self.lines.single = false;
         self.lines.blocking.clear();

@@ -1,9 +1,10 @@
-//! Sending: from an accepted operation to "stored", across brokers that come, go, fill up and die.
+//! The producer: tracks each send from submission until it is stored or fails.
 //!
-//! An operation waits in one queue until the engine's flush finds it a broker. A broker that has not been told of the
-//! topic yet is told first, and says how many partitions the topic has there: until then it is parked. What comes back
-//! unsent, or refused by a broker that cannot take it now, waits before everything new, in the order in which it was
-//! accepted; what may have been stored is placed again or reported, as its policy says.
+//! A send waits in the backlog until the engine's flush picks a broker for it. If the topic is not registered with that
+//! broker yet, the message is parked until the broker reports the partition count.
+//!
+//! A message that was never written, or was refused with a transient error, is requeued ahead of all new messages, in
+//! submission order. A message that may have been stored is resent or reported as ambiguous, depending on its policy.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
@@ -50,29 +51,29 @@ use crate::topic::registry::Registry;
 use crate::topic::retention::Ruling;
 use crate::topic::{Attributes, Expires, Message, TopicSpec, When, expires};
 
-/// Accepted operations, from submit to done.
+/// All accepted operations, from submission to completion.
 #[derive(Debug)]
 pub(crate) struct Producer {
     ops: Slab<OpId, Pending>,
-    /// What must be placed again, by its place among all: however they come back, they go in their old order. Before
+    /// Messages to place again, ordered by submission regardless of the order in which they failed. They go before
     /// `backlog`.
     again: BTreeMap<u64, OpId>,
     backlog: VecDeque<OpId>,
     lines: Lines,
-    /// How many messages have been accepted.
+    /// The number of messages accepted so far.
     accepted: u64,
-    /// How many of those in the queues and lines still wait; the others were cancelled or have given up.
+    /// The number of messages that are waiting to be sent. The queues may also hold the ids of finished operations.
     waiting: usize,
     waiting_bytes: u64,
-    /// Deadlines of those that a flush found no broker for.
+    /// The deadlines of messages that could not be placed immediately.
     deadlines: BTreeSet<(Mono, OpId)>,
     timer: TimerSlot,
     topics: Slab<TopicId, Topic>,
-    /// By the first of its streams: a topic and a channel may have one name.
+    /// Topics by the key of their first stream. The name is not unique, because a topic and a channel may share it.
     by_key: BTreeMap<Key, TopicId>,
-    /// The topic of the last submit: most processes send to few topics.
+    /// A cache of the most recently used topic. Most processes send to only a few topics.
     last: Option<(Arc<TopicSpec>, TopicId)>,
-    /// When there are so many topics, those that are idle are forgotten.
+    /// Idle topics are evicted when the number of topics reaches this value.
     most_topics: usize,
     brokers: Table<BrokerId, Contact>,
     registry: Registry,
@@ -83,23 +84,23 @@ pub(crate) struct Producer {
 #[derive(Debug)]
 struct Topic {
     spec: Arc<TopicSpec>,
-    /// What this process knows of the number of partitions: what the application states, or what a broker has heard of.
+    /// The known partition count, configured by the application or reported by a broker.
     count: Count,
-    /// What is known of what is kept of its messages.
+    /// The known retention policy and its version.
     retention: Ruling,
-    /// The partition streams of the broker that has most.
+    /// The stream keys of the partitions, for the highest count on any broker.
     keys: Vec<Key>,
 }
 
-/// What this process has told one broker since it was last contacted.
+/// The producer's state for one broker since that broker last became ready.
 #[derive(Debug)]
 struct Contact {
     at: Endpoint,
-    /// Most topics of a process with many go to few brokers.
+    /// The topic registrations. The map is sparse, because with many topics most are sent to only a few brokers.
     registered: BTreeMap<TopicId, Registration>,
-    /// The same for all list queues together.
+    /// One shared registration for all list queues.
     queues: Registration,
-    /// As many messages as may wait for its word on one of them.
+    /// One of the registrations has reached the limit of parked messages.
     crowded: bool,
     next_partition: u32,
     reclaim: Reclaim,
@@ -114,9 +115,9 @@ enum Pending {
 #[derive(Debug)]
 struct Sending {
     to: To,
-    /// Where it is, or waits for the broker's word.
+    /// The broker to which the message was sent, or for which it is parked.
     broker: Option<BrokerId>,
-    /// Counts up from message to message.
+    /// The position in submission order.
     place: u64,
     turn: Turn,
     partition: u32,
@@ -124,42 +125,42 @@ struct Sending {
     body: Bytes,
     extra: Option<Arc<Extra>>,
     key_hash: Option<u64>,
-    /// Not to be delivered before.
+    /// The earliest delivery time of a delayed message.
     due: Option<Due>,
     bytes: u64,
     policy: Policy,
     deadline: Mono,
-    /// From then on it is of no use to anybody.
+    /// When the message expires and must no longer be sent.
     expires: Mono,
-    /// It was sent once and its answer never came: it may be stored already.
+    /// The broker of an earlier attempt whose reply was lost. The message may already be stored there.
     ambiguous: Option<Box<Endpoint>>,
-    /// What the last broker said that refused it for reasons of its own.
+    /// The last `OOM` or other transient refusal, reported if the send times out.
     refused: Option<Box<Refused>>,
     queued: bool,
 }
 
-/// Where a message goes.
+/// The destination of a message.
 #[derive(Clone, Debug)]
 enum To {
     Topic(TopicId),
-    /// To a list queue.
+    /// A list queue.
     List(Arc<ListSpec>),
 }
 
-/// When a message that is to wait is due.
+/// When a delayed message becomes due.
 #[derive(Clone, Copy, Debug)]
 enum Due {
-    /// On this process's clock: however long the message waits for a broker, it waits that much less there.
+    /// A time on this process's clock. Time spent waiting for a broker counts towards the delay.
     After(Mono),
-    /// This many milliseconds after the broker stores the message. Deducting each message's own wait for the broker
-    /// would reorder messages that have the same delay.
+    /// This many milliseconds after the broker stores the message. Keyed and list messages use this, because deducting
+    /// each message's own wait for the broker would reorder messages that have the same delay.
     AfterStoring(i64),
-    /// On its broker's clock.
+    /// A time on the broker's clock.
     At(Wall),
 }
 
 impl Producer {
-    /// `single`: of each key one message at a time is under way.
+    /// Creates a producer. If `single` is set, only one message per key is in flight at a time.
     pub(crate) fn new(seed: Seed, single: bool, timers: &mut Timers<Timer>) -> Self {
         Self {
             ops: Slab::new(),
@@ -182,7 +183,7 @@ impl Producer {
         }
     }
 
-    /// Accepts a send into the queue.
+    /// Validates a send and adds it to the backlog.
     pub(crate) fn submit_send(&mut self, send: Send, cx: &mut Cx<'_>) -> Result<OpId, Rejected<Op>> {
         if let Err(why) = self.admit(&send, &cx.config.limits) {
             return Err(Rejected { why, given: Op::Send(send) });
@@ -233,7 +234,7 @@ impl Producer {
         MessageId::new(cx.now.wall, random)
     }
 
-    /// Puts a message at the end of the queue.
+    /// Appends a message to the backlog.
     fn accept(&mut self, sending: Sending, cx: &mut Cx<'_>) -> OpId {
         self.accepted += 1;
         self.waiting += 1;
@@ -256,7 +257,8 @@ impl Producer {
         Ok(op)
     }
 
-    /// Resolves an operation at once: as not sent if it still waits, else as ambiguous; its answer is ignored.
+    /// Completes an operation immediately: as not sent if it was never written, and otherwise as ambiguous. A later
+    /// reply is ignored.
     pub(crate) fn cancel(&mut self, op: OpId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let error = match self.ops.get(op).ok_or(Stale)? {
             Pending::Send(Sending { queued: true, ambiguous: None, .. }) => OpError::NotSent(NotSent::Cancelled),
@@ -275,21 +277,21 @@ impl Producer {
         Ok(())
     }
 
-    /// The next operation that wants a broker, with the hash of its key.
+    /// Returns the next operation that needs a broker, with the hash of its key.
     pub(crate) fn next_waiting(&mut self) -> Option<(OpId, Option<u64>)> {
         loop {
             let op = *self.again.values().next().or_else(|| self.backlog.front())?;
             match self.ops.get(op) {
                 Some(Pending::Send(sending)) if self.waits_for_key(sending) => self.hold(op),
                 Some(Pending::Send(sending)) => return Some((op, sending.key_hash)),
-                // Cancelled while it waited.
+                // The operation finished while it was queued.
                 _ => self.pop_waiting(),
             }
         }
     }
 
-    /// Takes the operation that [`next_waiting`](Self::next_waiting) named, and returns the command for this broker; or parks
-    /// it until the broker has said how many partitions its topic has.
+    /// Dequeues the operation returned by [`next_waiting`](Self::next_waiting) and returns its command for `broker`.
+    /// Parks the operation instead if the broker has not reported the topic's partition count yet.
     pub(crate) fn place(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<Command> {
         self.pop_waiting();
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return None };
@@ -305,7 +307,7 @@ impl Producer {
             Some(registration) => {
                 registration.parked.push(op);
                 if registration.parked.len() >= PARKED {
-                    // The rest is for others, until it has answered.
+                    // Send further messages to other brokers until this one replies.
                     self.set_crowded(broker, true, cx);
                 }
             }
@@ -332,7 +334,7 @@ impl Producer {
 
     fn send(&mut self, op: OpId, broker: BrokerId, count: u32, cx: &mut Cx<'_>) -> Option<Command> {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return None };
-        // On its way from now on.
+        // The message is in flight from here on.
         sending.queued = false;
         self.waiting -= 1;
         self.waiting_bytes = self.waiting_bytes.saturating_sub(sending.bytes);
@@ -361,7 +363,7 @@ impl Producer {
         })
     }
 
-    /// A message has gone out: now and then what lies before it is trimmed.
+    /// Counts a sent message towards the next trim of its partition.
     pub(crate) fn on_gone_out(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(Pending::Send(Sending { to: To::Topic(topic), partition, .. })) = self.ops.get(op)
             && self.topics.get(*topic).is_some_and(|topic| topic.spec.keeps().is_none())
@@ -370,9 +372,9 @@ impl Producer {
         }
     }
 
-    /// Nobody can take the waiting operations: their deadlines count.
+    /// Tracks the deadlines of the waiting operations and arms the timer. Called when no broker can take them.
     pub(crate) fn wait(&mut self, cx: &mut Cx<'_>) {
-        // It grows at its end, so what lies before a known one is known.
+        // The backlog grows only at its end, so all deadlines before the first tracked one are tracked too.
         for op in self.backlog.iter().rev() {
             if let Some(Pending::Send(sending)) = self.ops.get(*op)
                 && !self.deadlines.insert((sending.deadline, *op))
@@ -396,14 +398,14 @@ impl Producer {
                 }
                 return;
             }
-            // Whatever becomes of the operation: this comes to an end.
+            // Remove the deadline first, so that the loop ends regardless of the operation's state.
             self.deadlines.pop_first();
             self.give_up(op, NotSent::NoBroker, cx);
         }
         cx.timers.disarm(self.timer);
     }
 
-    /// No new operations; what waits is given up, what is in flight may finish.
+    /// Starts shutdown: rejects new operations and fails the waiting ones. In-flight operations may still finish.
     pub(crate) fn stop(&mut self, cx: &mut Cx<'_>) {
         self.stopping = true;
         self.dissolve_lines();
@@ -416,7 +418,7 @@ impl Producer {
         self.ops.is_empty()
     }
 
-    /// The grace is over: everything still open resolves now.
+    /// Fails all remaining operations at the end of the shutdown grace period.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         let open: Vec<OpId> = self.ops.keys().collect();
         for op in open {
@@ -424,7 +426,7 @@ impl Producer {
         }
     }
 
-    // ---- inside ----
+    // ---- internals ----
 
     fn admit(&self, send: &Send, limits: &Limits) -> Result<(), Reject> {
         let message = &send.message;
@@ -442,7 +444,7 @@ impl Producer {
         self.admit_body(message.body.len(), message.len(), limits)
     }
 
-    /// `len`: with whatever goes with the body.
+    /// Checks the size and backlog limits. `body` is the size of the body, and `len` also includes the attributes.
     fn admit_body(&self, body: usize, len: usize, limits: &Limits) -> Result<(), Reject> {
         if self.stopping {
             return Err(Reject::Stopping);
@@ -457,7 +459,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Keeps those who finished while they waited from piling up behind one that waits for long.
+    /// Removes finished operations from the queues, so that they do not pile up behind one that waits for a long time.
     fn drop_finished(&mut self) {
         if self.again.len() + self.backlog.len() > 2 * self.waiting + 64 {
             let ops = &self.ops;
@@ -483,7 +485,7 @@ impl Due {
         }
     }
 
-    /// As scripts take it: how long from now on, or a time with an `@` before it.
+    /// Encodes the time as a script argument in milliseconds: a delay, or a Unix time prefixed with `@`.
     fn to_arg(self, now: Mono) -> Arg {
         match self {
             Self::At(wall) => Arg::Text(format!("@{}", wall.0.clamp(0, LATEST_MS)).into()),
@@ -497,7 +499,7 @@ fn delay_ms(delay: Duration) -> i64 {
     i64::try_from(delay.as_millis()).unwrap_or(LATEST_MS).min(LATEST_MS)
 }
 
-/// The fields of an entry that most do not have.
+/// Builds the optional fields of a stream entry: key, headers and expiry.
 fn extra_fields(Attributes { key, headers, expires, .. }: Attributes) -> Option<Arc<Extra>> {
     if key.is_none() && headers.is_empty() && expires.is_none() {
         return None;
@@ -507,7 +509,7 @@ fn extra_fields(Attributes { key, headers, expires, .. }: Attributes) -> Option<
     Some(Arc::new(Extra { key, headers: headers.chain(expires).collect() }))
 }
 
-/// The command that puts a message into its topic's bucket on a broker.
+/// Builds the script call that stores a delayed message in its partition's delay bucket.
 fn schedule(topic: &str, sending: &Sending, due: Due, now: Mono) -> Eval {
     let bucket = key::delay_bucket(topic, sending.partition);
     let id: Arc<str> = sending.id.to_string().into();
@@ -521,5 +523,5 @@ fn schedule(topic: &str, sending: &Sending, due: Due, now: Mono) -> Eval {
     Eval { script: Script::Schedule, keys: alloc::vec![bucket.items, bucket.bodies, bucket.index], args }
 }
 
-/// The latest time a message may be scheduled for: above it the numbers of scripts are not exact.
+/// The latest time for which a message can be scheduled. The limit keeps Lua's floating-point arithmetic exact.
 const LATEST_MS: i64 = 1 << 50;

@@ -1,4 +1,4 @@
-//! What becomes of an operation: stored, refused, placed again, or given up.
+//! Decides the outcome of an operation: stored, refused, requeued or failed.
 
 use alloc::boxed::Box;
 
@@ -16,7 +16,7 @@ use crate::send::{NotSent, Policy, Refused};
 use crate::time::Wall;
 
 impl Producer {
-    /// The answer to a send or a call. Whether a message was stored.
+    /// Handles the reply to a send or a call. Returns whether a message was stored.
     pub(crate) fn on_reply(&mut self, op: OpId, broker: BrokerId, reply: Reply, cx: &mut Cx<'_>) -> bool {
         let result = match (self.ops.get(op), reply) {
             (None, _) => return false,
@@ -51,7 +51,14 @@ impl Producer {
         stored
     }
 
-    /// No answer will come.
+    /// Handles an operation whose reply will never arrive. `sent` is whether its command was handed to the kernel.
+    ///
+    /// A message that was not sent is safe to place again silently. One that was sent may have been stored, so its
+    /// policy decides between resending it and reporting it as ambiguous.
+    ///
+    /// The producer resends without checking whether the message was stored. A script for that would have to read all
+    /// later entries, including their bodies, and would block the broker meanwhile. Applications that cannot tolerate
+    /// duplicates deduplicate in the consumer, which also catches duplicates on other brokers.
     pub(crate) fn on_orphan(&mut self, op: OpId, broker: BrokerId, sent: bool, cx: &mut Cx<'_>) {
         let at = self.at(broker).unwrap_or_else(nowhere);
         if cx.mutant(Mutant::OrphanUnresolved) {
@@ -98,7 +105,7 @@ impl Producer {
             sending.refused = Some(refused);
             self.again(op, cx);
         } else {
-            // Refused here; but an earlier attempt elsewhere may have been stored.
+            // This broker refused the message, but an earlier attempt may have stored it.
             let error = sending.ambiguous.take().map_or(OpError::Refused(refused), |at| OpError::Ambiguous(*at));
             self.finish(op, Err(error), cx);
         }
@@ -126,7 +133,7 @@ impl Producer {
         }
     }
 
-    /// One that still waits looks for another broker.
+    /// Requeues a message that was assigned to a broker but not sent.
     pub(super) fn place_again(&mut self, op: OpId, cx: &mut Cx<'_>) {
         if self.give_up_expired(op, cx) {
             return;
@@ -140,7 +147,7 @@ impl Producer {
         }
     }
 
-    /// One that waited for a broker's word on its topic may be of no use by now. Whether that is so.
+    /// Fails a message that expired while it was parked. Returns whether it had expired.
     pub(super) fn give_up_expired(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
         let is_over = matches!(self.ops.get(op), Some(Pending::Send(sending)) if sending.expires <= cx.now.mono);
         if is_over {
@@ -156,7 +163,8 @@ impl Producer {
         }
     }
 
-    /// Resolves what found no broker: as it may have been stored, as it was refused, or as never sent.
+    /// Fails an operation: as ambiguous if an attempt may have stored it, otherwise with its last refusal, and
+    /// otherwise as not sent.
     pub(super) fn give_up(&mut self, op: OpId, why: NotSent, cx: &mut Cx<'_>) {
         let error = match self.ops.get_mut(op) {
             Some(Pending::Send(sending)) => match (sending.ambiguous.take(), sending.refused.take()) {
@@ -185,16 +193,16 @@ impl Producer {
     }
 }
 
-/// Where a message was stored: its entry, or none yet and when it is due.
+/// Parses a successful reply into the entry id and the due time. List and delayed messages have the id `0-0`.
 pub(super) fn placed(reply: &Reply) -> Option<(StreamId, Option<Wall>)> {
     if let Reply::Int(_) = reply {
-        // The length of a list.
+        // A push to a list returns the list's length.
         return Some((StreamId { ms: 0, seq: 0 }, None));
     }
     if let Some(entry) = reply.view().as_bytes().and_then(StreamId::parse) {
         return Some((entry, None));
     }
-    // A score has a fraction in some protocols, and a number in others.
+    // The score is an integer or a decimal string, depending on the protocol.
     let due = reply.view().items()?.nth(1)?;
     let due = due.as_int().or_else(|| due.as_str()?.split('.').next()?.parse().ok())?;
     Some((StreamId { ms: 0, seq: 0 }, Some(Wall(due))))
@@ -218,7 +226,7 @@ fn already_scheduled(id: MessageId) -> Diagnostic {
         .with_remedy("use another id or unique name, or cancel the message first (`Admin::cancel`)")
 }
 
-/// For a broker that answered although it was never in contact: cannot happen, and must not panic.
+/// A placeholder address for a reply from an unknown broker. That should be impossible, but must not panic.
 pub(super) fn nowhere() -> Endpoint {
     Endpoint::Name("unknown".into(), 0)
 }

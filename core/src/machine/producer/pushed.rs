@@ -1,5 +1,5 @@
-//! Messages to list queues: they wait for a broker, go round and are placed again as those to topics. Nothing is to be told to
-//! a broker before, but it is asked whether it is being emptied.
+//! Sends to list queues. They are queued, rotated over brokers and retried like sends to topics. A list queue needs no
+//! registration, but the producer still checks whether the broker is draining.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -16,7 +16,7 @@ use crate::script::Script;
 use crate::time::Mono;
 
 impl Producer {
-    /// Accepts a message into the queue.
+    /// Validates a list message and adds it to the backlog.
     pub(crate) fn submit_push(&mut self, push: Box<Push>, cx: &mut Cx<'_>) -> Result<OpId, Rejected<Op>> {
         if let Err(why) = self.admit_body(push.body.len(), push.body.len(), &cx.config.limits) {
             return Err(Rejected { why, given: Op::Push(push) });
@@ -54,7 +54,7 @@ pub(super) fn command(sending: &Sending, cx: &Cx<'_>) -> Option<Command> {
     })
 }
 
-/// Puts a message aside. Sent again it is the same one, and waits once.
+/// Builds the command that stores a delayed message. Resending it does not schedule a second copy.
 fn delay(list: &Arc<ListSpec>, sending: &Sending, due: Due, now: Mono) -> Command {
     let keys = alloc::vec![list.delayed().clone(), list.bell(sending.id)];
     let args = alloc::vec![due.to_arg(now), Arg::Word(""), Arg::Bytes(sending.body.clone())];

@@ -1,7 +1,11 @@
-//! What each broker knows of a topic, and what waits for its word.
+//! Registers topics with each broker, and parks messages until the broker replies.
 //!
-//! A broker is told of a topic before anything is sent to it, and again from time to time. Until it has said how many
-//! partitions the topic has there, messages are parked; a broker that is not to be sent to any more gives them back.
+//! No message goes to a broker before it has reported the topic's partition count. Otherwise the first messages of a
+//! key could be partitioned by a count that other producers do not use. This costs one round trip per topic and broker
+//! at first contact. Parked messages return to the queue if the broker stops being eligible for sends.
+//!
+//! A registration is renewed by the first send after 10 s. That is how producers notice added partitions, a lost group
+//! registry or a drain mark without subscribing to anything.
 
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
@@ -21,42 +25,43 @@ use crate::script::Script;
 use crate::time::Mono;
 use crate::topic::partitions::{Count, REGISTER_AGAIN, registrations};
 
-/// For so long after a registration messages are sent without another word of the broker. `flota drain` counts on it: it
-/// takes a broker for empty only when everybody must have heard of the mark.
+/// How long a registration permits sends (12 s). After that the producer may have missed a drain mark, so it waits for
+/// a new reply before sending. `flota drain` relies on this limit to know that a broker gets no more messages 20 s
+/// after it was marked, and can be stopped once it is empty.
 const HEARD: Duration = REGISTER_AGAIN.saturating_add(Duration::from_secs(2));
 
-/// How many messages wait for a broker's word on their topic before those without a key go past.
+/// How many messages may wait for one registration reply before messages without a key go to other brokers.
 pub(super) const PARKED: usize = 256;
 
-/// One topic on one broker.
+/// The registration of one topic with one broker.
 #[derive(Debug, Default)]
 pub(super) struct Registration {
-    /// When it was last told of the topic.
+    /// When the registration was last sent. `None` forces a renewal at the next send.
     pub(super) sent: Option<Mono>,
-    /// The same, also after something was heard that it must be told before that time is over.
+    /// When the registration was last sent, even if an early renewal has been forced since.
     pub(super) told: Mono,
-    /// What it answered; until it has, messages are parked here.
+    /// The broker's reply. Messages are parked while this is `None`.
     pub(super) standing: Option<Standing>,
     pub(super) parked: Vec<OpId>,
     /// Messages sent to each partition since it was last trimmed.
     pub(super) placed: Vec<u32>,
 }
 
-/// What a broker says of a topic.
+/// A broker's partition count for a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It has this many partitions.
+    /// The topic has this many partitions on the broker.
     Partitions(u32),
-    /// It has this many, and this process states another number.
+    /// The topic has this many partitions on the broker, which conflicts with the count configured in this process.
     Differs(u32),
 }
 
 impl Topic {
-    /// Learns what a broker knows.
+    /// Merges a broker's partition count into the known one.
     fn learn(&mut self, count: Count) {
         self.count.learn(count);
         let known = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
-        // A broker may have more than the count that others agree on, and its messages go there.
+        // A broker may have more partitions than the agreed count, and messages sent to it use all of them.
         for i in known..count.used() {
             self.keys.push(key::partition(self.spec.name(), i));
         }
@@ -79,7 +84,7 @@ impl Contact {
 }
 
 impl Producer {
-    /// A broker is in contact (again): it may have forgotten everything.
+    /// Resets the state for a broker that has become ready, because it may have lost its registrations.
     pub(crate) fn on_ready(&mut self, broker: BrokerId, at: Endpoint, cx: &mut Cx<'_>) {
         self.forget(broker, cx);
         let queues = Registration::default();
@@ -93,7 +98,7 @@ impl Producer {
         self.brokers.remove(broker);
     }
 
-    /// A broker is not to be sent to any more: whatever waits for its word looks for another one.
+    /// Requeues the messages that are parked for a broker that is no longer eligible for sends.
     pub(crate) fn unpark(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let told = self.brokers.get_mut(broker).into_iter().flat_map(Contact::registrations_mut);
         let parked: Vec<OpId> = told.flat_map(|of| core::mem::take(&mut of.parked)).collect();
@@ -101,7 +106,7 @@ impl Producer {
         self.set_crowded(broker, false, cx);
     }
 
-    /// Whether so many wait for a broker's word that others look elsewhere.
+    /// Records whether so many messages are parked for a broker that it must leave the send rotation.
     pub(super) fn set_crowded(&mut self, broker: BrokerId, crowded: bool, cx: &mut Cx<'_>) {
         if let Some(contact) = self.brokers.get_mut(broker)
             && contact.crowded != crowded
@@ -111,7 +116,8 @@ impl Producer {
         }
     }
 
-    /// A registration will have no answer: what was parked for it goes elsewhere, or here after the next contact.
+    /// Handles a registration that failed or lost its reply. The parked messages are requeued, and the next send to
+    /// this broker registers again.
     pub(crate) fn on_unregistered(&mut self, id: TopicId, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(registration) = self.registration(id, broker) {
             registration.sent = None;
@@ -121,7 +127,8 @@ impl Producer {
         }
     }
 
-    /// The answer to a topic's registration. Of what was parked for it, `most` messages go out; whether any did.
+    /// Handles a registration reply. Sends up to `most` parked messages and requeues the rest. Returns whether any were
+    /// released to this broker.
     pub(crate) fn on_registered(
         &mut self,
         id: TopicId,
@@ -145,7 +152,7 @@ impl Producer {
         if let Some(registration) = self.registration(id, broker) {
             registration.standing = Some(standing);
         }
-        // Where nothing was to be registered nothing else was asked.
+        // For channels and list queues, the reply is just the drain mark.
         let marked = match reply {
             Reply::Int(marked) => Some(*marked),
             reply => reply.view().items().and_then(|mut parts| parts.nth(4)).and_then(View::as_int),
@@ -153,7 +160,7 @@ impl Producer {
         if let Some(marked) = marked {
             cx.effect(Effect::Draining(broker, marked != 0));
         }
-        // What is parked for a broker that is being emptied looks for another one.
+        // Messages parked for a draining broker go to another one.
         let most = if marked.is_some_and(|marked| marked != 0) { 0 } else { most };
         let parked = self.registration(id, broker).map(|registration| core::mem::take(&mut registration.parked));
         let mut parked = parked.unwrap_or_default();
@@ -173,7 +180,7 @@ impl Producer {
         sends
     }
 
-    /// Takes in what a broker has said of a topic, and tells what is news.
+    /// Records the partition count and groups from a registration reply, and warns about changes and conflicts.
     fn hear_of_topic(&mut self, id: TopicId, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) -> Option<Standing> {
         let at = self.at(broker)?;
         let topic = self.topics.get_mut(id)?;
@@ -186,7 +193,7 @@ impl Producer {
                     _ => Standing::Partitions(count.used()),
                 }
             }
-            // It refuses to say: as the application states, or as others said.
+            // The broker gave no count, so use the configured one or the one from other brokers.
             None => Standing::Partitions(topic.count.used()),
         };
         let spec = topic.spec.clone();
@@ -197,7 +204,7 @@ impl Producer {
         }
         let groups = reply.view().items().and_then(|mut parts| parts.nth(2));
         if self.registry.learn(spec.name(), groups) || count.is_some_and(|count| count.version > before.version) {
-            // The others may not know of these groups, or of this growth: their next send registers again.
+            // Other brokers may not know the new groups or partitions, so register again at the next send to each.
             for (_, contact) in self.brokers.iter_mut().filter(|(other, _)| *other != broker) {
                 if let Some(registration) = contact.registered.get_mut(&id) {
                     registration.sent = None;
@@ -207,7 +214,7 @@ impl Producer {
         let more = count.is_some_and(|count| count.partitions > before.partitions);
         let registration = self.registration(id, broker)?;
         if more {
-            // Its other partitions are yet to be named.
+            // Register again to include the additional partitions.
             registration.sent = None;
         }
         let was = registration.standing;
@@ -228,8 +235,9 @@ impl Producer {
         Some(standing)
     }
 
-    /// Tells a broker about a topic before the first send there, and from time to time: a group whose consumers are away
-    /// must exist before anything is stored, and a topic may have grown. What it has said, as far as that still counts.
+    /// Registers a topic with a broker before the first send, and periodically afterwards: a group must exist before
+    /// messages are stored even if its consumers are offline, and the topic may have gained partitions. Returns the
+    /// broker's last reply if it is still valid.
     pub(super) fn register(&mut self, id: TopicId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<Standing> {
         let contact = self.brokers.get_mut(broker)?;
         let is_topic = id != TopicId::QUEUES;
@@ -237,8 +245,7 @@ impl Producer {
         if registered.sent.is_some_and(|sent| cx.now.mono < sent + REGISTER_AGAIN) {
             return registered.standing;
         }
-        // Who has sent nothing for a while may have missed that the broker is being emptied, and so does who must not send:
-        // they wait for the answer.
+        // Wait for the new reply if the old registration may have missed a drain mark, or reported a conflict.
         let heard = cx.now.mono < registered.told + HEARD;
         let may_send = |standing: &Standing| heard && matches!(standing, Standing::Partitions(_));
         registered.standing = registered.standing.filter(may_send);
@@ -246,7 +253,7 @@ impl Producer {
         registered.told = cx.now.mono;
         let standing = registered.standing;
         let Some(topic) = self.topics.get(id).filter(|topic| topic.spec.keeps().is_none()) else {
-            // A channel, or the list queues: there is nothing to register.
+            // Channels and list queues need no registration, only the drain check.
             cx.effect(Effect::Command { broker, command: Command::is_draining(), route: Route::Register(id) });
             return standing;
         };

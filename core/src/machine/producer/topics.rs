@@ -1,5 +1,7 @@
-//! The topics and channels that a process sends to. One that makes a channel for each of its users knows many in time: those
-//! that nothing has been sent to for a while are forgotten, and learnt of anew if something is.
+//! The producer's table of topics and channels.
+//!
+//! A process that creates a channel per user would grow the table without limit, so idle entries are evicted. An
+//! evicted topic is registered again at its next send.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -14,9 +16,9 @@ use crate::topic::TopicSpec;
 use crate::topic::partitions::Count;
 use crate::topic::retention::Ruling;
 
-/// So many are kept in any case.
+/// No topic is evicted until the table has this many.
 pub(super) const KEPT: usize = 1_024;
-/// A topic that no broker was told of for this long is idle: whoever sends tells them every few seconds.
+/// A topic is idle if it has not been registered with any broker for this long. Sends renew registrations every 10 s.
 const IDLE: Duration = Duration::from_secs(300);
 
 impl Producer {
@@ -29,7 +31,7 @@ impl Producer {
         let key = spec.partitions().first().cloned().unwrap_or_else(key::nothing);
         let id = match self.by_key.get(&key) {
             Some(id) => {
-                // Another handle of the same topic may say what the first did not.
+                // Another handle for the same topic may configure a retention that the first did not.
                 let known = self.topics.get_mut(*id).filter(|topic| topic.retention.version == 0);
                 if let Some(topic) = known {
                     topic.retention = Ruling::stated(spec.retention());
@@ -52,7 +54,7 @@ impl Producer {
         id
     }
 
-    /// Forgets the topics of which no message waits or is under way, and none was sent lately.
+    /// Evicts the topics that have no waiting or in-flight messages and no recent sends.
     fn forget_idle(&mut self, now: Mono) {
         let open = self.ops.iter().filter_map(|(_, pending)| match pending {
             Pending::Send(Sending { to: To::Topic(id), .. }) => Some(*id),
@@ -71,7 +73,7 @@ impl Producer {
         for (_, contact) in self.brokers.iter_mut() {
             contact.registered.retain(|id, _| topics.contains(*id));
         }
-        // To look at all of them costs no more than to have made them.
+        // Doubling the threshold keeps the amortised cost of the scan constant per topic.
         self.most_topics = KEPT.max(2 * topics.len());
     }
 }

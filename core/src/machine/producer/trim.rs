@@ -1,8 +1,8 @@
-//! Trimming by whoever sends: a topic that nobody consumes, or that its consumers do not keep up with, is held within its
-//! caps all the same.
+//! Trims topics from the producer side, so that retention limits hold even if consumers are absent or behind.
 //!
-//! What is done with is the consumers' business. So a partition is looked at after each thousand messages that went there;
-//! only where there is a cap, also when the topic is registered again, for messages that grow too old one by one.
+//! Consumers do the routine trimming of acknowledged messages, so the producer trims a partition only once per 1,000
+//! messages that it sends there. If the topic has a retention limit, it also trims when it renews the registration,
+//! because messages on a slow topic exceed their maximum age long before that.
 
 use super::Producer;
 use crate::command::{By, Command};
@@ -12,11 +12,11 @@ use crate::reply::Reply;
 use crate::session::report_trim;
 use crate::topic::retention::{Trimmed, YOUNG_MS};
 
-/// So many messages to one partition, and it is trimmed.
+/// The number of messages sent to a partition between two trims.
 const EACH: u32 = 1_000;
 
 impl Producer {
-    /// A message goes to a partition.
+    /// Counts a message sent to a partition, and trims the partition if that is due.
     pub(super) fn note_placed(&mut self, id: TopicId, broker: BrokerId, partition: u32, cx: &mut Cx<'_>) {
         let Some(registration) = self.registration(id, broker) else { return };
         let at = partition as usize;
@@ -30,7 +30,8 @@ impl Producer {
         }
     }
 
-    /// Some seconds have passed since the topic was last registered there.
+    /// Trims the partitions that were sent to since their last trim, if the topic has a retention limit. Called with
+    /// each registration.
     pub(super) fn trim_aged(&mut self, id: TopicId, broker: BrokerId, cx: &mut Cx<'_>) {
         if !self.topics.get(id).is_some_and(|topic| topic.retention.retention.has_cap()) {
             return;
@@ -53,7 +54,7 @@ impl Producer {
         cx.effect(Effect::Command { broker, command, route: Route::Trim(id, partition) });
     }
 
-    /// What came of it. A refusal is said by whoever consumes, and a group that is missing is made by the next registration.
+    /// Handles a trim reply. Consumers report refusals, and the next registration creates any missing group.
     pub(crate) fn on_trimmed(&mut self, id: TopicId, partition: u32, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(at) = self.at(broker) else { return };
         let Some(topic) = self.topics.get_mut(id) else { return };

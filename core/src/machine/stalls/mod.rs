@@ -81,7 +81,7 @@ impl Stalls {
         Self { threshold, stalls: BTreeMap::new(), open: 0, timer: None }
     }
 
-    /// Whether any activity is stalled. Successes need no reporting otherwise.
+    /// Whether any activity is stalled. If none is, the caller can skip reporting successes.
     #[inline]
     pub(crate) fn any(&self) -> bool {
         self.open > 0
@@ -100,7 +100,8 @@ impl Stalls {
     }
 
     pub(crate) fn on_failure(&mut self, activity: Activity, failure: Failure, cx: &mut Cx<'_>) {
-        // A new connection does not prove that reads are answered, and another timeout takes as long to show as this one.
+        // A new connection does not prove that reads are answered, and another timeout would take as long to detect as
+        // this one did.
         let stable = STABLE + cx.now.mono.since(failure.since);
         let mut stall = Stall { failure, ended: None, stable, reported: false };
         if let Some(old) = self.remove(activity)
@@ -141,7 +142,7 @@ impl Stalls {
         }
     }
 
-    /// Drops the stalls of a broker that has left the fleet. If one was reported, says that no recovery will follow.
+    /// Drops the stalls of a broker that has left the fleet. If one was reported, warns that no recovery will follow.
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let mut address = None;
         self.stalls.retain(|activity, stall| {

@@ -48,7 +48,7 @@ const FLOW_WITH_FAULTS: Duration = Duration::from_secs(18);
 const FEWEST_WITH_FAULTS: usize = 1_000;
 /// The timeout for all brokers to become ready.
 const GATHER: Duration = Duration::from_secs(10);
-/// The timeout for all messages to be handled after the last send.
+/// After the last send, the demo fails if no message is handled for this long.
 const DRAIN: Duration = Duration::from_secs(20);
 /// How long child processes may take to exit before they are killed.
 const STOP: Duration = Duration::from_secs(3);
@@ -241,9 +241,8 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let mut sending = Task(tokio::spawn(sender::send(board.clone(), client.topic(TOPIC), messages, pace)));
     let facts = if args.calm { Facts::default() } else { stage.faults(start).await? };
     sent(&mut sending, pace.length()).await?;
-    let sent_at = Instant::now();
-    let drained = board.until(sent_at + DRAIN, |state| state.is_drained().then_some(())).await;
-    if drained.is_some() {
+    let drained = drain(&board).await;
+    if drained {
         stage.stop_workers(Instant::now() + STOP).await;
     }
     let dead = stage.count_dead().await;
@@ -256,7 +255,7 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let _ = (&mut shown.0).await;
     print_report(args, &report, &facts)?;
     let mut problems = facts.missing(args.calm);
-    problems.extend(delivery_problems(&board, messages, drained.is_some(), dead));
+    problems.extend(delivery_problems(&board, messages, drained, dead));
     check(problems, args.keep.as_deref())
 }
 
@@ -284,6 +283,23 @@ async fn sent(sending: &mut Task, length: Duration) -> Result<(), Failure> {
         Ok(Ok(())) => Ok(()),
         Ok(Err(why)) => Err(fail(format!("the producer failed: {why}"))),
         Err(_) => Err(fail("the producer did not finish in time")),
+    }
+}
+
+/// Waits until every message is handled and acknowledged. Returns false if the workers stop making progress. A slow machine
+/// only takes longer; its backlog must not be reported as lost.
+async fn drain(board: &Board) -> bool {
+    loop {
+        let handled = board.lock().ledger.handled_count();
+        let progress = board.until(Instant::now() + DRAIN, |state| {
+            let is_drained = state.is_drained();
+            (is_drained || state.ledger.handled_count() > handled).then_some(is_drained)
+        });
+        match progress.await {
+            Some(true) => return true,
+            Some(false) => {}
+            None => return false,
+        }
     }
 }
 
@@ -352,7 +368,7 @@ fn delivery_problems(board: &Board, messages: usize, drained: bool, dead: Result
         Err(why) => problems.push(why),
     }
     if !drained && account.lost == 0 {
-        problems.push(format!("{DRAIN:?} after the last send, messages are still pending or a broker is unavailable"));
+        problems.push(format!("no progress for {DRAIN:?}: messages are still pending or a broker is unavailable"));
     }
     if state.ledger.unexpected_count() > 0 {
         problems.push(format!(

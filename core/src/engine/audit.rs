@@ -53,7 +53,7 @@ impl Engine {
             return Ok(());
         }
         self.brokers.placement.audit()?;
-        self.producer.audit_lines(|key| self.brokers.placement.is_home_open(key))?;
+        self.producer.audit_key_queues(|key| self.brokers.placement.is_home_open(key))?;
         self.audit_brokers()
     }
 

@@ -2,7 +2,7 @@
 
 use super::Engine;
 use crate::effect::Route;
-use crate::machine::placement::News;
+use crate::machine::placement::KeyChanges;
 use crate::mutant::Mutant;
 use crate::output::{Event, KeysMoved, Output, Warning};
 
@@ -11,7 +11,7 @@ impl Engine {
     pub(super) fn place_waiting(&mut self) {
         let mut nobody = false;
         loop {
-            if self.brokers.placement.has_news() || self.producer.has_free_keys() {
+            if self.brokers.placement.has_key_changes() || self.producer.has_free_keys() {
                 self.follow_keys();
             }
             let Some((op, key)) = self.producer.next_waiting() else { break };
@@ -34,7 +34,7 @@ impl Engine {
                 let (links, mut cx) = self.lend_links();
                 links.send(broker, command, Route::Op(op), &mut cx);
                 let (producer, mut cx) = self.lend_producer();
-                producer.on_gone_out(op, broker, &mut cx);
+                producer.on_sent(op, broker, &mut cx);
             }
             self.route();
             if self.config.is_mutant(Mutant::OnePerFlush) {
@@ -66,7 +66,7 @@ impl Engine {
 
     /// Holds back the messages of keys that are moving, and releases those whose broker is available.
     fn follow_keys(&mut self) {
-        let news = self.brokers.placement.take_news();
+        let news = self.brokers.placement.take_key_changes();
         if let Some(news) = &news {
             let placement = &self.brokers.placement;
             if !self.config.is_mutant(Mutant::MovedKeysOvertake) {
@@ -77,11 +77,11 @@ impl Engine {
             }
         }
         let placement = &self.brokers.placement;
-        self.producer.call_lines(news.is_some_and(|news| news.opened), |key| placement.is_home_open(key));
+        self.producer.release_keys(news.is_some_and(|news| news.opened), |key| placement.is_home_open(key));
     }
 
     /// Emits one `KeysMoved` warning per broker, covering all its keys.
-    fn tell_of_moved_keys(&mut self, news: &News) {
+    fn tell_of_moved_keys(&mut self, news: &KeyChanges) {
         let placement = &self.brokers.placement;
         let left = news.left.iter().map(|left| {
             let waiting = self.producer.waiting_keys(|key| placement.was_home(key, *left));

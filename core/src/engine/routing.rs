@@ -50,12 +50,12 @@ impl Engine {
                 self.lists.set_departed(broker, false);
                 self.update_retiring(broker);
                 let (departures, mut cx) = self.lend_departures();
-                departures.return_or_forget(broker, &mut cx);
+                departures.remove_broker(broker, &mut cx);
                 self.tell_why_no_sends(broker);
             }
             Effect::Hurry(broker) => {
                 let (links, mut cx) = self.lend_links();
-                links.hurry(broker, &mut cx);
+                links.redial_early(broker, &mut cx);
             }
             Effect::Left(broker) => {
                 let (placement, mut cx) = self.lend_placement();
@@ -188,7 +188,7 @@ impl Engine {
         let (links, mut cx) = self.lend_links();
         links.close(broker, &mut cx);
         let (departures, mut cx) = self.lend_departures();
-        departures.return_or_forget(broker, &mut cx);
+        departures.remove_broker(broker, &mut cx);
         let (draining, mut cx) = self.lend_draining();
         draining.forget(broker, &mut cx);
         // Closing orphaned the broker's pending commands. Route those effects before the machines forget the broker.
@@ -243,7 +243,7 @@ impl Engine {
         self.caller.on_broker_ready(broker, at);
         let (broadcasts, mut cx) = self.lend_broadcasts();
         broadcasts.on_broker_ready(broker, identity.clone(), &mut cx);
-        let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.logs)
+        let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.aof_enabled)
             .with_key_prefix(self.key_prefix.clone());
         contact.set_departed(self.brokers.fleet.is_leaving(broker));
         let (consumers, mut cx) = self.lend_consumers();

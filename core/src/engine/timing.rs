@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::effect::Timer;
 use crate::id::BrokerId;
-use crate::machine::departure::Look;
+use crate::machine::departure::DepartureStatus;
 
 impl Engine {
     /// Passes a due timer to the machine that armed it.
@@ -105,8 +105,8 @@ impl Engine {
         let nobody_needs_it = consumed && self.caller.is_drained(broker) && self.servers.is_drained(broker);
         let empty =
             nobody_needs_it && self.brokers.links.is_quiet(broker) && !self.brokers.placement.waits_with_keys(broker);
-        let look = Look { connected: self.brokers.links.is_connected(broker), empty };
+        let status = DepartureStatus { connected: self.brokers.links.is_connected(broker), empty };
         let (departures, mut cx) = self.lend_departures();
-        departures.look(broker, look, &mut cx);
+        departures.check(broker, status, &mut cx);
     }
 }

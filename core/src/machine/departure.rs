@@ -12,7 +12,7 @@ use crate::time::Mono;
 use crate::timers::TimerSlot;
 
 /// How often a departed broker is checked.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The departed brokers.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ struct Departure {
 
 /// The state of a departed broker at one check.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Look {
+pub(crate) struct DepartureStatus {
     pub(crate) connected: bool,
     /// The broker has no unread messages, no in-flight messages and no unanswered commands.
     pub(crate) empty: bool,
@@ -41,12 +41,12 @@ impl Departures {
     pub(crate) fn leave(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if self.brokers.get(broker).is_none() {
             let timer = cx.timers.register(Timer::Departure(broker));
-            cx.timers.arm(timer, cx.now.mono + LOOK);
+            cx.timers.arm(timer, cx.now.mono + CHECK_INTERVAL);
             self.brokers.insert(broker, Departure { timer, empty_since: None, closed_since: None });
         }
     }
 
-    pub(crate) fn return_or_forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    pub(crate) fn remove_broker(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(departure) = self.brokers.remove(broker) {
             cx.timers.remove(departure.timer);
         }
@@ -62,12 +62,12 @@ impl Departures {
         self.brokers.iter().map(|(broker, _)| broker)
     }
 
-    pub(crate) fn look(&mut self, broker: BrokerId, look: Look, cx: &mut Cx<'_>) {
+    pub(crate) fn check(&mut self, broker: BrokerId, status: DepartureStatus, cx: &mut Cx<'_>) {
         let Some(departure) = self.brokers.get_mut(broker) else { return };
         let now = cx.now.mono;
-        cx.timers.arm(departure.timer, now + LOOK);
+        cx.timers.arm(departure.timer, now + CHECK_INTERVAL);
         let timing = &cx.config.timing;
-        let done = match (look.connected, look.empty) {
+        let done = match (status.connected, status.empty) {
             (true, true) => now.since(*departure.empty_since.get_or_insert(now)) >= timing.drain,
             (true, false) => {
                 departure.empty_since = None;

@@ -25,11 +25,11 @@ use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
 
 /// How long a `PING` may go unanswered before it counts as a miss.
-const ANSWER: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of consecutive misses after which `down` is sent.
 const MISSES: u32 = 2;
 /// How many times `down` is sent at shutdown, because datagrams can be lost.
-const GOODBYES: usize = 3;
+const DOWN_REPEATS: usize = 3;
 
 /// The announcer's state.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct Announcer {
     guid: Option<Guid>,
     /// Whether the last announcement was `up`.
     up: bool,
-    asked: Option<Mono>,
+    ping_sent: Option<Mono>,
     misses: u32,
     /// Whether the announcer has shut down.
     stopped: bool,
@@ -62,7 +62,7 @@ impl Announcer {
             broker: None,
             guid: None,
             up: false,
-            asked: None,
+            ping_sent: None,
             misses: 0,
             stopped: false,
         }
@@ -73,24 +73,24 @@ impl Announcer {
         if self.stopped {
             return;
         }
-        let guid = if run_id.is_empty() { guid_of_nameless(&self.what.advertise) } else { guid_of(run_id) };
+        let guid = if run_id.is_empty() { guid_of_address(&self.what.advertise) } else { guid_of(run_id) };
         if self.guid.is_some_and(|old| old != guid) {
-            self.say_down(1, cx);
+            self.broadcast_down(1, cx);
         }
         self.broker = Some(broker);
         self.guid = Some(guid);
         self.listeners.on_connected();
         self.misses = 0;
-        self.asked = None;
+        self.ping_sent = None;
         self.tick(cx);
     }
 
     /// Withdraws the broker when it becomes unready. A timeout is inconclusive, so it is left to the count of misses.
     pub(crate) fn on_unready(&mut self, why: &Unready, cx: &mut Cx<'_>) {
         self.broker = None;
-        self.asked = None;
+        self.ping_sent = None;
         if why.reason != UnreadyReason::Timeout {
-            self.say_down(1, cx);
+            self.broadcast_down(1, cx);
         }
     }
 
@@ -107,7 +107,7 @@ impl Announcer {
         if self.stopped {
             return;
         }
-        self.asked = None;
+        self.ping_sent = None;
         if matches!(reply, Reply::Error(_)) {
             return self.miss(cx);
         }
@@ -119,14 +119,14 @@ impl Announcer {
             cx.report(Diagnostic::info("announcing", "announcing the broker").with_broker(self.what.advertise.clone()));
         }
         let status = self.what.up();
-        self.say(status, 1, cx);
+        self.broadcast(status, 1, cx);
     }
 
     /// Handles the reply that lists the server's ports, which arrives just before the reply to `PING`.
     pub(crate) fn on_listeners(&mut self, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(choice) = self.listeners.choose(reply) else { return };
         if choice.ok().is_none_or(|(port, _)| port != self.what.advertise.port()) {
-            self.say_down(1, cx);
+            self.broadcast_down(1, cx);
         }
         let had_listener = core::mem::replace(&mut self.has_listener, choice.is_ok());
         match choice {
@@ -145,25 +145,25 @@ impl Announcer {
     pub(crate) fn on_stop(&mut self, cx: &mut Cx<'_>) {
         self.stopped = true;
         cx.timers.disarm(self.timer);
-        self.say_down(GOODBYES, cx);
+        self.broadcast_down(DOWN_REPEATS, cx);
     }
 
     fn tick(&mut self, cx: &mut Cx<'_>) {
         cx.timers.arm(self.timer, cx.now.mono + self.what.interval);
-        match (self.broker, self.asked) {
-            (Some(_), Some(since)) if cx.now.mono.since(since) < ANSWER => {}
+        match (self.broker, self.ping_sent) {
+            (Some(_), Some(since)) if cx.now.mono.since(since) < PING_TIMEOUT => {}
             (Some(_), Some(_)) | (None, _) => {
-                self.asked = None;
+                self.ping_sent = None;
                 self.miss(cx);
-                self.ask(cx);
+                self.ping(cx);
             }
-            (Some(_), None) => self.ask(cx),
+            (Some(_), None) => self.ping(cx),
         }
     }
 
-    fn ask(&mut self, cx: &mut Cx<'_>) {
+    fn ping(&mut self, cx: &mut Cx<'_>) {
         if let Some(broker) = self.broker {
-            self.asked = Some(cx.now.mono);
+            self.ping_sent = Some(cx.now.mono);
             if let Some(command) = self.listeners.query() {
                 cx.effect(Effect::Command { broker, command, route: Route::Listeners });
             }
@@ -174,17 +174,17 @@ impl Announcer {
     fn miss(&mut self, cx: &mut Cx<'_>) {
         self.misses = self.misses.saturating_add(1);
         if self.misses >= MISSES {
-            self.say_down(1, cx);
+            self.broadcast_down(1, cx);
         }
     }
 
-    fn say_down(&mut self, times: usize, cx: &mut Cx<'_>) {
+    fn broadcast_down(&mut self, times: usize, cx: &mut Cx<'_>) {
         if core::mem::take(&mut self.up) {
-            self.say(Status::Down, times, cx);
+            self.broadcast(Status::Down, times, cx);
         }
     }
 
-    fn say(&self, status: Status, times: usize, cx: &mut Cx<'_>) {
+    fn broadcast(&self, status: Status, times: usize, cx: &mut Cx<'_>) {
         let Some(guid) = self.guid else { return };
         // Validation has already rejected any configuration that cannot be encoded.
         let Ok(text) = self.what.datagram(guid, status) else { return };
@@ -210,7 +210,7 @@ fn guid_of(run_id: &str) -> Guid {
 
 /// Derives a GUID from the address, for servers that forbid `INFO` and so have no known run id. Two brokers with the
 /// same GUID would be mistaken for one broker with two addresses.
-fn guid_of_nameless(at: &Endpoint) -> Guid {
+fn guid_of_address(at: &Endpoint) -> Guid {
     let half = fnv1a(at.to_string().as_bytes()).to_be_bytes();
     let mut bytes = [0; 16];
     bytes.iter_mut().zip(half.iter().cycle()).for_each(|(byte, of)| *byte = *of);
@@ -265,12 +265,12 @@ mod tests {
                 stats: &mut stats,
             };
             happens(&mut self.announcer, &mut cx);
-            let asked = effects.iter().map(|_| "ping".to_string());
+            let ping_sent = effects.iter().map(|_| "ping".to_string());
             let said = out.iter().map(|output| match output {
                 Output::Datagram { payload, .. } => String::from_utf8_lossy(payload).split('\t').nth(2).unwrap().into(),
                 other => alloc::format!("{other:?}"),
             });
-            asked.chain(said).collect()
+            ping_sent.chain(said).collect()
         }
 
         fn up(&mut self) {
@@ -319,7 +319,7 @@ mod tests {
         let mut bench = Bench::new();
         bench.up();
         assert_eq!(bench.second(), ["ping"]);
-        assert_eq!(bench.when(|announcer, cx| announcer.on_stop(cx)), ["down"; GOODBYES]);
+        assert_eq!(bench.when(|announcer, cx| announcer.on_stop(cx)), ["down"; DOWN_REPEATS]);
         assert!(bench.pong().is_empty(), "the answer was on its way");
         let broker = BrokerId::from_parts(0, 0);
         assert!(bench.when(|announcer, cx| announcer.on_ready(broker, RUN, cx)).is_empty());

@@ -22,11 +22,15 @@ use crate::time::Mono;
 use crate::timers::TimerSlot;
 
 /// Applies the stateless admission rules. The first rule that fails gives the reason.
-pub(super) fn check(discovery: &Discovery, from: SocketAddr, said: &Announcement<'_>) -> Result<(), NotAdmitted> {
-    if discovery.name.as_deref().is_some_and(|name| name != said.name) {
+pub(super) fn check(
+    discovery: &Discovery,
+    from: SocketAddr,
+    announcement: &Announcement<'_>,
+) -> Result<(), NotAdmitted> {
+    if discovery.name.as_deref().is_some_and(|name| name != announcement.name) {
         return Err(NotAdmitted::OtherName);
     }
-    let announced = match said.address.host {
+    let announced = match announcement.address.host {
         Host::V4(ip) => Some(IpAddr::V4(ip)),
         Host::V6(ip) => Some(IpAddr::V6(ip).to_canonical()),
         Host::Name(_) if !discovery.host_names => return Err(NotAdmitted::HostName),
@@ -81,7 +85,7 @@ impl Sources {
     }
 
     /// Takes a token from the source's bucket, or fails if the bucket is empty.
-    pub(super) fn draw(&mut self, source: IpAddr, now: Mono) -> Result<(), NotAdmitted> {
+    pub(super) fn take_token(&mut self, source: IpAddr, now: Mono) -> Result<(), NotAdmitted> {
         let source = source.to_canonical();
         let (rate, full) = (self.tokens_per_second, self.full_microtokens);
         let level = |bucket: &Bucket| {
@@ -151,12 +155,12 @@ impl Reports {
         }
         if report.due() <= cx.now.mono {
             report.last = Some(cx.now.mono);
-            return tell(why, 1, datagram, cx);
+            return warn(why, 1, datagram, cx);
         }
         report.waiting = Some((why, 1));
-        let shown = cut(datagram);
-        report.example[..shown.len()].copy_from_slice(shown);
-        report.example_bytes = shown.len();
+        let example_prefix = truncated(datagram);
+        report.example[..example_prefix.len()].copy_from_slice(example_prefix);
+        report.example_bytes = example_prefix.len();
         let timer = *self.timer.get_or_insert_with(|| cx.timers.register(Timer::AdmissionReport));
         cx.timers.arm_no_later(timer, report.due());
     }
@@ -167,7 +171,7 @@ impl Reports {
             if report.due() <= cx.now.mono {
                 report.waiting = None;
                 report.last = Some(cx.now.mono);
-                tell(why, count, &report.example[..report.example_bytes], cx);
+                warn(why, count, &report.example[..report.example_bytes], cx);
             } else if let Some(timer) = self.timer {
                 cx.timers.arm_no_later(timer, report.due());
             }
@@ -175,13 +179,13 @@ impl Reports {
     }
 }
 
-fn tell(why: NotAdmitted, count: u64, datagram: &[u8], cx: &mut Cx<'_>) {
+fn warn(why: NotAdmitted, count: u64, datagram: &[u8], cx: &mut Cx<'_>) {
     // The datagram is untrusted and may be shown on a terminal, so escape everything except printable ASCII.
-    let example = format!("{}", cut(datagram).escape_ascii());
+    let example = format!("{}", truncated(datagram).escape_ascii());
     cx.event(Event::Warning(Box::new(Warning::NotAdmitted { why, count, example })));
 }
 
-fn cut(datagram: &[u8]) -> &[u8] {
+fn truncated(datagram: &[u8]) -> &[u8] {
     datagram.get(..EXAMPLE_BYTES_MAX).unwrap_or(datagram)
 }
 

@@ -20,19 +20,20 @@ impl Fleet {
         within("fleet", "members", self.members.len(), config.brokers.len().max(limits.brokers as usize))?;
         // A merged member has no indexed addresses, and is removed before the current input is finished.
         let members = || self.members.iter().map(|(_, member)| member).filter(|m| m.state != State::Merged);
-        let places = || members().flat_map(Member::places);
-        let guids: BTreeSet<[u8; 16]> = places().flat_map(|p| &p.guids).map(|heard| heard.guid.to_bytes()).collect();
-        let runs = members().filter(|member| member.rest.run.is_some()).count();
+        let locations = || members().flat_map(Member::locations);
+        let guids: BTreeSet<[u8; 16]> =
+            locations().flat_map(|p| &p.guids).map(|record| record.guid.to_bytes()).collect();
+        let runs = members().filter(|member| member.cold.run.is_some()).count();
         let (indexed_addresses, indexed_guids, indexed_runs) = self.index.lens();
-        same("fleet", "addresses", indexed_addresses, places().count())?;
+        same("fleet", "addresses", indexed_addresses, locations().count())?;
         same("fleet", "GUIDs", indexed_guids, guids.len())?;
         same("fleet", "run ids", indexed_runs, runs)?;
-        for place in places() {
-            let what = format!("GUIDs of {}", place.address);
-            within("fleet", what, place.guids.len(), limits.guids_per_address as usize)?;
+        for location in locations() {
+            let what = format!("GUIDs of {}", location.address);
+            within("fleet", what, location.guids.len(), limits.guids_per_address as usize)?;
         }
         for member in members() {
-            let dynamic = member.rest.alternatives.iter().filter(|place| !place.configured).count();
+            let dynamic = member.cold.alternatives.iter().filter(|location| !location.configured).count();
             let what = format!("alternatives of {}", member.address());
             // When an alternative is tried, the configured address takes its slot, so a static member may have one
             // extra.

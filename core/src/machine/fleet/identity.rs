@@ -7,8 +7,8 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::member::{Member, Place, State};
-use super::{Fleet, disarm, rearm, tell};
+use super::member::{Location, Member, State};
+use super::{Fleet, disarm, rearm, report_change};
 use crate::announce::Guid;
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect};
@@ -26,12 +26,12 @@ impl Fleet {
             // The new GUID belongs to another announcer of the same process, unless another broker also has it.
             return self.warn_of_shared_guids(broker, cx);
         }
-        member.place.run = None;
-        if let Some(run) = member.rest.run.take() {
+        member.location.run = None;
+        if let Some(run) = member.cold.run.take() {
             self.index.remove_run(&run, broker);
         }
         let Some(member) = self.members.get(broker) else { return };
-        tell(broker, member, BrokerChange::Restarted, cx);
+        report_change(broker, member, BrokerChange::Restarted, cx);
         cx.effect(Effect::Restarted(broker));
     }
 
@@ -49,8 +49,8 @@ impl Fleet {
         let twin = run.and_then(|run| self.index.by_run(run, &self.members)).filter(|&twin| twin != broker);
         self.remember_process(broker, run, cx);
         if let Some(twin) = twin {
-            let born = |id| self.members.get(id).map(|member| member.rest.born);
-            if born(twin) < born(broker) {
+            let join_order = |id| self.members.get(id).map(|member| member.cold.join_order);
+            if join_order(twin) < join_order(broker) {
                 self.merge(twin, broker, cx);
                 return false;
             }
@@ -63,9 +63,10 @@ impl Fleet {
 
     /// Merges two members without run ids that were proved to be one server.
     pub(crate) fn on_same_server(&mut self, one: BrokerId, other: BrokerId, cx: &mut Cx<'_>) {
-        let born =
-            |id| self.members.get(id).filter(|member| member.state != State::Merged).map(|member| member.rest.born);
-        match born(one).zip(born(other)) {
+        let join_order = |id| {
+            self.members.get(id).filter(|member| member.state != State::Merged).map(|member| member.cold.join_order)
+        };
+        match join_order(one).zip(join_order(other)) {
             Some((first, second)) if first < second => self.merge(one, other, cx),
             Some(_) => self.merge(other, one, cx),
             None => {}
@@ -75,12 +76,12 @@ impl Fleet {
     fn remember_process(&mut self, broker: BrokerId, run: Option<&Arc<str>>, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         let was_ready = core::mem::replace(&mut member.ready, true);
-        member.rest.unready = None;
+        member.cold.unready = None;
         let run = run.cloned();
-        let before = core::mem::replace(&mut member.place.run, run.clone());
+        let before = core::mem::replace(&mut member.location.run, run.clone());
         let restarted = before.is_some() && run.is_some() && before != run;
-        if member.rest.run != run {
-            let indexed = core::mem::replace(&mut member.rest.run, run.clone());
+        if member.cold.run != run {
+            let indexed = core::mem::replace(&mut member.cold.run, run.clone());
             if let Some(indexed) = indexed {
                 self.index.remove_run(&indexed, broker);
             }
@@ -90,11 +91,11 @@ impl Fleet {
         }
         rearm(member, cx);
         if restarted {
-            tell(broker, member, BrokerChange::Restarted, cx);
+            report_change(broker, member, BrokerChange::Restarted, cx);
         }
         // A departed member is only read from. It is reported as ready when it rejoins.
         if !was_ready && !member.is_leaving() {
-            tell(broker, member, BrokerChange::Ready, cx);
+            report_change(broker, member, BrokerChange::Ready, cx);
         }
     }
 
@@ -104,29 +105,29 @@ impl Fleet {
         member.state = State::Merged;
         disarm(member, cx);
         let last_up = member.last_up;
-        let address = member.place.address.clone();
-        let departed = Place::new(address.clone(), false);
-        let mut places = core::mem::take(&mut member.rest.alternatives);
-        places.push(core::mem::replace(&mut member.place, departed));
-        if let Some(run) = member.rest.run.take() {
+        let address = member.location.address.clone();
+        let departed = Location::new(address.clone(), false);
+        let mut locations = core::mem::take(&mut member.cold.alternatives);
+        locations.push(core::mem::replace(&mut member.location, departed));
+        if let Some(run) = member.cold.run.take() {
             self.index.remove_run(&run, later);
         }
         cx.effect(Effect::Forget(later));
-        for place in &places {
-            self.index.remove_address((&place.address).into(), later);
+        for location in &locations {
+            self.index.remove_address((&location.address).into(), later);
         }
-        places.retain(Place::is_alive);
-        if places.is_empty() {
+        locations.retain(Location::is_alive);
+        if locations.is_empty() {
             return;
         }
         let mut guids: Vec<Guid> = Vec::new();
-        for place in &places {
-            self.index.add_address((&place.address).into(), earlier);
-            guids.extend(place.guids.iter().map(|heard| heard.guid));
+        for location in &locations {
+            self.index.add_address((&location.address).into(), earlier);
+            guids.extend(location.guids.iter().map(|record| record.guid));
         }
         let Some(member) = self.members.get_mut(earlier) else { return };
         member.last_up = member.last_up.max(last_up);
-        member.rest.alternatives.append(&mut places);
+        member.cold.alternatives.append(&mut locations);
         let was_leaving = member.state == State::Leaving;
         for guid in guids {
             self.index.find_first(guid, &self.members);
@@ -136,32 +137,34 @@ impl Fleet {
             self.rejoin(earlier, cx);
         }
         let Some(member) = self.members.get(earlier) else { return };
-        let answered = member.rest.alternatives.iter().position(|place| place.address == address);
-        if let Some(answered) = answered.filter(|_| !member.ready || !member.place.is_alive()) {
+        let answered = member.cold.alternatives.iter().position(|location| location.address == address);
+        if let Some(answered) = answered.filter(|_| !member.ready || !member.location.is_alive()) {
             // The current address is not ready or no longer announced, and the other has just answered, so switch now.
             self.switch(earlier, answered, cx);
         }
-        self.settle(earlier, cx);
+        self.advance(earlier, cx);
     }
 
     /// Drops the alternative addresses that exceed the limit, starting with those that expire first.
     pub(super) fn drop_surplus_alternatives(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         loop {
             let Some(member) = self.members.get_mut(broker) else { return };
-            let surplus = member.rest.alternatives.len() > cx.config.limits.alternatives as usize;
-            let dynamic = member.rest.alternatives.iter().enumerate().filter(|(_, place)| !place.configured);
-            let Some((index, _)) = dynamic.min_by_key(|(_, place)| place.end()).filter(|_| surplus) else { return };
-            let place = member.rest.alternatives.swap_remove(index);
-            self.index.remove_address((&place.address).into(), broker);
-            for heard in &place.guids {
-                self.index.remove_guid(heard.guid, broker, &self.members);
+            let surplus = member.cold.alternatives.len() > cx.config.limits.alternatives as usize;
+            let dynamic = member.cold.alternatives.iter().enumerate().filter(|(_, location)| !location.configured);
+            let Some((index, _)) = dynamic.min_by_key(|(_, location)| location.end()).filter(|_| surplus) else {
+                return;
+            };
+            let location = member.cold.alternatives.swap_remove(index);
+            self.index.remove_address((&location.address).into(), broker);
+            for record in &location.guids {
+                self.index.remove_guid(record.guid, broker, &self.members);
             }
         }
     }
 
     /// Splits off the alternatives whose run id differs from that of the current address: two servers share their GUID.
     fn split_others(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        self.split(broker, cx, |member, place| match (&member.place.run, &place.run) {
+        self.split(broker, cx, |member, location| match (&member.location.run, &location.run) {
             (Some(run), Some(other)) => run != other,
             _ => false,
         });
@@ -172,37 +175,37 @@ impl Fleet {
     /// The announcement that linked the two addresses may have been wrong, or forged to hide one broker behind another.
     /// The address becomes a separate member, and its handshake decides whether it is merged again.
     pub(super) fn split_announced(&mut self, broker: BrokerId, guid: Guid, cx: &mut Cx<'_>) {
-        self.split(broker, cx, |member, place| {
-            let is_there = place.guids.iter().any(|heard| heard.guid == guid);
-            is_there && is_doubtful(place) && member.places_of(guid) == 1
+        self.split(broker, cx, |member, location| {
+            let is_there = location.guids.iter().any(|record| record.guid == guid);
+            is_there && is_unverified(location) && member.address_count(guid) == 1
         });
     }
 
     /// Performs the splits that were postponed while the fleet was full.
     pub(super) fn split_waiting(&mut self, cx: &mut Cx<'_>) {
-        let is_it = |member: &Member, place: &Place| {
-            is_doubtful(place) && place.guids.iter().any(|heard| member.places_of(heard.guid) == 1)
+        let is_match = |member: &Member, location: &Location| {
+            is_unverified(location) && location.guids.iter().any(|record| member.address_count(record.guid) == 1)
         };
-        let with_others = |(_, member): &(BrokerId, &Member)| !member.rest.alternatives.is_empty();
+        let with_others = |(_, member): &(BrokerId, &Member)| !member.cold.alternatives.is_empty();
         let all: Vec<BrokerId> = self.members.iter().filter(with_others).map(|(broker, _)| broker).collect();
-        all.into_iter().for_each(|broker| self.split(broker, cx, is_it));
+        all.into_iter().for_each(|broker| self.split(broker, cx, is_match));
     }
 
     /// Turns each alternative that matches `is_other` into a member of its own, while the fleet has room.
-    fn split(&mut self, broker: BrokerId, cx: &mut Cx<'_>, is_other: impl Fn(&Member, &Place) -> bool) {
+    fn split(&mut self, broker: BrokerId, cx: &mut Cx<'_>, is_other: impl Fn(&Member, &Location) -> bool) {
         loop {
             let has_room = self.members.len() < cx.config.limits.brokers as usize;
             let Some(member) = self.members.get_mut(broker).filter(|_| has_room) else { return };
-            let others = member.rest.alternatives.iter().position(|place| is_other(member, place));
+            let others = member.cold.alternatives.iter().position(|location| is_other(member, location));
             let Some(index) = others else { return };
-            let place = member.rest.alternatives.swap_remove(index);
+            let location = member.cold.alternatives.swap_remove(index);
             rearm(member, cx);
-            self.index.remove_address((&place.address).into(), broker);
-            for heard in &place.guids {
-                self.index.remove_guid(heard.guid, broker, &self.members);
+            self.index.remove_address((&location.address).into(), broker);
+            for record in &location.guids {
+                self.index.remove_guid(record.guid, broker, &self.members);
             }
-            let guids: Vec<Guid> = place.guids.iter().map(|heard| heard.guid).collect();
-            self.join(place, cx);
+            let guids: Vec<Guid> = location.guids.iter().map(|record| record.guid).collect();
+            self.join(location, cx);
             for guid in guids {
                 self.index.find_first(guid, &self.members);
             }
@@ -213,28 +216,28 @@ impl Fleet {
     fn warn_of_shared_guids(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some((guid, addresses)) = self.shared_guid(broker) else { return };
         let Some(member) = self.members.get_mut(broker) else { return };
-        if member.rest.shared_guid.replace(guid) != Some(guid) {
+        if member.cold.shared_guid.replace(guid) != Some(guid) {
             cx.event(Event::Warning(Box::new(Warning::SharedGuid { guid, addresses })));
         }
     }
 
     fn shared_guid(&self, broker: BrokerId) -> Option<(Guid, [Endpoint; 2])> {
         let member = self.members.get(broker)?;
-        let run = member.rest.run.as_deref()?;
-        let guids = member.places().flat_map(|place| &place.guids).map(|heard| heard.guid);
-        let mut shared = guids.filter(|&guid| self.index.places_of(guid) > member.places_of(guid));
+        let run = member.cold.run.as_deref()?;
+        let guids = member.locations().flat_map(|location| &location.guids).map(|record| record.guid);
+        let mut shared = guids.filter(|&guid| self.index.address_count(guid) > member.address_count(guid));
         shared.find_map(|guid| {
             // This case is rare, so scanning the fleet is cheap enough.
             let is_other = |other: &Member| {
-                other.places_of(guid) > 0 && other.rest.run.as_deref().is_some_and(|other| other != run)
+                other.address_count(guid) > 0 && other.cold.run.as_deref().is_some_and(|other| other != run)
             };
             let (_, other) = self.members.iter().find(|(_, other)| is_other(other))?;
-            Some((guid, [other.place.address.clone(), member.place.address.clone()]))
+            Some((guid, [other.location.address.clone(), member.location.address.clone()]))
         })
     }
 }
 
 /// Whether the address is not configured and no handshake there has reported a run id.
-fn is_doubtful(place: &Place) -> bool {
-    place.run.is_none() && !place.configured
+fn is_unverified(location: &Location) -> bool {
+    location.run.is_none() && !location.configured
 }

@@ -132,7 +132,7 @@ struct GuidEntry {
     /// Of the members that currently have this GUID, the one that received it first.
     first: BrokerId,
     /// The number of addresses, across all members, that are announced with this GUID.
-    places: u32,
+    locations: u32,
 }
 
 impl Index {
@@ -142,8 +142,9 @@ impl Index {
 
     pub(super) fn by_address(&self, address: AddressKey<'_>, members: &Slab<BrokerId, Member>) -> Option<BrokerId> {
         let hash = address.hash(self.key);
-        let is_it = |entry: &Entry| entry.hash == hash && members.get(entry.broker).is_some_and(|m| m.is_at(address));
-        self.addresses.find(hash, is_it).map(|entry| entry.broker)
+        let is_match =
+            |entry: &Entry| entry.hash == hash && members.get(entry.broker).is_some_and(|m| m.is_at(address));
+        self.addresses.find(hash, is_match).map(|entry| entry.broker)
     }
 
     pub(super) fn add_address(&mut self, address: AddressKey<'_>, broker: BrokerId) {
@@ -162,8 +163,8 @@ impl Index {
     }
 
     /// Counts the addresses, across all members, that are announced with the GUID.
-    pub(super) fn places_of(&self, guid: Guid) -> u32 {
-        self.guids.find(self.key.hash(&guid.to_bytes()), |entry| entry.guid == guid).map_or(0, |entry| entry.places)
+    pub(super) fn address_count(&self, guid: Guid) -> u32 {
+        self.guids.find(self.key.hash(&guid.to_bytes()), |entry| entry.guid == guid).map_or(0, |entry| entry.locations)
     }
 
     /// Records that one more address is announced with the GUID.
@@ -171,10 +172,10 @@ impl Index {
         let key = self.key;
         let hash = key.hash(&guid.to_bytes());
         match self.guids.find_mut(hash, |entry| entry.guid == guid) {
-            Some(entry) => entry.places += 1,
+            Some(entry) => entry.locations += 1,
             None => {
                 let rehash = |entry: &GuidEntry| key.hash(&entry.guid.to_bytes());
-                self.guids.insert_unique(hash, GuidEntry { guid, first: broker, places: 1 }, rehash);
+                self.guids.insert_unique(hash, GuidEntry { guid, first: broker, locations: 1 }, rehash);
             }
         }
     }
@@ -186,10 +187,10 @@ impl Index {
             unreachable!("the GUID of a member is indexed");
         };
         let entry = found.get_mut();
-        entry.places -= 1;
-        if entry.places == 0 {
+        entry.locations -= 1;
+        if entry.locations == 0 {
             found.remove();
-        } else if entry.first == broker && members.get(broker).map_or(0, |m| m.places_of(guid)) < entry.places {
+        } else if entry.first == broker && members.get(broker).map_or(0, |m| m.address_count(guid)) < entry.locations {
             // Another member has the same GUID, which is a rare misconfiguration. An attacker would need one admission
             // token per member to cause it, so this scan cannot be used to amplify load.
             self.find_first(guid, members);
@@ -198,8 +199,8 @@ impl Index {
 
     /// Recomputes which member received a GUID first, after addresses have moved between members.
     pub(super) fn find_first(&mut self, guid: Guid, members: &Slab<BrokerId, Member>) {
-        let hearers = members.iter().filter_map(|(broker, member)| Some((member.first_heard(guid)?, broker)));
-        if let Some((_, first)) = hearers.min()
+        let holders = members.iter().filter_map(|(broker, member)| Some((member.first_seen(guid)?, broker)));
+        if let Some((_, first)) = holders.min()
             && let Some(entry) = self.guids.find_mut(self.key.hash(&guid.to_bytes()), |entry| entry.guid == guid)
         {
             entry.first = first;
@@ -208,8 +209,8 @@ impl Index {
 
     pub(super) fn by_run(&self, run: &str, members: &Slab<BrokerId, Member>) -> Option<BrokerId> {
         let hash = self.key.hash(run.as_bytes());
-        let is_it = |entry: &Entry| members.get(entry.broker).is_some_and(|m| m.rest.run.as_deref() == Some(run));
-        self.runs.find(hash, is_it).map(|entry| entry.broker)
+        let is_match = |entry: &Entry| members.get(entry.broker).is_some_and(|m| m.cold.run.as_deref() == Some(run));
+        self.runs.find(hash, is_match).map(|entry| entry.broker)
     }
 
     pub(super) fn add_run(&mut self, run: &str, broker: BrokerId) {

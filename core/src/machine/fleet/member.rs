@@ -29,20 +29,20 @@ pub(crate) struct Member {
     pub(super) state: State,
     pub(super) ready: bool,
     /// The current address.
-    pub(super) place: Place,
+    pub(super) location: Location,
     pub(super) timer: TimerSlot,
-    pub(super) rest: Box<Rest>,
+    pub(super) cold: Box<ColdFields>,
 }
 
 /// The fields of a member that change with its state rather than with each announcement.
 #[derive(Debug)]
-pub(super) struct Rest {
+pub(super) struct ColdFields {
     /// Other addresses of the same broker, unordered.
-    pub(super) alternatives: Vec<Place>,
+    pub(super) alternatives: Vec<Location>,
     /// The newest GUID of the current address. It is kept after the GUID expires, for use in events.
-    pub(super) shown: Option<Guid>,
+    pub(super) display_guid: Option<Guid>,
     /// The logical time of joining, which orders members that joined at the same instant.
-    pub(super) born: u64,
+    pub(super) join_order: u64,
     pub(super) joined: Mono,
     /// Why the member is not ready. `None` if it is ready or has not failed yet.
     pub(super) unready: Option<Unready>,
@@ -67,10 +67,10 @@ pub(super) enum State {
 /// One address of a member.
 #[derive(Debug)]
 #[repr(C)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub(super) address: Endpoint,
     /// The GUIDs of its announcers, oldest first. There is nearly always just one.
-    pub(super) guids: SmallVec<[Heard; 1]>,
+    pub(super) guids: SmallVec<[GuidRecord; 1]>,
     /// A configured address needs no announcements and ignores `down`: the configuration is trusted more than an
     /// unsigned datagram.
     pub(super) configured: bool,
@@ -82,7 +82,7 @@ pub(super) struct Place {
 
 /// One GUID at one address.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Heard {
+pub(super) struct GuidRecord {
     pub(super) guid: Guid,
     /// The GUID is valid until this time, exclusive.
     pub(super) deadline: Mono,
@@ -101,7 +101,7 @@ pub(super) enum Step {
     Expire,
 }
 
-impl Place {
+impl Location {
     pub(super) fn new(address: Endpoint, configured: bool) -> Self {
         Self { address, configured, guids: SmallVec::new(), run: None, tried: 0 }
     }
@@ -111,25 +111,25 @@ impl Place {
     }
 
     pub(super) fn newest(&self) -> Option<Guid> {
-        self.guids.last().map(|heard| heard.guid)
+        self.guids.last().map(|record| record.guid)
     }
 
-    pub(super) fn heard_mut(&mut self, guid: Guid) -> Option<&mut Heard> {
-        self.guids.iter_mut().find(|heard| heard.guid == guid)
+    pub(super) fn record_mut(&mut self, guid: Guid) -> Option<&mut GuidRecord> {
+        self.guids.iter_mut().find(|record| record.guid == guid)
     }
 
     /// Adds a new GUID. At the limit, evicts and returns the GUID that would expire first.
-    pub(super) fn hear(&mut self, heard: Heard, limit: u32) -> Option<Guid> {
+    pub(super) fn add_guid(&mut self, record: GuidRecord, limit: u32) -> Option<Guid> {
         let full = self.guids.len() >= limit as usize;
-        let next = self.guids.iter().enumerate().min_by_key(|(_, heard)| (heard.deadline, heard.first));
-        let pushed_out = next.filter(|_| full).map(|(index, _)| index).map(|index| self.guids.remove(index).guid);
-        self.guids.push(heard);
-        pushed_out
+        let next = self.guids.iter().enumerate().min_by_key(|(_, record)| (record.deadline, record.first));
+        let evicted = next.filter(|_| full).map(|(index, _)| index).map(|index| self.guids.remove(index).guid);
+        self.guids.push(record);
+        evicted
     }
 
     /// The logical time of the latest announcement for this address.
-    fn last_heard(&self) -> u64 {
-        self.guids.iter().map(|heard| heard.last).max().unwrap_or(0)
+    fn last_seen(&self) -> u64 {
+        self.guids.iter().map(|record| record.last).max().unwrap_or(0)
     }
 
     /// When the last GUID of this address expires.
@@ -137,23 +137,23 @@ impl Place {
         if self.configured {
             return Mono::NEVER;
         }
-        self.guids.iter().map(|heard| heard.deadline).max().unwrap_or_default()
+        self.guids.iter().map(|record| record.deadline).max().unwrap_or_default()
     }
 }
 
 impl Member {
     pub(crate) fn address(&self) -> &Endpoint {
-        &self.place.address
+        &self.location.address
     }
 
     /// The newest GUID of the current address. `None` for a configured broker that was never announced.
     pub(crate) fn guid(&self) -> Option<Guid> {
-        self.rest.shown
+        self.cold.display_guid
     }
 
     /// Whether the member is configured and therefore never expires.
     pub(crate) fn is_static(&self) -> bool {
-        self.places().any(|place| place.configured)
+        self.locations().any(|location| location.configured)
     }
 
     /// Whether the member has departed and therefore receives no sends.
@@ -163,12 +163,12 @@ impl Member {
 
     /// Why the member is not ready. `None` if it is ready or has not failed yet.
     pub(crate) fn unready(&self) -> Option<&Unready> {
-        self.rest.unready.as_ref()
+        self.cold.unready.as_ref()
     }
 
     /// When the member joined or last rejoined.
     pub(crate) fn joined(&self) -> Mono {
-        self.rest.joined
+        self.cold.joined
     }
 
     /// The number of announcements accepted for this member.
@@ -176,93 +176,94 @@ impl Member {
         self.announcements
     }
 
-    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
-        core::iter::once(&self.place).chain(&self.rest.alternatives)
+    pub(super) fn locations(&self) -> impl Iterator<Item = &Location> {
+        core::iter::once(&self.location).chain(&self.cold.alternatives)
     }
 
     pub(super) fn is_at(&self, address: AddressKey<'_>) -> bool {
         // Check the current address first: reading the alternatives touches another cache line.
-        let is_it = |place: &Place| AddressKey::from(&place.address) == address;
-        is_it(&self.place) || self.rest.alternatives.iter().any(is_it)
+        let is_match = |location: &Location| AddressKey::from(&location.address) == address;
+        is_match(&self.location) || self.cold.alternatives.iter().any(is_match)
     }
 
-    pub(super) fn place_mut(&mut self, address: AddressKey<'_>) -> Option<&mut Place> {
-        if AddressKey::from(&self.place.address) == address {
-            return Some(&mut self.place);
+    pub(super) fn location_mut(&mut self, address: AddressKey<'_>) -> Option<&mut Location> {
+        if AddressKey::from(&self.location.address) == address {
+            return Some(&mut self.location);
         }
-        self.rest.alternatives.iter_mut().find(|place| AddressKey::from(&place.address) == address)
+        self.cold.alternatives.iter_mut().find(|location| AddressKey::from(&location.address) == address)
     }
 
     /// The logical time at which the member first received `guid`, if it still has that GUID.
-    pub(super) fn first_heard(&self, guid: Guid) -> Option<u64> {
-        let heard = self.places().flat_map(|place| &place.guids).filter(|heard| heard.guid == guid);
-        heard.map(|heard| heard.first).min()
+    pub(super) fn first_seen(&self, guid: Guid) -> Option<u64> {
+        let record = self.locations().flat_map(|location| &location.guids).filter(|record| record.guid == guid);
+        record.map(|record| record.first).min()
     }
 
     /// Counts the member's addresses that are announced with `guid`.
-    pub(super) fn places_of(&self, guid: Guid) -> u32 {
-        let of_place = |place: &&Place| place.guids.iter().any(|heard| heard.guid == guid);
-        self.places().filter(of_place).map(|_| 1).sum()
+    pub(super) fn address_count(&self, guid: Guid) -> u32 {
+        let has_guid = |location: &&Location| location.guids.iter().any(|record| record.guid == guid);
+        self.locations().filter(has_guid).map(|_| 1).sum()
     }
 
     /// When the next GUID expires or the next address switch is due.
     pub(super) fn due(&self, alternative_after: Duration) -> Option<Mono> {
-        let lapse = self.places().flat_map(|place| &place.guids).map(|heard| heard.deadline).min();
-        let switch = self.may_switch().then(|| self.rest.unready_since + alternative_after);
-        lapse.into_iter().chain(switch).min()
+        let expiry = self.locations().flat_map(|location| &location.guids).map(|record| record.deadline).min();
+        let switch = self.may_switch().then(|| self.cold.unready_since + alternative_after);
+        expiry.into_iter().chain(switch).min()
     }
 
     fn may_switch(&self) -> bool {
-        self.state == State::Present && !self.ready && !self.rest.alternatives.is_empty()
+        self.state == State::Present && !self.ready && !self.cold.alternatives.is_empty()
     }
 
     /// Removes expired GUIDs, and the alternatives that are left without one.
-    pub(super) fn lapse(&mut self, now: Mono, gone: &mut Gone) {
-        for place in core::iter::once(&mut self.place).chain(&mut self.rest.alternatives) {
-            place.guids.retain(|heard| {
-                let keep = heard.deadline > now;
+    pub(super) fn expire_guids(&mut self, now: Mono, removed: &mut Removed) {
+        for location in core::iter::once(&mut self.location).chain(&mut self.cold.alternatives) {
+            location.guids.retain(|record| {
+                let keep = record.deadline > now;
                 if !keep {
-                    gone.guids.push(heard.guid);
+                    removed.guids.push(record.guid);
                 }
                 keep
             });
         }
-        self.drop_dead_alternatives(gone);
-        self.show();
+        self.drop_dead_alternatives(removed);
+        self.update_display_guid();
     }
 
-    pub(super) fn drop_dead_alternatives(&mut self, gone: &mut Gone) {
-        gone.addresses
-            .extend(self.rest.alternatives.extract_if(.., |place| !place.is_alive()).map(|place| place.address));
+    pub(super) fn drop_dead_alternatives(&mut self, removed: &mut Removed) {
+        removed.addresses.extend(
+            self.cold.alternatives.extract_if(.., |location| !location.is_alive()).map(|location| location.address),
+        );
     }
 
     /// Updates the displayed GUID to the newest of the current address. Keeps the previous value if there is none.
-    pub(super) fn show(&mut self) {
-        self.rest.shown = self.place.newest().or(self.rest.shown);
+    pub(super) fn update_display_guid(&mut self) {
+        self.cold.display_guid = self.location.newest().or(self.cold.display_guid);
     }
 
     pub(super) fn step(&self, now: Mono, alternative_after: Duration) -> Step {
         if self.state != State::Present {
             return Step::Stay;
         }
-        let numbered = self.rest.alternatives.iter().enumerate();
-        if !self.place.is_alive() {
+        let numbered = self.cold.alternatives.iter().enumerate();
+        if !self.location.is_alive() {
             // The most recently announced address is the most likely to answer.
-            let latest = numbered.max_by_key(|(_, place)| place.last_heard());
+            let latest = numbered.max_by_key(|(_, location)| location.last_seen());
             return latest.map_or(Step::Expire, |(index, _)| Step::Switch(index));
         }
-        if !self.may_switch() || self.rest.unready_since + alternative_after > now {
+        if !self.may_switch() || self.cold.unready_since + alternative_after > now {
             return Step::Stay;
         }
         // Try the least recently tried address, so that all are tried in turn even if none works.
-        let next = numbered.min_by_key(|(_, place)| (place.tried, u64::MAX - place.last_heard()));
+        let next = numbered.min_by_key(|(_, location)| (location.tried, u64::MAX - location.last_seen()));
         next.map_or(Step::Stay, |(index, _)| Step::Switch(index))
     }
 }
 
 /// GUIDs and addresses that were removed from a member and must be removed from the index.
 #[derive(Default)]
-pub(super) struct Gone {
+pub(super) struct Removed {
     pub(super) guids: SmallVec<[Guid; 8]>,
     pub(super) addresses: SmallVec<[Endpoint; 2]>,
 }

@@ -25,7 +25,7 @@ use crate::time::Mono;
 
 use admission::{Reports, Sources};
 use index::{AddressKey, HashKey, Index};
-use member::{Gone, Heard, Place, Rest, State, Step};
+use member::{ColdFields, GuidRecord, Location, Removed, State, Step};
 
 pub(crate) use member::Member;
 
@@ -47,7 +47,7 @@ pub(crate) struct Fleet {
     sources: Sources,
     reports: Reports,
     /// A logical clock that orders events with the same timestamp.
-    turn: u64,
+    sequence: u64,
 }
 
 impl Fleet {
@@ -59,7 +59,7 @@ impl Fleet {
             names: names::Names::default(),
             sources: Sources::new(key, &config.limits),
             reports: Reports::new(),
-            turn: 0,
+            sequence: 0,
         }
     }
 
@@ -67,7 +67,7 @@ impl Fleet {
     pub(crate) fn start(&mut self, cx: &mut Cx<'_>) {
         for address in &cx.config.brokers {
             if self.index.by_address(address.into(), &self.members).is_none() {
-                self.join(Place::new(address.clone(), true), cx);
+                self.join(Location::new(address.clone(), true), cx);
             }
         }
     }
@@ -75,29 +75,29 @@ impl Fleet {
     /// Handles a datagram. A rejected datagram is counted and reported, but does not affect membership.
     pub(crate) fn on_datagram(&mut self, from: SocketAddr, datagram: &[u8], cx: &mut Cx<'_>) {
         cx.stats.datagrams += 1;
-        if let Err(why) = self.hear(from, datagram, cx) {
+        if let Err(why) = self.handle_datagram(from, datagram, cx) {
             self.reports.refused(why, datagram, cx);
         }
     }
 
-    fn hear(&mut self, from: SocketAddr, datagram: &[u8], cx: &mut Cx<'_>) -> Result<(), NotAdmitted> {
-        let said = announce::parse(datagram).map_err(NotAdmitted::Malformed);
-        if said.is_err() && cx.mutant(Mutant::MalformedProlongs) {
-            let heard = self.members.iter_mut().flat_map(|(_, member)| &mut member.place.guids);
-            heard.for_each(|heard| heard.deadline = heard.deadline + Duration::from_secs(60));
+    fn handle_datagram(&mut self, from: SocketAddr, datagram: &[u8], cx: &mut Cx<'_>) -> Result<(), NotAdmitted> {
+        let announcement = announce::parse(datagram).map_err(NotAdmitted::Malformed);
+        if announcement.is_err() && cx.mutant(Mutant::MalformedProlongs) {
+            let record = self.members.iter_mut().flat_map(|(_, member)| &mut member.location.guids);
+            record.for_each(|record| record.deadline = record.deadline + Duration::from_secs(60));
         }
-        let said = said?;
+        let announcement = announcement?;
         let Some(discovery) = &cx.config.discovery else { return Ok(()) };
-        match admission::check(discovery, from, &said) {
+        match admission::check(discovery, from, &announcement) {
             Err(NotAdmitted::OtherName) if cx.mutant(Mutant::OtherFleetHeard) => {}
             Err(NotAdmitted::Network) if cx.mutant(Mutant::NetworkUnchecked) => {}
             Err(NotAdmitted::HostName) if cx.mutant(Mutant::HostNameDialled) => {}
             checked => checked?,
         }
-        match said.status {
-            Status::Up { interval, .. } => self.on_up(from, &said, interval, cx),
+        match announcement.status {
+            Status::Up { interval, .. } => self.on_up(from, &announcement, interval, cx),
             Status::Down => {
-                self.on_down(&said, cx);
+                self.on_down(&announcement, cx);
                 Ok(())
             }
         }
@@ -108,25 +108,26 @@ impl Fleet {
     fn on_up(
         &mut self,
         from: SocketAddr,
-        said: &Announcement<'_>,
+        announcement: &Announcement<'_>,
         interval: Interval,
         cx: &mut Cx<'_>,
     ) -> Result<(), NotAdmitted> {
-        let address = AddressKey::from(said.address);
-        self.turn += 1;
-        let deadline = cx.now.mono + silence(interval, cx.config);
-        let heard = Heard { guid: said.guid, deadline, first: self.turn, last: self.turn };
+        let address = AddressKey::from(announcement.address);
+        self.sequence += 1;
+        let deadline = cx.now.mono + max_silence(interval, cx.config);
+        let record = GuidRecord { guid: announcement.guid, deadline, first: self.sequence, last: self.sequence };
         let Some(broker) = self.index.by_address(address, &self.members) else {
-            return self.on_new_address(from, address, heard, cx);
+            return self.on_new_address(from, address, record, cx);
         };
         let Some(member) = self.members.get_mut(broker) else { unreachable!("indexed addresses are of members") };
-        let Some(known) = member.place_mut(address).and_then(|place| place.heard_mut(said.guid)) else {
-            return self.on_new_guid(from, broker, address, heard, cx);
+        let Some(known) = member.location_mut(address).and_then(|location| location.record_mut(announcement.guid))
+        else {
+            return self.on_new_guid(from, broker, address, record, cx);
         };
         if !cx.mutant(Mutant::HeardNotProlonged) {
             known.deadline = deadline;
         }
-        known.last = heard.last;
+        known.last = record.last;
         member.announcements += 1;
         member.last_up = cx.now.mono;
         // A later deadline does not move the timer. Moving it every second would cost more memory accesses than all of
@@ -141,13 +142,13 @@ impl Fleet {
         &mut self,
         from: SocketAddr,
         address: AddressKey<'_>,
-        heard: Heard,
+        record: GuidRecord,
         cx: &mut Cx<'_>,
     ) -> Result<(), NotAdmitted> {
         let limits = &cx.config.limits;
-        let owner = self.index.by_guid(heard.guid);
+        let owner = self.index.by_guid(record.guid);
         let room = match owner.and_then(|owner| self.members.get(owner)) {
-            Some(member) => member.rest.alternatives.len() < limits.alternatives as usize,
+            Some(member) => member.cold.alternatives.len() < limits.alternatives as usize,
             None => self.members.len() < limits.brokers as usize || cx.mutant(Mutant::FullTableGrows),
         };
         if !room {
@@ -156,24 +157,24 @@ impl Fleet {
         if owner.is_some() && cx.mutant(Mutant::SecondAddressIgnored) {
             return Ok(());
         }
-        self.sources.draw(from.ip(), cx.now.mono)?;
-        let mut place = Place::new(address.to_endpoint(), false);
-        place.guids.push(heard);
+        self.sources.take_token(from.ip(), cx.now.mono)?;
+        let mut location = Location::new(address.to_endpoint(), false);
+        location.guids.push(record);
         if let Some(owner) = owner {
-            self.add_alternative(owner, place, cx);
+            self.add_alternative(owner, location, cx);
         } else {
-            self.join(place, cx);
+            self.join(location, cx);
         }
         Ok(())
     }
 
-    fn add_alternative(&mut self, broker: BrokerId, place: Place, cx: &mut Cx<'_>) {
+    fn add_alternative(&mut self, broker: BrokerId, location: Location, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
-        self.index.add_address((&place.address).into(), broker);
-        for heard in &place.guids {
-            self.index.add_guid(heard.guid, broker);
+        self.index.add_address((&location.address).into(), broker);
+        for record in &location.guids {
+            self.index.add_guid(record.guid, broker);
         }
-        member.rest.alternatives.push(place);
+        member.cold.alternatives.push(location);
         member.announcements += 1;
         member.last_up = cx.now.mono;
         rearm(member, cx);
@@ -185,7 +186,7 @@ impl Fleet {
         from: SocketAddr,
         broker: BrokerId,
         address: AddressKey<'_>,
-        heard: Heard,
+        record: GuidRecord,
         cx: &mut Cx<'_>,
     ) -> Result<(), NotAdmitted> {
         let Some(member) = self.members.get_mut(broker) else { return Ok(()) };
@@ -195,18 +196,18 @@ impl Fleet {
         }
         // A returning GUID needs no token. Otherwise a forged `down` followed by a flood of forged brokers could keep
         // the real broker out.
-        let is_new = !(is_back && member.rest.shown == Some(heard.guid));
+        let is_new = !(is_back && member.cold.display_guid == Some(record.guid));
         if is_new {
-            self.sources.draw(from.ip(), cx.now.mono)?;
+            self.sources.take_token(from.ip(), cx.now.mono)?;
         }
         member.announcements += 1;
         member.last_up = cx.now.mono;
-        let Some(place) = member.place_mut(address) else { unreachable!("the index found the member by it") };
-        let pushed_out = place.hear(heard, cx.config.limits.guids_per_address);
-        let in_use = AddressKey::from(&member.place.address) == address;
-        member.show();
-        self.index.add_guid(heard.guid, broker);
-        if let Some(guid) = pushed_out {
+        let Some(location) = member.location_mut(address) else { unreachable!("the index found the member by it") };
+        let evicted = location.add_guid(record, cx.config.limits.guids_per_address);
+        let in_use = AddressKey::from(&member.location.address) == address;
+        member.update_display_guid();
+        self.index.add_guid(record.guid, broker);
+        if let Some(guid) = evicted {
             self.index.remove_guid(guid, broker, &self.members);
         }
         if is_back {
@@ -220,41 +221,42 @@ impl Fleet {
         }
         rearm(member, cx);
         if !in_use {
-            self.split_announced(broker, heard.guid, cx);
+            self.split_announced(broker, record.guid, cx);
         }
         Ok(())
     }
 
     /// Withdraws an address if the `down` comes from its newest announcer. A late `down` from an earlier process is
     /// ignored.
-    fn on_down(&mut self, said: &Announcement<'_>, cx: &mut Cx<'_>) {
-        let address = AddressKey::from(said.address);
+    fn on_down(&mut self, announcement: &Announcement<'_>, cx: &mut Cx<'_>) {
+        let address = AddressKey::from(announcement.address);
         let Some(broker) = self.index.by_address(address, &self.members) else { return };
         let Some(member) = self.members.get_mut(broker) else { return };
-        let in_use = AddressKey::from(&member.place.address) == address;
+        let in_use = AddressKey::from(&member.location.address) == address;
         let is_static = member.is_static();
-        let Some(place) = member.place_mut(address) else { return };
+        let Some(location) = member.location_mut(address) else { return };
         // An unsigned datagram cannot remove a configured address.
-        let is_newest = place.newest() == Some(said.guid) || cx.mutant(Mutant::DownOfAnyone);
-        if place.configured || !is_newest || cx.mutant(Mutant::DownIgnored) {
+        let is_newest = location.newest() == Some(announcement.guid) || cx.mutant(Mutant::DownOfAnyone);
+        if location.configured || !is_newest || cx.mutant(Mutant::DownIgnored) {
             return;
         }
         if in_use && !is_static {
             return self.depart(broker, BrokerChange::Withdrawn, cx);
         }
-        let mut gone = Gone { guids: place.guids.drain(..).map(|heard| heard.guid).collect(), ..Gone::default() };
-        member.drop_dead_alternatives(&mut gone);
-        self.unindex(broker, &gone);
-        self.settle(broker, cx);
+        let mut removed =
+            Removed { guids: location.guids.drain(..).map(|record| record.guid).collect(), ..Removed::default() };
+        member.drop_dead_alternatives(&mut removed);
+        self.unindex(broker, &removed);
+        self.advance(broker, cx);
     }
 
     /// Handles a member's liveness timer.
     pub(crate) fn on_liveness(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
-        let mut gone = Gone::default();
-        member.lapse(cx.now.mono, &mut gone);
-        self.unindex(broker, &gone);
-        self.settle(broker, cx);
+        let mut removed = Removed::default();
+        member.expire_guids(cx.now.mono, &mut removed);
+        self.unindex(broker, &removed);
+        self.advance(broker, cx);
     }
 
     /// Handles the timer for reports of rejected datagrams.
@@ -266,14 +268,14 @@ impl Fleet {
     pub(crate) fn on_unready(&mut self, broker: BrokerId, why: Unready, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         if member.ready {
-            member.rest.unready_since = cx.now.mono;
+            member.cold.unready_since = cx.now.mono;
         }
-        let changed = member.ready || member.rest.unready.as_ref().map(|known| known.reason) != Some(why.reason);
+        let changed = member.ready || member.cold.unready.as_ref().map(|known| known.reason) != Some(why.reason);
         member.ready = false;
-        member.rest.unready = Some(why.clone());
+        member.cold.unready = Some(why.clone());
         rearm(member, cx);
         if changed && member.state != State::Merged {
-            tell(broker, member, BrokerChange::Unready(why), cx);
+            report_change(broker, member, BrokerChange::Unready(why), cx);
         }
     }
 
@@ -282,7 +284,7 @@ impl Fleet {
         let Some(member) = self.members.get(broker).filter(|member| member.ready) else { return };
         let detail = "memory is full: sends are paused, reads continue".into();
         let oom = BrokerChange::Unready(Unready { reason: UnreadyReason::Oom, detail });
-        tell(broker, member, if full { oom } else { BrokerChange::Ready }, cx);
+        report_change(broker, member, if full { oom } else { BrokerChange::Ready }, cx);
     }
 
     /// Reports that a ready member has started or stopped draining.
@@ -290,19 +292,19 @@ impl Fleet {
         let Some(member) = self.members.get(broker).filter(|member| member.ready) else { return };
         let detail = "marked by `flota drain`: sends are stopped, reads continue".into();
         let why = BrokerChange::Unready(Unready { reason: UnreadyReason::Draining, detail });
-        tell(broker, member, if draining { why } else { BrokerChange::Ready }, cx);
+        report_change(broker, member, if draining { why } else { BrokerChange::Ready }, cx);
     }
 
     /// Removes a departed member, in response to [`Effect::Forget`].
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.remove(broker) else { return };
         assert!(member.state != State::Present, "{broker:?} is forgotten after it has departed");
-        self.index.remove_address((&member.place.address).into(), broker);
-        if let Some(run) = &member.rest.run {
+        self.index.remove_address((&member.location.address).into(), broker);
+        if let Some(run) = &member.cold.run {
             self.index.remove_run(run, broker);
         }
         cx.timers.remove(member.timer);
-        tell(broker, &member, BrokerChange::Forgotten, cx);
+        report_change(broker, &member, BrokerChange::Forgotten, cx);
         if self.members.len() + 1 == cx.config.limits.brokers as usize {
             self.split_waiting(cx);
         }
@@ -329,37 +331,37 @@ impl Fleet {
     }
 
     /// Creates a member for an address that no member has yet.
-    fn join(&mut self, place: Place, cx: &mut Cx<'_>) -> BrokerId {
-        self.turn += 1;
+    fn join(&mut self, location: Location, cx: &mut Cx<'_>) -> BrokerId {
+        self.sequence += 1;
         let now = cx.now.mono;
-        let rest = Rest {
+        let cold = ColdFields {
             alternatives: Vec::new(),
-            shown: place.newest(),
-            born: self.turn,
+            display_guid: location.newest(),
+            join_order: self.sequence,
             joined: now,
             unready: None,
             unready_since: now,
             run: None,
             shared_guid: None,
         };
-        let announcements = u64::from(!place.configured);
+        let announcements = u64::from(!location.configured);
         let broker = self.members.insert_with(|broker| Member {
             armed: Mono::NEVER,
             last_up: now,
             announcements,
             state: State::Present,
             ready: false,
-            place,
+            location,
             timer: cx.timers.register(Timer::Liveness(broker)),
-            rest: Box::new(rest),
+            cold: Box::new(cold),
         });
         let Some(member) = self.members.get_mut(broker) else { unreachable!("it was just inserted") };
-        self.index.add_address((&member.place.address).into(), broker);
-        for heard in &member.place.guids {
-            self.index.add_guid(heard.guid, broker);
+        self.index.add_address((&member.location.address).into(), broker);
+        for record in &member.location.guids {
+            self.index.add_guid(record.guid, broker);
         }
         rearm(member, cx);
-        tell(broker, member, BrokerChange::Announced, cx);
+        report_change(broker, member, BrokerChange::Announced, cx);
         cx.effect(Effect::Joined(broker));
         broker
     }
@@ -368,15 +370,15 @@ impl Fleet {
     fn rejoin(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         member.state = State::Present;
-        member.rest.joined = cx.now.mono;
+        member.cold.joined = cx.now.mono;
         if !member.ready {
-            member.rest.unready_since = cx.now.mono;
+            member.cold.unready_since = cx.now.mono;
             // Report the first failure after rejoining, even if the reason is the same as before the departure.
-            member.rest.unready = None;
+            member.cold.unready = None;
         }
-        tell(broker, member, BrokerChange::Announced, cx);
+        report_change(broker, member, BrokerChange::Announced, cx);
         if member.ready {
-            tell(broker, member, BrokerChange::Ready, cx);
+            report_change(broker, member, BrokerChange::Ready, cx);
         }
         cx.effect(Effect::Rejoined(broker));
     }
@@ -385,18 +387,19 @@ impl Fleet {
     fn depart(&mut self, broker: BrokerId, change: BrokerChange, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         member.state = State::Leaving;
-        let alternatives = core::mem::take(&mut member.rest.alternatives);
-        let guids = member.place.guids.drain(..).chain(alternatives.iter().flat_map(|place| place.guids.clone()));
-        let mut gone = Gone { guids: guids.map(|heard| heard.guid).collect(), ..Gone::default() };
-        gone.addresses.extend(alternatives.into_iter().map(|place| place.address));
+        let alternatives = core::mem::take(&mut member.cold.alternatives);
+        let guids =
+            member.location.guids.drain(..).chain(alternatives.iter().flat_map(|location| location.guids.clone()));
+        let mut removed = Removed { guids: guids.map(|record| record.guid).collect(), ..Removed::default() };
+        removed.addresses.extend(alternatives.into_iter().map(|location| location.address));
         disarm(member, cx);
-        tell(broker, member, change, cx);
+        report_change(broker, member, change, cx);
         cx.effect(Effect::Left(broker));
-        self.unindex(broker, &gone);
+        self.unindex(broker, &removed);
     }
 
     /// Switches address or expires the member if that is due, then rearms its timer.
-    fn settle(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    fn advance(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         match member.step(cx.now.mono, cx.config.timing.alternative_after) {
             Step::Stay => {}
@@ -414,35 +417,35 @@ impl Fleet {
     /// Makes an alternative the current address. The run id is unknown until the next handshake.
     fn switch(&mut self, broker: BrokerId, alternative: usize, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
-        self.turn += 1;
-        let place = member.rest.alternatives.swap_remove(alternative);
-        let old = core::mem::replace(&mut member.place, place);
-        member.place.tried = self.turn;
-        member.rest.unready_since = cx.now.mono;
-        member.show();
+        self.sequence += 1;
+        let location = member.cold.alternatives.swap_remove(alternative);
+        let old = core::mem::replace(&mut member.location, location);
+        member.location.tried = self.sequence;
+        member.cold.unready_since = cx.now.mono;
+        member.update_display_guid();
         if old.is_alive() {
-            member.rest.alternatives.push(old);
+            member.cold.alternatives.push(old);
         } else {
             self.index.remove_address((&old.address).into(), broker);
         }
-        if let Some(run) = member.rest.run.take() {
+        if let Some(run) = member.cold.run.take() {
             self.index.remove_run(&run, broker);
         }
         cx.effect(Effect::Moved(broker));
     }
 
-    fn unindex(&mut self, broker: BrokerId, gone: &Gone) {
-        for &guid in &gone.guids {
+    fn unindex(&mut self, broker: BrokerId, removed: &Removed) {
+        for &guid in &removed.guids {
             self.index.remove_guid(guid, broker, &self.members);
         }
-        for address in &gone.addresses {
+        for address in &removed.addresses {
             self.index.remove_address(address.into(), broker);
         }
     }
 }
 
 /// Returns how long a broker may stay silent: its announced interval (capped), plus the grace period, plus 1 ms.
-fn silence(interval: Interval, config: &Config) -> Duration {
+fn max_silence(interval: Interval, config: &Config) -> Duration {
     let interval = Duration::from_millis(interval.as_millis()).min(config.timing.interval_cap);
     let times =
         if config.is_mutant(Mutant::GraceSkipped) { 0 } else { 1 + u32::from(config.is_mutant(Mutant::ExpiryLate)) };
@@ -463,8 +466,9 @@ fn disarm(member: &mut Member, cx: &mut Cx<'_>) {
     cx.timers.disarm(member.timer);
 }
 
-fn tell(broker: BrokerId, member: &Member, change: BrokerChange, cx: &mut Cx<'_>) {
-    let event = BrokerEvent { broker, guid: member.rest.shown, address: member.place.address.clone(), change };
+fn report_change(broker: BrokerId, member: &Member, change: BrokerChange, cx: &mut Cx<'_>) {
+    let event =
+        BrokerEvent { broker, guid: member.cold.display_guid, address: member.location.address.clone(), change };
     cx.event(Event::Broker(Box::new(event)));
 }
 

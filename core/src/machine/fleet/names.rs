@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::Fleet;
-use super::member::{Gone, Place, State};
+use super::member::{Location, Removed, State};
 use crate::config::{Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect};
@@ -75,13 +75,13 @@ impl Fleet {
         let Some(broker) = self.index.by_address(address.into(), &self.members) else {
             let has_room = self.members.len() < cx.config.limits.brokers as usize;
             if has_room {
-                self.join(Place::new(address.clone(), true), cx);
+                self.join(Location::new(address.clone(), true), cx);
             }
             return has_room;
         };
         let Some(member) = self.members.get_mut(broker) else { return false };
-        if let Some(place) = member.place_mut(address.into()) {
-            place.configured = true;
+        if let Some(location) = member.location_mut(address.into()) {
+            location.configured = true;
         }
         if member.state == State::Leaving {
             self.rejoin(broker, cx);
@@ -94,14 +94,14 @@ impl Fleet {
     fn unconfigure(&mut self, address: &Endpoint, cx: &mut Cx<'_>) {
         let Some(broker) = self.index.by_address(address.into(), &self.members) else { return };
         let Some(member) = self.members.get_mut(broker) else { return };
-        let Some(place) = member.place_mut(address.into()).filter(|place| place.configured) else { return };
-        place.configured = false;
-        if member.places().any(Place::is_alive) {
-            let mut gone = Gone::default();
-            member.drop_dead_alternatives(&mut gone);
-            self.unindex(broker, &gone);
+        let Some(location) = member.location_mut(address.into()).filter(|location| location.configured) else { return };
+        location.configured = false;
+        if member.locations().any(Location::is_alive) {
+            let mut removed = Removed::default();
+            member.drop_dead_alternatives(&mut removed);
+            self.unindex(broker, &removed);
             self.drop_surplus_alternatives(broker, cx);
-            return self.settle(broker, cx);
+            return self.advance(broker, cx);
         }
         // A connected name is later merged with its server's address. Strict placement hashes the address under which a
         // member joined, so in that mode the name must be removed now.

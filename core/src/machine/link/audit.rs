@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::Links;
-use super::conn::Lane;
+use super::conn::Role;
 use crate::audit::{holds, same};
 use crate::effect::Timer;
 use crate::id::{BrokerId, ConnId};
@@ -17,12 +17,12 @@ impl Links {
         same("connections", "connections", self.conns.len(), self.conns.keys().count())?;
         let mut owned: BTreeSet<ConnId> = BTreeSet::new();
         for (broker, link) in self.links.iter() {
-            let command = link.command.map(|conn| (conn, Lane::Command));
-            let readers = link.readers.iter().filter_map(|r| Some((r.conn?, Lane::Reader(r.sub))));
-            for (id, lane) in command.into_iter().chain(readers) {
+            let command = link.command.map(|conn| (conn, Role::Command));
+            let readers = link.readers.iter().filter_map(|r| Some((r.conn?, Role::Reader(r.sub))));
+            for (id, role) in command.into_iter().chain(readers) {
                 holds("connections", owned.insert(id), || format!("{id:?} is owned twice"))?;
-                let is_it = self.conns.get(id).is_some_and(|conn| conn.broker == broker && conn.lane == lane);
-                holds("connections", is_it, || format!("{id:?} is not the {lane:?} of {broker:?} that owns it"))?;
+                let is_match = self.conns.get(id).is_some_and(|conn| conn.broker == broker && conn.role == role);
+                holds("connections", is_match, || format!("{id:?} is not the {role:?} of {broker:?} that owns it"))?;
             }
             let subs: BTreeSet<_> = link.readers.iter().map(|reader| reader.sub).collect();
             same("connections", format_args!("{broker:?} readers"), link.readers.len(), subs.len())?;

@@ -23,7 +23,7 @@ use crate::timers::TimerSlot;
 
 /// The role of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
+pub(crate) enum Role {
     /// The pipelined connection for all non-blocking commands. Each broker has one.
     Command,
     /// The blocking reads of one subscription.
@@ -59,7 +59,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub(crate) struct Conn {
     pub(crate) broker: BrokerId,
-    pub(crate) lane: Lane,
+    pub(crate) role: Role,
     pub(crate) phase: Phase,
     /// The connection uses RESP3, so the server can send push messages.
     pub(crate) pushes: bool,
@@ -74,13 +74,13 @@ pub(crate) struct Conn {
     answered: u64,
     accepted: u64,
     /// The next command has been partly written.
-    begun: bool,
+    partly_written: bool,
     dialled: Mono,
     stage: DialStage,
     /// The time of the last progress: a command on an idle connection, a reply, or part of a large command or reply.
     progress: Mono,
     /// A shortened deadline for the next reply, set when the connection is suspected to be dead.
-    doubt: Option<Mono>,
+    suspect_deadline: Option<Mono>,
 }
 
 /// What the handshake learned about the server.
@@ -103,7 +103,7 @@ pub(crate) struct Facts {
     /// When the server process started, in Unix milliseconds on the server's clock.
     pub(crate) started_ms: i64,
     /// Whether the append-only file is enabled, so that a crash loses little data.
-    pub(crate) logs: bool,
+    pub(crate) aof_enabled: bool,
     /// `rdb_last_save_time`, if reported: the Unix time in seconds of the last snapshot, or of the start if there is
     /// none.
     pub(crate) saved_s: Option<i64>,
@@ -130,10 +130,10 @@ pub(crate) struct Matched {
 }
 
 impl Conn {
-    pub(crate) fn new(broker: BrokerId, lane: Lane, timer: TimerSlot, now: Mono) -> Self {
+    pub(crate) fn new(broker: BrokerId, role: Role, timer: TimerSlot, now: Mono) -> Self {
         Self {
             broker,
-            lane,
+            role,
             phase: Phase::ExpectConnect,
             pushes: false,
             client: None,
@@ -143,11 +143,11 @@ impl Conn {
             slots: VecDeque::new(),
             answered: 0,
             accepted: 0,
-            begun: false,
+            partly_written: false,
             dialled: now,
             stage: DialStage::Connecting,
             progress: now,
-            doubt: None,
+            suspect_deadline: None,
         }
     }
 
@@ -171,14 +171,14 @@ impl Conn {
     /// Records that the socket accepted part of a large command, which counts as progress. After the deadline only a
     /// reply counts, so that a stream that never signals writability cannot extend it forever.
     pub(crate) fn accept_part(&mut self, timing: &Timing, now: Mono) {
-        self.begun = true;
+        self.partly_written = true;
         self.note_acceptance(timing, now);
     }
 
     /// Records that the socket accepted `commands` more whole commands. This counts as progress only if it completes a
     /// partly written command, because the kernel also buffers small writes on a dead connection.
     pub(crate) fn accept(&mut self, commands: u64, timing: &Timing, now: Mono) {
-        if core::mem::take(&mut self.begun) {
+        if core::mem::take(&mut self.partly_written) {
             self.note_acceptance(timing, now);
         }
         let emitted = self.answered + self.slots.len() as u64;
@@ -194,7 +194,7 @@ impl Conn {
     /// Records that part of a reply arrived or part of a command was written, so the connection is alive.
     pub(crate) fn note_progress(&mut self, now: Mono) {
         self.progress = now;
-        self.doubt = None;
+        self.suspect_deadline = None;
     }
 
     /// Removes the slot that a reply belongs to. Returns `None` if no command is unanswered.
@@ -204,7 +204,7 @@ impl Conn {
         // A reply proves that the command was written, even if the driver has not reported that yet.
         self.accepted = self.accepted.max(self.answered);
         self.progress = now;
-        self.doubt = None;
+        self.suspect_deadline = None;
         Some(Matched { route: slot.route, script: slot.script, names: slot.names, fits: slot.expect.fits(reply) })
     }
 
@@ -247,10 +247,10 @@ impl Conn {
     /// connection was dialled that has since been answered. Returns whether that is the case.
     ///
     /// Redis serves its clients in turn, so a slow server cannot explain the silence.
-    pub(crate) fn doubt(&mut self, dialled: Mono, until: Mono) -> bool {
+    pub(crate) fn suspect_dead(&mut self, dialled: Mono, until: Mono) -> bool {
         let silent = self.phase == Phase::Ready && !self.slots.is_empty() && self.progress < dialled;
-        if silent && self.doubt.is_none() {
-            self.doubt = Some(until);
+        if silent && self.suspect_deadline.is_none() {
+            self.suspect_deadline = Some(until);
         }
         silent
     }
@@ -281,7 +281,7 @@ impl Conn {
             (Phase::ExpectConnect, _) if self.stage == DialStage::Resolving => self.dialled + LOOKUP_TIMEOUT,
             (Phase::ExpectConnect | Phase::ExpectHello | Phase::ExpectFacts, _) => self.dialled + timing.connect,
         };
-        self.doubt.map_or(usual, |doubt| doubt.min(usual))
+        self.suspect_deadline.map_or(usual, |suspect_deadline| suspect_deadline.min(usual))
     }
 
     /// When the current silence began. The time for which a read is allowed to block does not count.
@@ -294,7 +294,7 @@ impl Conn {
     }
 
     /// Frees the queue's buffer if it is empty. A process may have thousands of connections, most of them idle.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn shrink_if_idle(&mut self) {
         if self.slots.is_empty() {
             self.slots = VecDeque::new();
         }
@@ -401,7 +401,7 @@ pub(crate) fn read_info(info: &str, facts: &mut Facts) {
             "loading" => facts.loading = value == "1",
             "cluster_enabled" => facts.cluster = value == "1",
             "uptime_in_seconds" => facts.uptime_s = value.parse().unwrap_or(0),
-            "aof_enabled" => facts.logs = value == "1",
+            "aof_enabled" => facts.aof_enabled = value == "1",
             "rdb_last_save_time" => facts.saved_s = value.parse().ok(),
             "maxmemory" => limited = value != "0",
             "maxmemory_policy" => policy = value,
@@ -420,7 +420,7 @@ pub(crate) fn risks(facts: &Facts) -> [Option<String>; 2] {
     });
     // The start time is only accurate to a second, so allow a margin.
     let saved = |saved_s: i64| saved_s.saturating_mul(1_000) > facts.started_ms.saturating_add(2_000);
-    let forgets = !facts.logs && facts.saved_s.is_some_and(|at| !saved(at));
+    let forgets = !facts.aof_enabled && facts.saved_s.is_some_and(|at| !saved(at));
     let forgets = forgets.then(|| {
         "the server has no append-only file and has written no snapshot since it started: a crash loses every message \
          sent since then; set appendonly yes"
@@ -441,7 +441,7 @@ pub(crate) fn unsupported_mode(mode: &str) -> Option<&'static str> {
 }
 
 /// Why a server that completed the handshake still cannot be used, if there is a reason.
-pub(crate) fn objection(facts: &Facts) -> Option<Unready> {
+pub(crate) fn unusable_reason(facts: &Facts) -> Option<Unready> {
     let no = |reason, detail: String| Some(Unready { reason, detail });
     if facts.cluster {
         return no(UnreadyReason::NotRedis, CLUSTER_MODE.into());
@@ -472,7 +472,7 @@ mod tests {
 
     fn conn() -> Conn {
         let timer = Timers::<ConnId>::new().register(ConnId::from_parts(0, 0));
-        let mut conn = Conn::new(BrokerId::from_parts(0, 0), Lane::Command, timer, Mono(0));
+        let mut conn = Conn::new(BrokerId::from_parts(0, 0), Role::Command, timer, Mono(0));
         conn.enter(Phase::Ready, Mono(0));
         conn
     }
@@ -515,7 +515,7 @@ mod tests {
     #[test]
     fn answers_during_the_handshake_do_not_extend_its_deadline() {
         let timer = Timers::<ConnId>::new().register(ConnId::from_parts(0, 0));
-        let mut conn = Conn::new(BrokerId::from_parts(0, 0), Lane::Command, timer, Mono(0));
+        let mut conn = Conn::new(BrokerId::from_parts(0, 0), Role::Command, timer, Mono(0));
         conn.enter(Phase::ExpectHello, Mono(1));
         conn.push(&Command::Ping, Route::Own(Own::Ping), Mono(1));
         assert!(conn.pop(&pong(), Mono(1_900_000)).is_some());
@@ -526,12 +526,12 @@ mod tests {
     fn an_answer_elsewhere_casts_doubt_on_older_questions_alone() {
         let timing = Timing::default();
         let mut conn = conn();
-        assert!(!conn.doubt(Mono(5), Mono(10)), "nothing was asked");
+        assert!(!conn.suspect_dead(Mono(5), Mono(10)), "nothing was asked");
         conn.push(&Command::Ping, Route::Announcer, Mono(7));
-        assert!(!conn.doubt(Mono(7), Mono(10)), "it was asked no earlier");
+        assert!(!conn.suspect_dead(Mono(7), Mono(10)), "it was asked no earlier");
         assert_eq!(conn.deadline(&timing), Mono(7) + timing.response);
-        assert!(conn.doubt(Mono(8), Mono(10)));
-        assert!(conn.doubt(Mono(9), Mono(20)), "and more of it does not put the end off");
+        assert!(conn.suspect_dead(Mono(8), Mono(10)));
+        assert!(conn.suspect_dead(Mono(9), Mono(20)), "and more of it does not put the end off");
         assert_eq!(conn.deadline(&timing), Mono(10));
         assert!(conn.pop(&pong(), Mono(9)).is_some());
         assert_eq!(conn.deadline(&timing), Mono(9) + timing.idle_ping, "an answer dispels it");
@@ -546,16 +546,16 @@ mod tests {
 
     #[test]
     fn a_server_that_keeps_nothing_is_a_risk_and_one_that_does_not_say_is_none() {
-        let told = |info: &str| {
+        let flagged = |info: &str| {
             let mut facts = Facts { started_ms: 1_000_500, ..Facts::default() };
             read_info(info, &mut facts);
             risks(&facts).map(|risk| risk.is_some())
         };
-        assert_eq!(told("aof_enabled:0\r\nrdb_last_save_time:1001"), [false, true]);
-        assert_eq!(told("aof_enabled:0\r\nrdb_last_save_time:1300"), [false, false], "snapshots");
-        assert_eq!(told("aof_enabled:1\r\nrdb_last_save_time:1001"), [false, false]);
-        assert_eq!(told("maxmemory:5\r\nmaxmemory_policy:volatile-lru"), [true, false]);
-        assert_eq!(told(""), [false, false]);
+        assert_eq!(flagged("aof_enabled:0\r\nrdb_last_save_time:1001"), [false, true]);
+        assert_eq!(flagged("aof_enabled:0\r\nrdb_last_save_time:1300"), [false, false], "snapshots");
+        assert_eq!(flagged("aof_enabled:1\r\nrdb_last_save_time:1001"), [false, false]);
+        assert_eq!(flagged("maxmemory:5\r\nmaxmemory_policy:volatile-lru"), [true, false]);
+        assert_eq!(flagged(""), [false, false]);
     }
 
     #[test]
@@ -567,9 +567,9 @@ mod tests {
         );
         assert_eq!((&*facts.run_id, facts.version.as_str()), ("abc", "7.0.15"));
         assert_eq!(facts.evicts.as_deref(), Some("allkeys-lru"));
-        assert_eq!(objection(&facts).unwrap().reason, UnreadyReason::Replica);
+        assert_eq!(unusable_reason(&facts).unwrap().reason, UnreadyReason::Replica);
         let old = Facts { version: "6.0.16".into(), ..Facts::default() };
-        assert!(objection(&old).unwrap().detail.contains("6.2"));
-        assert_eq!(objection(&Facts::default()), None);
+        assert!(unusable_reason(&old).unwrap().detail.contains("6.2"));
+        assert_eq!(unusable_reason(&Facts::default()), None);
     }
 }

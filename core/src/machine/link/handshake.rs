@@ -8,7 +8,7 @@
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 
-use super::conn::{Lane, Phase, objection, read_info, unsupported_mode};
+use super::conn::{Phase, Role, read_info, unsupported_mode, unusable_reason};
 use super::{Links, State};
 use crate::command::Command;
 use crate::config::Credentials;
@@ -110,10 +110,10 @@ impl Links {
 
     /// Sends the last round trip of the handshake. A read connection needs only its client id and the run id.
     fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
-        let Some(lane) = self.conns.get(id).map(|conn| conn.lane) else { return };
+        let Some(role) = self.conns.get(id).map(|conn| conn.role) else { return };
         self.emit(id, Command::ClientId, Route::Own(Own::ClientId), cx);
         self.emit(id, Command::Info, Route::Own(Own::Info), cx);
-        if lane == Lane::Command {
+        if role == Role::Command {
             let name_store = self.name_store();
             self.emit(id, name_store, Route::Own(Own::NameStore), cx);
             self.emit(id, Command::ReadStore, Route::Own(Own::Store), cx);
@@ -126,7 +126,7 @@ impl Links {
         let Some(conn) = self.conns.get_mut(id) else { return };
         conn.client = reply.view().as_int();
         // Without a client id, blocked reads cannot be woken and end at their timeout.
-        if let (Lane::Reader(_), Reply::Error(error)) = (conn.lane, reply)
+        if let (Role::Reader(_), Reply::Error(error)) = (conn.role, reply)
             && !is_unavailable(error.class())
         {
             self.fail(id, refusal_reason(error.class()), error.text(), cx);
@@ -163,7 +163,7 @@ impl Links {
     /// Handles the reply to `PING`, which completes the handshake, proves liveness or ends a period of refusals.
     fn on_pong(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
-        conn.rest();
+        conn.shrink_if_idle();
         let (broker, phase) = (conn.broker, conn.phase);
         let refused = if let Reply::Error(error) = reply { Some(error) } else { None };
         match (phase, refused) {
@@ -190,7 +190,7 @@ impl Links {
     fn finish(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let facts = conn.facts.take().map(|facts| *facts).unwrap_or_default();
-        if let Some(why) = objection(&facts) {
+        if let Some(why) = unusable_reason(&facts) {
             return self.fail(id, why.reason, &why.detail, cx);
         }
         conn.enter(Phase::Ready, cx.now.mono);

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Links;
-use super::conn::{Conn, Lane, Phase};
+use super::conn::{Conn, Phase, Role};
 use crate::command::Command;
 use crate::config::Config;
 use crate::diagnostic::Diagnostic;
@@ -103,7 +103,7 @@ impl Links {
 
     fn ping_interval(&self, conn: &Conn, config: &Config) -> Option<Duration> {
         let learned = self.links.get(conn.broker)?.keepalive.interval;
-        let is_critical = conn.lane == Lane::Command && (config.announce.is_some() || self.awaits_replies(conn.broker));
+        let is_critical = conn.role == Role::Command && (config.announce.is_some() || self.awaits_replies(conn.broker));
         // An ordinary ping arms the timer for its reply, which would postpone the next one.
         let configured = Some(config.timing.idle_ping).filter(|ping| *ping < config.timing.response);
         learned.into_iter().chain(is_critical.then_some(PRECAUTION)).chain(configured).min()

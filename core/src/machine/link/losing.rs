@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::backoff::Backoff;
-use super::conn::{Lane, Phase};
+use super::conn::{Phase, Role};
 use super::{Links, POLL, State};
 use crate::effect::{Client, Cx, Effect, Route};
 use crate::id::{BrokerId, ConnId};
@@ -60,25 +60,25 @@ impl Links {
         let timed_out = self.conns.get(id).filter(|_| why.reason == UnreadyReason::Timeout);
         let since = timed_out.map_or(now, |conn| conn.silent_since().min(now));
         let has_new_password = why.reason == UnreadyReason::Auth && self.has_old_credentials(id);
-        let Some((broker, lane, client, phase)) = self.bury(id, cx) else { return };
+        let Some((broker, role, client, phase)) = self.remove_conn(id, cx) else { return };
         self.auth_failed |= why.reason == UnreadyReason::Auth;
-        let sub = if let Lane::Reader(sub) = lane { Some(sub) } else { None };
+        let sub = if let Role::Reader(sub) = role { Some(sub) } else { None };
         cx.effect(Effect::ConnectionFailed { broker, sub, why: why.clone().into(), since });
         let Some(link) = self.links.get_mut(broker) else { return };
         link.keepalive.on_failure();
         let most = if cx.mutant(Mutant::BackoffSkipped) { Duration::from_millis(1) } else { Duration::MAX };
         let most = if has_new_password { cx.config.timing.backoff_base } else { most };
-        match lane {
-            Lane::Command => {
+        match role {
+            Role::Command => {
                 let at = now + link.backoff.after_loss(why.reason, now, &cx.config.timing, &mut self.rng).min(most);
                 link.command = None;
                 link.state = State::Down;
-                link.asked = None;
+                link.identity_deadline = None;
                 link.full = false;
                 cx.timers.arm(link.timer, at);
                 cx.effect(Effect::Unready(broker, why));
             }
-            Lane::Reader(sub) => {
+            Role::Reader(sub) => {
                 let Some(reader) = link.readers.iter_mut().find(|reader| reader.sub == sub) else { return };
                 let at = now + reader.backoff.after_loss(why.reason, now, &cx.config.timing, &mut self.rng).min(most);
                 reader.conn = None;
@@ -94,7 +94,11 @@ impl Links {
     }
 
     /// Removes a connection and orphans its unanswered commands.
-    pub(super) fn bury(&mut self, id: ConnId, cx: &mut Cx<'_>) -> Option<(BrokerId, Lane, Option<Client>, Phase)> {
+    pub(super) fn remove_conn(
+        &mut self,
+        id: ConnId,
+        cx: &mut Cx<'_>,
+    ) -> Option<(BrokerId, Role, Option<Client>, Phase)> {
         let mut conn = self.conns.remove(id)?;
         cx.stats.closes += 1;
         if !cx.mutant(Mutant::ConnTimerLeaked) {
@@ -113,7 +117,7 @@ impl Links {
             Some(id) => Client { run: (*conn.run).into(), id },
             None => Client { run: "".into(), id: 0 },
         });
-        Some((broker, conn.lane, client, conn.phase))
+        Some((broker, conn.role, client, conn.phase))
     }
 
     pub(super) fn hang_up_all(&mut self, broker: BrokerId, why: &Unready, cx: &mut Cx<'_>) {
@@ -135,6 +139,6 @@ impl Links {
         let Some(link) = self.links.get_mut(broker) else { return };
         link.backoff = Backoff::default();
         cx.timers.disarm(link.timer);
-        self.dial(broker, Lane::Command, cx);
+        self.dial(broker, Role::Command, cx);
     }
 }

@@ -29,7 +29,7 @@ use backoff::Backoff;
 pub(crate) use conn::DialStage;
 pub(crate) use handshake::client_name;
 
-use self::conn::{Conn, Facts, Lane, Phase, risks};
+use self::conn::{Conn, Facts, Phase, Role, risks};
 use crate::access::Access;
 use crate::command::{By, Command};
 use crate::config::Endpoint;
@@ -71,13 +71,13 @@ struct Link {
     timer: TimerSlot,
     facts: Facts,
     /// The last warning reported for each of the server's [`risks`].
-    told: [Option<String>; 2],
+    reported_risks: [Option<String>; 2],
     /// A bit set of the scripts that this server process is assumed to have cached.
     loaded: u64,
     /// The deadline of the pending identity check.
-    asked: Option<Mono>,
+    identity_deadline: Option<Mono>,
     /// When a dial last skipped the backoff.
-    hurried: Option<Mono>,
+    last_early_dial: Option<Mono>,
     full: bool,
     mismatch_reported: bool,
     keepalive: keepalive::Keepalive,
@@ -109,7 +109,7 @@ struct Reader {
 impl Link {
     /// Arms the timer for the next poll or the deadline of the identity check, whichever is earlier.
     fn wait(&self, poll: Option<Mono>, cx: &mut Cx<'_>) {
-        match poll.into_iter().chain(self.asked).min() {
+        match poll.into_iter().chain(self.identity_deadline).min() {
             Some(at) => cx.timers.arm(self.timer, at),
             None => cx.timers.disarm(self.timer),
         };
@@ -145,17 +145,17 @@ impl Links {
             backoff: Backoff::default(),
             timer: cx.timers.register(Timer::Link(broker)),
             facts: Facts::default(),
-            told: [None, None],
+            reported_risks: [None, None],
             loaded: 0,
-            asked: None,
-            hurried: None,
+            identity_deadline: None,
+            last_early_dial: None,
             full: false,
             mismatch_reported: false,
             keepalive: keepalive::Keepalive::default(),
             allows_unblock: None,
         };
         self.links.insert(broker, link);
-        self.dial(broker, Lane::Command, cx);
+        self.dial(broker, Role::Command, cx);
     }
 
     /// Reconnects to a member at another address, with a fresh backoff.
@@ -168,14 +168,14 @@ impl Links {
 
     /// Dials a member's waiting connections now, because it has shown a new sign of life. The backoff state is kept, so
     /// that announcements alone cannot cause a tight loop.
-    pub(crate) fn hurry(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    pub(crate) fn redial_early(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let Some(link) = self.links.get_mut(broker) else { return };
-        if link.hurried.is_some_and(|last| now.since(last) < POLL) {
+        if link.last_early_dial.is_some_and(|last| now.since(last) < POLL) {
             // Forged announcements can trigger this, so it is rate-limited.
             return;
         }
-        link.hurried = Some(now);
+        link.last_early_dial = Some(now);
         self.redial(broker, cx);
     }
 
@@ -183,12 +183,12 @@ impl Links {
         let Some(link) = self.links.get(broker) else { return };
         let mut waiting = Vec::new();
         if link.command.is_none() {
-            waiting.push((link.timer, Lane::Command));
+            waiting.push((link.timer, Role::Command));
         }
-        waiting.extend(link.readers.iter().filter(|r| r.conn.is_none()).map(|r| (r.timer, Lane::Reader(r.sub))));
-        for (timer, lane) in waiting {
+        waiting.extend(link.readers.iter().filter(|r| r.conn.is_none()).map(|r| (r.timer, Role::Reader(r.sub))));
+        for (timer, role) in waiting {
             cx.timers.disarm(timer);
-            self.dial(broker, lane, cx);
+            self.dial(broker, role, cx);
         }
     }
 
@@ -236,9 +236,12 @@ impl Links {
     /// Starts an identity check, which tests whether the server still has the run id from the handshake.
     pub(crate) fn ask_identity(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
-        let (State::Ready | State::Refusing, Some(conn), None) = (link.state, link.command, link.asked) else { return };
+        let (State::Ready | State::Refusing, Some(conn), None) = (link.state, link.command, link.identity_deadline)
+        else {
+            return;
+        };
         let until = cx.now.mono + cx.config.timing.identity;
-        link.asked = Some(until);
+        link.identity_deadline = Some(until);
         cx.timers.arm_no_later(link.timer, until);
         self.emit(conn, Command::Info, Route::Own(Own::Identity), cx);
     }
@@ -249,7 +252,7 @@ impl Links {
             Some(Link { command: Some(conn), state: State::Ready | State::Refusing, .. }) => {
                 let conn = *conn;
                 self.emit(conn, command, route, cx);
-                self.note_room(broker, cx);
+                self.update_capacity(broker, cx);
             }
             _ => cx.effect(Effect::Orphan { broker, route, sent: false }),
         }
@@ -293,7 +296,7 @@ impl Links {
             backoff: Backoff::default(),
             timer,
         });
-        self.dial(broker, Lane::Reader(sub), cx);
+        self.dial(broker, Role::Reader(sub), cx);
     }
 
     /// Closes a subscription's read connection for good. This aborts a blocked read, so the caller must ensure that the
@@ -305,7 +308,7 @@ impl Links {
         cx.timers.remove(reader.timer);
         if let Some(id) = reader.conn {
             cx.out.push_back(Output::Hangup(id));
-            self.bury(id, cx);
+            self.remove_conn(id, cx);
         }
     }
 
@@ -338,7 +341,7 @@ impl Links {
         }
         let commands = commands.saturating_sub(u64::from(cx.mutant(Mutant::SentShort)));
         conn.accept(commands, &cx.config.timing, cx.now.mono);
-        (conn.lane == Lane::Command).then_some(conn.broker)
+        (conn.role == Role::Command).then_some(conn.broker)
     }
 
     pub(crate) fn on_partial(&mut self, id: ConnId, cx: &mut Cx<'_>) {
@@ -381,7 +384,7 @@ impl Links {
         }
         match (conn.phase, conn.unanswered()) {
             (Phase::Ready | Phase::ExpectProof, 0) => {
-                if conn.lane == Lane::Command {
+                if conn.role == Role::Command {
                     self.emit(id, Command::Ping, Route::Own(Own::Ping), cx);
                 } else {
                     // An idle read connection has nothing to lose. Its next read detects any failure.
@@ -405,9 +408,9 @@ impl Links {
     pub(crate) fn on_link_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         match (link.state, link.command) {
-            (State::Down, None) => self.dial(broker, Lane::Command, cx),
+            (State::Down, None) => self.dial(broker, Role::Command, cx),
             (State::Down, Some(_)) => {}
-            (State::Ready | State::Refusing, _) if link.asked.is_some_and(|until| cx.now.mono >= until) => {
+            (State::Ready | State::Refusing, _) if link.identity_deadline.is_some_and(|until| cx.now.mono >= until) => {
                 self.identity_answer(broker, false, cx);
             }
             (State::Refusing, Some(conn)) => {
@@ -422,7 +425,7 @@ impl Links {
 
     pub(crate) fn on_reader_dial(&mut self, broker: BrokerId, sub: SubId, cx: &mut Cx<'_>) {
         if self.reader(broker, sub).is_some_and(|reader| reader.conn.is_none()) {
-            self.dial(broker, Lane::Reader(sub), cx);
+            self.dial(broker, Role::Reader(sub), cx);
         }
     }
 
@@ -436,13 +439,13 @@ impl Links {
         self.links.get_mut(broker)?.readers.iter_mut().find(|reader| reader.sub == sub)
     }
 
-    fn dial(&mut self, broker: BrokerId, lane: Lane, cx: &mut Cx<'_>) {
+    fn dial(&mut self, broker: BrokerId, role: Role, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         let now = cx.now.mono;
-        let conn = self.conns.insert_with(|id| Conn::new(broker, lane, cx.timers.register(Timer::Conn(id)), now));
-        match lane {
-            Lane::Command => link.command = Some(conn),
-            Lane::Reader(sub) => {
+        let conn = self.conns.insert_with(|id| Conn::new(broker, role, cx.timers.register(Timer::Conn(id)), now));
+        match role {
+            Role::Command => link.command = Some(conn),
+            Role::Reader(sub) => {
                 if let Some(reader) = link.readers.iter_mut().find(|reader| reader.sub == sub) {
                     reader.conn = Some(conn);
                 }
@@ -482,16 +485,16 @@ impl Links {
     ///
     /// If the command connection has been waiting since before that dial, it may have died silently with the previous
     /// read connection. It is needed to reclaim the entries that the lost read fetched.
-    fn doubt_command_lane(&mut self, broker: BrokerId, dialled: Mono, cx: &mut Cx<'_>) {
+    fn suspect_command_conn(&mut self, broker: BrokerId, dialled: Mono, cx: &mut Cx<'_>) {
         let Some(command) = self.links.get(broker).and_then(|link| link.command) else { return };
         let Some(conn) = self.conns.get_mut(command) else { return };
-        if conn.doubt(dialled, cx.now.mono + cx.config.timing.identity) {
+        if conn.suspect_dead(dialled, cx.now.mono + cx.config.timing.identity) {
             cx.timers.arm_no_later(conn.timer, conn.deadline(&cx.config.timing));
         }
     }
 
     /// Emits [`Effect::Room`] when the command pipeline becomes full, and again when it has drained to half.
-    fn note_room(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    fn update_capacity(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
         let Some(conn) = link.command.and_then(|conn| self.conns.get(conn)) else { return };
         let most = cx.config.limits.pipeline as usize;
@@ -506,7 +509,7 @@ impl Links {
 
     fn identity_answer(&mut self, broker: BrokerId, same: bool, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
-        if link.asked.take().is_some() {
+        if link.identity_deadline.take().is_some() {
             cx.effect(Effect::Identity(broker, same));
         }
     }
@@ -525,9 +528,9 @@ impl Links {
 
     /// Returns a connection's client name.
     fn name_of(&self, id: ConnId) -> Arc<str> {
-        let reader = self.conns.get(id).and_then(|conn| match conn.lane {
-            Lane::Reader(sub) => self.reader(conn.broker, sub),
-            Lane::Command => None,
+        let reader = self.conns.get(id).and_then(|conn| match conn.role {
+            Role::Reader(sub) => self.reader(conn.broker, sub),
+            Role::Command => None,
         });
         reader.map_or(&self.client_name, |reader| &reader.name).clone()
     }
@@ -535,11 +538,11 @@ impl Links {
     /// Warns about server settings that can lose messages. A reconnect does not repeat an unchanged warning.
     fn warn_risky(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get_mut(broker) else { return };
-        for (what, told) in risks(&link.facts).into_iter().zip(&mut link.told) {
-            if what != *told
+        for (what, reported_risks) in risks(&link.facts).into_iter().zip(&mut link.reported_risks) {
+            if what != *reported_risks
                 && let Some(what) = what
             {
-                *told = Some(what.clone());
+                *reported_risks = Some(what.clone());
                 cx.event(Event::Warning(Warning::Risky { broker: link.endpoint.clone(), what }.into()));
             }
         }

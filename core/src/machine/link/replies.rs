@@ -3,7 +3,7 @@
 use alloc::string::ToString;
 use alloc::sync::Arc;
 
-use super::conn::{Conn, Lane, Matched};
+use super::conn::{Conn, Matched, Role};
 use super::{Links, stale};
 use crate::command::{By, Command, Eval};
 use crate::effect::{Answered, BroadcastTag, Cx, Effect, Route};
@@ -21,7 +21,7 @@ impl Links {
         };
         if reply.is_push() {
             cx.stats.pushes += 1;
-            if conn.lane == Lane::Reader(SubId::BELLS) {
+            if conn.role == Role::Reader(SubId::BELLS) {
                 if let Some(namespace) = &self.namespace {
                     reply = namespace.own_notification(&reply)?;
                 }
@@ -68,7 +68,7 @@ impl Links {
             cx.stats.noscript += 1;
             let command = Command::Eval(eval, By::Text);
             // On this connection the script would have to wait behind a blocked read.
-            let has_read = |conn: &Conn| conn.lane != Lane::Command && conn.unanswered() > 0;
+            let has_read = |conn: &Conn| conn.role != Role::Command && conn.unanswered() > 0;
             if self.conns.get(id).is_some_and(has_read) {
                 self.send(broker, command, matched.route, cx);
             } else {
@@ -84,9 +84,9 @@ impl Links {
             }
             self.on_refusal(id, error.class(), error.text().to_string(), cx);
         }
-        self.note_room(broker, cx);
-        let is_somebodys = !matches!(matched.route, Route::Own(_) | Route::Discard);
-        is_somebodys.then_some(Answered { broker, route: matched.route, reply })
+        self.update_capacity(broker, cx);
+        let has_owner = !matches!(matched.route, Route::Own(_) | Route::Discard);
+        has_owner.then_some(Answered { broker, route: matched.route, reply })
     }
 
     /// Tracks which scripts the server has cached. Returns whether this script must be resent as text.

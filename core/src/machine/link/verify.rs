@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::backoff::Backoff;
-use super::conn::{Lane, Phase};
+use super::conn::{Phase, Role};
 use super::handshake::refusal_reason;
 use super::{Links, State};
 use crate::command::Command;
@@ -30,12 +30,12 @@ const MISMATCH: &str = "a read connection reached a different server than the co
 impl Links {
     /// Starts verifying a read connection that has reported its client id and, if permitted, its run id.
     pub(super) fn on_reader_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
-        let Some(conn) = self.conns.get_mut(id).filter(|conn| conn.lane != Lane::Command) else { return };
+        let Some(conn) = self.conns.get_mut(id).filter(|conn| conn.role != Role::Command) else { return };
         conn.run = conn.facts.take().map(|facts| facts.run_id).unwrap_or_default();
         conn.enter(Phase::ExpectProof, cx.now.mono);
         cx.timers.disarm(conn.timer);
         let (broker, dialled) = (conn.broker, conn.dialled());
-        self.doubt_command_lane(broker, dialled, cx);
+        self.suspect_command_conn(broker, dialled, cx);
         self.verify(id, cx);
     }
 
@@ -120,7 +120,7 @@ impl Links {
 
     fn accept(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
-        let (Lane::Reader(sub), broker, pushes) = (conn.lane, conn.broker, conn.pushes) else { return };
+        let (Role::Reader(sub), broker, pushes) = (conn.role, conn.broker, conn.pushes) else { return };
         conn.enter(Phase::Ready, cx.now.mono);
         cx.timers.disarm(conn.timer);
         if let Some(reader) = self.reader_mut(broker, sub) {
@@ -133,7 +133,7 @@ impl Links {
     }
 
     fn reject(&mut self, id: ConnId, cx: &mut Cx<'_>) {
-        let Some((Lane::Reader(sub), broker)) = self.conns.get(id).map(|conn| (conn.lane, conn.broker)) else { return };
+        let Some((Role::Reader(sub), broker)) = self.conns.get(id).map(|conn| (conn.role, conn.broker)) else { return };
         let Some(reader) = self.reader_mut(broker, sub) else { return };
         reader.mismatches = reader.mismatches.saturating_add(1);
         if reader.mismatches <= MISMATCHES {

@@ -22,11 +22,11 @@ use crate::timers::TimerSlot;
 #[derive(Debug, Default)]
 pub(super) struct Homes {
     /// The brokers that own keys, whether or not they are available.
-    spread: Router,
+    owners: Router,
     brokers: Table<BrokerId, Home>,
     /// How many brokers are in each state.
     counts: [u32; State::COUNT],
-    news: News,
+    changes: KeyChanges,
 }
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ struct Home {
 
 /// Changes in key ownership, for the code that holds keyed messages back.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct KeyChanges {
     /// Brokers that have gained or regained keys.
     pub(crate) joined: Vec<BrokerId>,
     /// Brokers that have lost their keys, each with the seed that it had.
@@ -63,12 +63,12 @@ enum State {
     /// Owns keys and accepts their messages.
     Open,
     /// Unavailable, but keeps its keys until `rehome_after` has passed.
-    Away,
+    Unavailable,
     /// Unavailable, but keeps its keys because no other broker can take them or placement is strict.
-    Late,
+    Overdue,
     /// Its keys have moved to other brokers.
-    Out,
-    /// Available again after `Out`. It regains its keys if it stays available for `rehome_after`.
+    Rehomed,
+    /// Available again after `Rehomed`. It regains its keys if it stays available for `rehome_after`.
     Returning,
 }
 
@@ -76,7 +76,7 @@ impl State {
     const COUNT: usize = Self::Returning as usize + 1;
 
     fn has_keys(self) -> bool {
-        matches!(self, Self::Open | Self::Away | Self::Late)
+        matches!(self, Self::Open | Self::Unavailable | Self::Overdue)
     }
 }
 
@@ -84,12 +84,12 @@ impl Homes {
     /// Adds a member. Under strict placement it owns keys immediately, based on its address.
     pub(super) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
         let strict = cx.config.placement == Placement::Strict;
-        let state = if strict { State::Late } else { State::Untried };
+        let state = if strict { State::Overdue } else { State::Untried };
         let address = fnv1a(address.as_bytes());
         self.brokers.insert(broker, Home { state, seed: address, address, timer: None });
         self.count(state, 1);
         if strict {
-            self.spread.add(broker);
+            self.owners.add(broker);
         }
     }
 
@@ -99,7 +99,7 @@ impl Homes {
         let Some(home) = self.brokers.get_mut(broker) else { return };
         let previous = core::mem::replace(&mut home.address, fnv1a(address.as_bytes()));
         let seed = home.seed;
-        if home.state != State::Away || home.address == previous || seed == fnv1a(store.as_bytes()) {
+        if home.state != State::Unavailable || home.address == previous || seed == fnv1a(store.as_bytes()) {
             return;
         }
         let Some((slot, deadline)) = home.timer.and_then(|slot| Some((slot, cx.timers.deadline(slot)?))) else {
@@ -108,50 +108,50 @@ impl Homes {
         let found = self.brokers.iter_mut().find(|(_, home)| home.state == State::Untried && home.address == previous);
         let Some((successor, home)) = found else { return };
         // The two swap states, so the counts stay correct and no key moves.
-        (home.state, home.seed) = (State::Away, seed);
+        (home.state, home.seed) = (State::Unavailable, seed);
         let timer = *home.timer.get_or_insert_with(|| cx.timers.register(Timer::Home(successor)));
         cx.timers.arm(timer, deadline);
         cx.timers.disarm(slot);
-        self.spread.remove(broker);
-        self.spread.add(successor);
+        self.owners.remove(broker);
+        self.owners.add(successor);
         if let Some(home) = self.brokers.get_mut(broker) {
             home.state = State::Untried;
         }
     }
 
     /// Seeds a broker's hash with its store id, so that a store owns the same keys at any address.
-    pub(super) fn name(&mut self, broker: BrokerId, store: &str, cx: &Cx<'_>) {
+    pub(super) fn set_store_id(&mut self, broker: BrokerId, store: &str, cx: &Cx<'_>) {
         let Some(home) = self.brokers.get_mut(broker).filter(|_| cx.config.placement != Placement::Strict) else {
             return;
         };
         let before = core::mem::replace(&mut home.seed, fnv1a(store.as_bytes()));
         if home.seed != before && home.state.has_keys() {
-            self.news.left.push((broker, before));
-            self.news.joined.push(broker);
-            self.news.opened = true;
+            self.changes.left.push((broker, before));
+            self.changes.joined.push(broker);
+            self.changes.opened = true;
         }
     }
 
     /// Records whether a broker can currently accept keyed messages.
-    pub(super) fn set_able(&mut self, broker: BrokerId, able: bool, cx: &mut Cx<'_>) {
+    pub(super) fn set_available(&mut self, broker: BrokerId, available: bool, cx: &mut Cx<'_>) {
         let Some(home) = self.brokers.get(broker) else { return };
         let wait = cx.config.timing.rehome_after;
         let strict = cx.config.placement == Placement::Strict;
-        let alone = self.of(State::Open) == 0;
-        let (state, after) = match (home.state, able) {
+        let alone = self.count_in(State::Open) == 0;
+        let (state, after) = match (home.state, available) {
             (State::Untried | State::Unknown, true) => {
-                let others = self.of(State::Untried) - u32::from(home.state == State::Untried);
-                let is_first = others > 0 && self.spread.is_empty();
+                let others = self.count_in(State::Untried) - u32::from(home.state == State::Untried);
+                let is_first = others > 0 && self.owners.is_empty();
                 if is_first { (State::First, Some(cx.config.timing.connect)) } else { (State::Open, None) }
             }
-            (State::Away | State::Late, true) => (State::Open, None),
-            (State::Out, true) if alone => (State::Open, None),
-            (State::Out, true) => (State::Returning, Some(wait)),
+            (State::Unavailable | State::Overdue, true) => (State::Open, None),
+            (State::Rehomed, true) if alone => (State::Open, None),
+            (State::Rehomed, true) => (State::Returning, Some(wait)),
             (State::First, false) => (State::Unknown, None),
-            (State::Open, false) if strict => (State::Late, None),
-            (State::Open, false) if cx.mutant(Mutant::KeysLeaveAtOnce) => (State::Late, None),
-            (State::Open, false) => (State::Away, Some(wait)),
-            (State::Returning, false) => (State::Out, None),
+            (State::Open, false) if strict => (State::Overdue, None),
+            (State::Open, false) if cx.mutant(Mutant::KeysLeaveAtOnce) => (State::Overdue, None),
+            (State::Open, false) => (State::Unavailable, Some(wait)),
+            (State::Returning, false) => (State::Rehomed, None),
             _ => return,
         };
         self.enter(broker, state);
@@ -167,39 +167,39 @@ impl Homes {
             }
             (None, None) => {}
         }
-        self.settle(cx);
+        self.propagate(cx);
     }
 
     /// Removes a standby broker's keys immediately: the broker in use with the same store id owns exactly the same
     /// keys.
     pub(super) fn exclude(&mut self, broker: BrokerId, cx: &Cx<'_>) {
         self.enter(broker, State::Unknown);
-        self.settle(cx);
+        self.propagate(cx);
     }
 
     /// Stops waiting for an untried broker that was unreachable or has departed.
     pub(super) fn on_failed(&mut self, broker: BrokerId, cx: &Cx<'_>) {
         if self.brokers.get(broker).is_some_and(|home| home.state == State::Untried) {
             self.enter(broker, State::Unknown);
-            self.settle(cx);
+            self.propagate(cx);
         }
     }
 
     pub(super) fn on_timer(&mut self, broker: BrokerId, cx: &Cx<'_>) {
         let state = match self.brokers.get(broker).map(|home| home.state) {
-            Some(State::Away) => State::Late,
+            Some(State::Unavailable) => State::Overdue,
             Some(State::First | State::Returning) => State::Open,
             _ => return,
         };
         self.enter(broker, state);
-        self.settle(cx);
+        self.propagate(cx);
     }
 
     pub(super) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(home) = self.brokers.get(broker) else { return };
         let (state, slot) = (home.state, home.timer);
         if state.has_keys() {
-            self.enter(broker, State::Out);
+            self.enter(broker, State::Rehomed);
         }
         if let Some(home) = self.brokers.remove(broker) {
             self.count(home.state, -1);
@@ -207,7 +207,7 @@ impl Homes {
         if let Some(slot) = slot {
             cx.timers.remove(slot);
         }
-        self.settle(cx);
+        self.propagate(cx);
     }
 
     /// Returns the key's home, if it can accept a message now.
@@ -217,24 +217,24 @@ impl Homes {
 
     /// Returns the key's home, whether or not it is available.
     pub(super) fn home(&self, key: u64) -> Option<BrokerId> {
-        self.spread.pick_highest(|broker| self.weight(broker, key))
+        self.owners.pick_highest(|broker| self.weight(broker, key))
     }
 
     /// Whether the broker is unavailable and its keys are waiting out `rehome_after`.
-    pub(super) fn is_away(&self, broker: BrokerId) -> bool {
-        self.brokers.get(broker).is_some_and(|home| home.state == State::Away)
+    pub(super) fn is_unavailable(&self, broker: BrokerId) -> bool {
+        self.brokers.get(broker).is_some_and(|home| home.state == State::Unavailable)
     }
 
     /// The number of brokers that own keys.
     pub(super) fn len(&self) -> usize {
-        self.spread.len()
+        self.owners.len()
     }
 
     /// Whether the changes have moved `key` away from its home `from`.
-    pub(super) fn has_moved(&self, key: u64, from: BrokerId, news: &News) -> bool {
+    pub(super) fn has_moved(&self, key: u64, from: BrokerId, changes: &KeyChanges) -> bool {
         // An equal weight means the same store at another address.
         let beats = |broker: &BrokerId| *broker != from && self.weight(*broker, key) >= self.weight(from, key);
-        news.left.iter().any(|(broker, _)| *broker == from) || news.joined.iter().any(beats)
+        changes.left.iter().any(|(broker, _)| *broker == from) || changes.joined.iter().any(beats)
     }
 
     /// Whether the given broker was the key's home before it lost its keys.
@@ -242,12 +242,12 @@ impl Homes {
         self.home(key).is_none_or(|best| weigh(seed, key) > self.weight(best, key))
     }
 
-    pub(super) fn has_news(&self) -> bool {
-        self.news.opened || !self.news.joined.is_empty() || !self.news.left.is_empty()
+    pub(super) fn has_key_changes(&self) -> bool {
+        self.changes.opened || !self.changes.joined.is_empty() || !self.changes.left.is_empty()
     }
 
-    pub(super) fn take_news(&mut self) -> Option<News> {
-        self.has_news().then(|| core::mem::take(&mut self.news))
+    pub(super) fn take_key_changes(&mut self) -> Option<KeyChanges> {
+        self.has_key_changes().then(|| core::mem::take(&mut self.changes))
     }
 
     fn weight(&self, broker: BrokerId, key: u64) -> u64 {
@@ -259,12 +259,15 @@ impl Homes {
     }
 
     /// Applies the transitions that one broker's state change causes for the others.
-    fn settle(&mut self, cx: &Cx<'_>) {
-        if self.of(State::First) > 0 && (self.of(State::Untried) == 0 || self.of(State::Open) > 0) {
+    fn propagate(&mut self, cx: &Cx<'_>) {
+        if self.count_in(State::First) > 0 && (self.count_in(State::Untried) == 0 || self.count_in(State::Open) > 0) {
             self.enter_all(State::First, State::Open);
         }
-        if self.of(State::Late) > 0 && self.of(State::Open) > 0 && cx.config.placement != Placement::Strict {
-            self.enter_all(State::Late, State::Out);
+        if self.count_in(State::Overdue) > 0
+            && self.count_in(State::Open) > 0
+            && cx.config.placement != Placement::Strict
+        {
+            self.enter_all(State::Overdue, State::Rehomed);
         }
     }
 
@@ -280,23 +283,23 @@ impl Homes {
         let seed = home.seed;
         self.count(before, -1);
         self.count(state, 1);
-        self.news.opened |= state == State::Open;
+        self.changes.opened |= state == State::Open;
         match (before.has_keys(), state.has_keys()) {
             (false, true) => {
-                self.spread.add(broker);
-                self.news.joined.push(broker);
+                self.owners.add(broker);
+                self.changes.joined.push(broker);
             }
             (true, false) => {
-                self.spread.remove(broker);
-                self.news.left.push((broker, seed));
+                self.owners.remove(broker);
+                self.changes.left.push((broker, seed));
                 // The new home of its keys may be available.
-                self.news.opened = true;
+                self.changes.opened = true;
             }
             _ => {}
         }
     }
 
-    fn of(&self, state: State) -> u32 {
+    fn count_in(&self, state: State) -> u32 {
         self.counts.get(state as usize).copied().unwrap_or(0)
     }
 
@@ -313,14 +316,14 @@ impl Homes {
 
     /// Checks the key owners and the count of open brokers against each broker's state.
     #[cfg(any(test, feature = "mutants"))]
-    pub(super) fn audit(&self, able: impl Fn(BrokerId) -> bool) -> Result<(), alloc::string::String> {
+    pub(super) fn audit(&self, available: impl Fn(BrokerId) -> bool) -> Result<(), alloc::string::String> {
         let with_keys = self.brokers.iter().filter(|(_, home)| home.state.has_keys()).count();
-        crate::audit::same("rotation", "brokers that have keys", self.spread.len(), with_keys)?;
+        crate::audit::same("rotation", "brokers that have keys", self.owners.len(), with_keys)?;
         for (broker, home) in self.brokers.iter() {
-            let fits = home.state != State::Open || able(broker);
+            let fits = home.state != State::Open || available(broker);
             crate::audit::holds("rotation", fits, || alloc::format!("{broker:?} takes keys, and cannot"))?;
         }
         let open = self.brokers.iter().filter(|(_, home)| home.state == State::Open).count();
-        crate::audit::same("rotation", "brokers that take keys", self.of(State::Open) as usize, open)
+        crate::audit::same("rotation", "brokers that take keys", self.count_in(State::Open) as usize, open)
     }
 }

@@ -12,7 +12,7 @@
 mod homes;
 
 use self::homes::Homes;
-pub(crate) use self::homes::News;
+pub(crate) use self::homes::KeyChanges;
 #[cfg(feature = "std")]
 use alloc::sync::Arc;
 
@@ -37,11 +37,11 @@ pub(crate) struct Placement {
     next_call: usize,
     /// Whether any message so far has had a key.
     keyed: bool,
-    brokers: Table<BrokerId, Standing>,
+    brokers: Table<BrokerId, BrokerState>,
 }
 
 #[derive(Debug)]
-struct Standing {
+struct BrokerState {
     present: bool,
     ready: bool,
     room: bool,
@@ -66,7 +66,7 @@ enum Memory {
     Probe,
 }
 
-impl Standing {
+impl BrokerState {
     fn may_take_keys(&self) -> bool {
         self.present && self.ready && !self.draining && self.memory == Memory::Enough
     }
@@ -86,7 +86,7 @@ impl Placement {
     /// Adds a member with its address.
     pub(crate) fn join(&mut self, broker: BrokerId, address: &str, cx: &Cx<'_>) {
         let store = "".into();
-        let standing = Standing {
+        let state = BrokerState {
             present: true,
             ready: false,
             room: true,
@@ -97,12 +97,12 @@ impl Placement {
             store,
             timer: None,
         };
-        self.brokers.insert(broker, standing);
+        self.brokers.insert(broker, state);
         self.homes.join(broker, address, cx);
     }
 
     pub(crate) fn set_present(&mut self, broker: BrokerId, present: bool, cx: &mut Cx<'_>) {
-        self.change(broker, cx, |standing| standing.present = present);
+        self.change(broker, cx, |state| state.present = present);
         if !present {
             self.homes.on_failed(broker, cx);
         }
@@ -115,49 +115,49 @@ impl Placement {
 
     /// Records that a broker is ready. `store` is its store id, which determines the keys that it owns.
     pub(crate) fn on_ready(&mut self, broker: BrokerId, store: &str, cx: &mut Cx<'_>) {
-        self.homes.name(broker, store, cx);
-        self.change(broker, cx, |standing| {
-            standing.ready = true;
-            standing.room = true;
-            standing.store = store.into();
+        self.homes.set_store_id(broker, store, cx);
+        self.change(broker, cx, |state| {
+            state.ready = true;
+            state.room = true;
+            state.store = store.into();
         });
-        self.ask_for_memory(broker, cx);
+        self.schedule_memory_probe(broker, cx);
     }
 
     pub(crate) fn on_unready(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        self.change(broker, cx, |standing| standing.ready = false);
+        self.change(broker, cx, |state| state.ready = false);
         self.homes.on_failed(broker, cx);
     }
 
     pub(crate) fn on_room(&mut self, broker: BrokerId, room: bool, cx: &mut Cx<'_>) {
-        self.change(broker, cx, |standing| standing.room = room);
+        self.change(broker, cx, |state| state.room = room);
     }
 
     pub(crate) fn on_crowded(&mut self, broker: BrokerId, crowded: bool, cx: &mut Cx<'_>) {
-        self.change(broker, cx, |standing| standing.crowded = crowded);
+        self.change(broker, cx, |state| state.crowded = crowded);
     }
 
     pub(crate) fn on_draining(&mut self, broker: BrokerId, draining: bool, cx: &mut Cx<'_>) {
-        self.change(broker, cx, |standing| standing.draining = draining);
+        self.change(broker, cx, |state| state.draining = draining);
     }
 
     pub(crate) fn set_standby(&mut self, broker: BrokerId, standby: bool, cx: &mut Cx<'_>) {
-        self.change(broker, cx, |standing| standing.standby = standby);
+        self.change(broker, cx, |state| state.standby = standby);
     }
 
     /// Records that a send was refused with `OOM` (`full`), or that a write succeeded.
     pub(crate) fn on_memory(&mut self, broker: BrokerId, full: bool, cx: &mut Cx<'_>) {
-        let Some(standing) = self.brokers.get_mut(broker) else { return };
+        let Some(state) = self.brokers.get_mut(broker) else { return };
         if full {
-            let slot = *standing.timer.get_or_insert_with(|| cx.timers.register(Timer::Memory(broker)));
+            let slot = *state.timer.get_or_insert_with(|| cx.timers.register(Timer::Memory(broker)));
             cx.timers.arm(slot, cx.now.mono + cx.config.timing.oom_probe);
         }
         let memory = if full { Memory::Full } else { Memory::Enough };
-        self.change(broker, cx, |standing| standing.memory = memory);
+        self.change(broker, cx, |state| state.memory = memory);
     }
 
     pub(crate) fn is_memory_full(&self, broker: BrokerId) -> bool {
-        self.brokers.get(broker).is_some_and(|standing| standing.memory != Memory::Enough)
+        self.brokers.get(broker).is_some_and(|state| state.memory != Memory::Enough)
     }
 
     /// Lets one message probe whether a full broker has free memory again.
@@ -165,23 +165,23 @@ impl Placement {
     /// A keyed message must not be the probe, because later messages would overtake it if it were refused. If keys are
     /// in use, a `SET … NX` of the existing store id probes instead: it changes nothing, but a full server refuses it.
     pub(crate) fn on_memory_timer(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        let Some(standing) = self.brokers.get(broker).filter(|standing| standing.memory != Memory::Enough) else {
+        let Some(state) = self.brokers.get(broker).filter(|state| state.memory != Memory::Enough) else {
             return;
         };
-        if self.keyed && standing.ready {
+        if self.keyed && state.ready {
             let words =
-                ["SET", crate::key::STORE, &standing.store, "NX"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
+                ["SET", crate::key::STORE, &state.store, "NX"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
             cx.effect(Effect::Command { broker, command: Command::Raw(words.into()), route: Route::Memory });
-            self.ask_for_memory(broker, cx);
+            self.schedule_memory_probe(broker, cx);
         }
-        self.change(broker, cx, |standing| standing.memory = Memory::Probe);
+        self.change(broker, cx, |state| state.memory = Memory::Probe);
     }
 
     /// Schedules the next memory probe if the broker is still considered full.
-    fn ask_for_memory(&self, broker: BrokerId, cx: &mut Cx<'_>) {
-        if let Some(standing) = self.brokers.get(broker)
-            && standing.memory != Memory::Enough
-            && let Some(slot) = standing.timer
+    fn schedule_memory_probe(&self, broker: BrokerId, cx: &mut Cx<'_>) {
+        if let Some(state) = self.brokers.get(broker)
+            && state.memory != Memory::Enough
+            && let Some(slot) = state.timer
         {
             cx.timers.arm(slot, cx.now.mono + cx.config.timing.oom_probe);
         }
@@ -190,7 +190,7 @@ impl Placement {
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.router.remove(broker);
         self.homes.forget(broker, cx);
-        if let Some(slot) = self.brokers.remove(broker).and_then(|standing| standing.timer) {
+        if let Some(slot) = self.brokers.remove(broker).and_then(|state| state.timer) {
             cx.timers.remove(slot);
         }
     }
@@ -200,18 +200,18 @@ impl Placement {
     }
 
     /// Whether key ownership or availability has changed.
-    pub(crate) fn has_news(&self) -> bool {
-        self.homes.has_news()
+    pub(crate) fn has_key_changes(&self) -> bool {
+        self.homes.has_key_changes()
     }
 
     /// Takes the changes to keys since the previous call.
-    pub(crate) fn take_news(&mut self) -> Option<News> {
-        self.homes.take_news()
+    pub(crate) fn take_key_changes(&mut self) -> Option<KeyChanges> {
+        self.homes.take_key_changes()
     }
 
     /// Whether keys are waiting for this broker to return. It must not be forgotten until they have moved.
     pub(crate) fn waits_with_keys(&self, broker: BrokerId) -> bool {
-        self.keyed && self.homes.is_away(broker)
+        self.keyed && self.homes.is_unavailable(broker)
     }
 
     /// Whether messages with this key can be sent now.
@@ -220,13 +220,14 @@ impl Placement {
     }
 
     /// Whether the changes have moved `key` away from its home `from`.
-    pub(crate) fn has_moved(&self, key: u64, from: BrokerId, news: &News) -> bool {
-        self.homes.has_moved(key, from, news)
+    pub(crate) fn has_moved(&self, key: u64, from: BrokerId, changes: &KeyChanges) -> bool {
+        self.homes.has_moved(key, from, changes)
     }
 
     /// Whether the changes move keys that are in use, as opposed to assigning them for the first time.
-    pub(crate) fn moves_keys(&self, news: &News) -> bool {
-        self.keyed && (!news.left.is_empty() || (self.homes.len() > news.joined.len() && !news.joined.is_empty()))
+    pub(crate) fn moves_keys(&self, changes: &KeyChanges) -> bool {
+        self.keyed
+            && (!changes.left.is_empty() || (self.homes.len() > changes.joined.len() && !changes.joined.is_empty()))
     }
 
     /// Whether `broker` is the key's home, available or not.
@@ -249,7 +250,7 @@ impl Placement {
     pub(crate) fn pick(&mut self, key: Option<u64>, cx: &mut Cx<'_>) -> Option<BrokerId> {
         if let Some(key) = key {
             if !core::mem::replace(&mut self.keyed, true) {
-                self.brokers.iter().for_each(|(broker, _)| self.ask_for_memory(broker, cx));
+                self.brokers.iter().for_each(|(broker, _)| self.schedule_memory_probe(broker, cx));
             }
             return self.homes.pick(key);
         }
@@ -294,7 +295,7 @@ impl Placement {
     }
 
     fn spend_any_probe(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        if self.brokers.get(broker).is_some_and(|standing| standing.memory == Memory::Probe) {
+        if self.brokers.get(broker).is_some_and(|state| state.memory == Memory::Probe) {
             self.spend_probe(broker, cx);
         }
     }
@@ -302,13 +303,13 @@ impl Placement {
     /// Takes the broker out of the rotation again after one probe message. The next probe is scheduled without waiting
     /// for the reply, which may never arrive.
     fn spend_probe(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        self.change(broker, cx, |standing| standing.memory = Memory::Full);
-        self.ask_for_memory(broker, cx);
+        self.change(broker, cx, |state| state.memory = Memory::Full);
+        self.schedule_memory_probe(broker, cx);
     }
 
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn owns_timer(&self, broker: BrokerId, slot: TimerSlot) -> bool {
-        self.brokers.get(broker).is_some_and(|standing| standing.timer == Some(slot))
+        self.brokers.get(broker).is_some_and(|state| state.timer == Some(slot))
     }
 
     #[cfg(any(test, feature = "mutants"))]
@@ -325,27 +326,27 @@ impl Placement {
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn audit(&self) -> Result<(), alloc::string::String> {
         for broker in self.router.ready() {
-            let fits = self.brokers.get(*broker).is_some_and(Standing::may_take_more);
+            let fits = self.brokers.get(*broker).is_some_and(BrokerState::may_take_more);
             crate::audit::holds("rotation", fits, || alloc::format!("{broker:?} takes messages, and may not"))?;
         }
-        let able = self.brokers.iter().filter(|(_, standing)| standing.may_take_more()).count();
+        let able = self.brokers.iter().filter(|(_, state)| state.may_take_more()).count();
         crate::audit::same("rotation", "brokers that take messages", self.router.len(), able)?;
-        self.homes.audit(|broker| self.brokers.get(broker).is_some_and(Standing::may_take_keys))
+        self.homes.audit(|broker| self.brokers.get(broker).is_some_and(BrokerState::may_take_keys))
     }
 
-    fn change(&mut self, broker: BrokerId, cx: &mut Cx<'_>, how: impl FnOnce(&mut Standing)) {
-        let Some(standing) = self.brokers.get_mut(broker) else { return };
-        how(standing);
-        if standing.may_take_more() {
+    fn change(&mut self, broker: BrokerId, cx: &mut Cx<'_>, how: impl FnOnce(&mut BrokerState)) {
+        let Some(state) = self.brokers.get_mut(broker) else { return };
+        how(state);
+        if state.may_take_more() {
             self.router.add(broker);
         } else {
             self.router.remove(broker);
         }
         // Under strict placement a key never leaves its address.
-        if standing.standby && cx.config.placement != crate::config::Placement::Strict {
+        if state.standby && cx.config.placement != crate::config::Placement::Strict {
             self.homes.exclude(broker, cx);
         } else {
-            self.homes.set_able(broker, standing.may_take_keys(), cx);
+            self.homes.set_available(broker, state.may_take_keys(), cx);
         }
     }
 }

@@ -200,21 +200,21 @@ fn a_strict_key_never_leaves_its_address() {
 #[test]
 fn news_say_whose_keys_moved() {
     let mut world = World::ready();
-    world.placement.take_news();
+    world.placement.take_key_changes();
     let home = world.pick(Some(7)).unwrap();
     world.lose(home);
-    assert!(world.placement.take_news().is_none());
+    assert!(world.placement.take_key_changes().is_none());
     world.pass(6);
-    let news = world.placement.take_news().unwrap();
-    assert!(news.opened && news.joined.is_empty() && news.left.len() == 1);
-    assert!(world.placement.has_moved(7, home, &news) && world.placement.was_home(7, news.left[0]));
+    let changes = world.placement.take_key_changes().unwrap();
+    assert!(changes.opened && changes.joined.is_empty() && changes.left.len() == 1);
+    assert!(world.placement.has_moved(7, home, &changes) && world.placement.was_home(7, changes.left[0]));
     let other = world.pick(Some(7)).unwrap();
-    assert!(!world.placement.has_moved(7, other, &news));
+    assert!(!world.placement.has_moved(7, other, &changes));
     world.greet(home.index());
     world.pass(6);
-    let news = world.placement.take_news().unwrap();
-    assert_eq!(news.joined, [home]);
-    assert!(world.placement.has_moved(7, other, &news));
+    let changes = world.placement.take_key_changes().unwrap();
+    assert_eq!(changes.joined, [home]);
+    assert!(world.placement.has_moved(7, other, &changes));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use super::{Pending, Producer, Sending, Turn};
+use super::{KeyState, Pending, Producer, Sending};
 use crate::audit::{holds, same, size, within};
 use crate::config::Limits;
 use crate::id::{BrokerId, OpId};
@@ -20,11 +20,11 @@ impl Producer {
         let mut listed = BTreeSet::new();
         let parked = self.brokers.iter().flat_map(|(_, contact)| contact.registrations()).flat_map(|of| &of.parked);
         for op in self
-            .again
+            .requeued
             .values()
             .chain(&self.backlog)
             .chain(parked)
-            .chain(self.lines.waiting())
+            .chain(self.key_queues.waiting())
             .filter(|op| self.ops.contains(**op))
         {
             holds("backlog", listed.insert(*op), || format!("{op:?} is listed twice"))?;
@@ -32,23 +32,23 @@ impl Producer {
         }
         same("backlog", "listed operations that wait", listed.len(), self.waiting)?;
         for (at, op) in &self.deadlines {
-            let is_its = matches!(self.ops.get(*op), Some(Pending::Send(of)) if of.queued && of.deadline == *at);
-            holds("backlog", is_its, || format!("{op:?} has a deadline at {at:?}, and does not wait until then"))?;
+            let is_match = matches!(self.ops.get(*op), Some(Pending::Send(of)) if of.queued && of.deadline == *at);
+            holds("backlog", is_match, || format!("{op:?} has a deadline at {at:?}, and does not wait until then"))?;
         }
         self.audit_limits(limits)
     }
 
     /// Checks that every held message has a reason to wait: its key is blocked or its home is unavailable.
-    pub(crate) fn audit_lines(&self, is_open: impl Fn(u64) -> bool) -> Result<(), String> {
+    pub(crate) fn audit_key_queues(&self, is_open: impl Fn(u64) -> bool) -> Result<(), String> {
         let mut ahead = BTreeSet::new();
         for (_, pending) in self.ops.iter() {
             if let Pending::Send(sending) = pending
-                && matches!(sending.turn, Turn::Called | Turn::Blocks)
+                && matches!(sending.key_state, KeyState::Released | KeyState::Blocking)
             {
                 ahead.extend(sending.key_hash);
             }
         }
-        for op in self.lines.waiting() {
+        for op in self.key_queues.waiting() {
             let key = self.queued_send(*op).and_then(|sending| sending.key_hash);
             let waits = key.is_some_and(|key| ahead.contains(&key) || !is_open(key));
             holds("backlog", waits, || format!("{op:?} waits for its key, which nothing keeps back"))?;

@@ -28,9 +28,9 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use self::keyed::{Lines, Turn};
+use self::keyed::{KeyQueues, KeyState};
 use self::reclaim::Reclaim;
-use self::registration::{PARKED, Registration, Standing};
+use self::registration::{PARKED, PartitionStatus, Registration};
 use crate::command::{Add, Arg, By, Command, Eval, Extra};
 use crate::config::{Endpoint, Limits};
 use crate::effect::{Cx, Effect, Route, Timer};
@@ -57,9 +57,9 @@ pub(crate) struct Producer {
     ops: Slab<OpId, Pending>,
     /// Messages to place again, ordered by submission regardless of the order in which they failed. They go before
     /// `backlog`.
-    again: BTreeMap<u64, OpId>,
+    requeued: BTreeMap<u64, OpId>,
     backlog: VecDeque<OpId>,
-    lines: Lines,
+    key_queues: KeyQueues,
     /// The number of messages accepted so far.
     accepted: u64,
     /// The number of messages that are waiting to be sent. The queues may also hold the ids of finished operations.
@@ -74,8 +74,8 @@ pub(crate) struct Producer {
     /// A cache of the most recently used topic. Most processes send to only a few topics.
     last: Option<(Arc<TopicSpec>, TopicId)>,
     /// Idle topics are evicted when the number of topics reaches this value.
-    most_topics: usize,
-    brokers: Table<BrokerId, Contact>,
+    eviction_threshold: usize,
+    brokers: Table<BrokerId, BrokerState>,
     registry: Registry,
     ids: Rng,
     stopping: bool,
@@ -94,7 +94,7 @@ struct Topic {
 
 /// The producer's state for one broker since that broker last became ready.
 #[derive(Debug)]
-struct Contact {
+struct BrokerState {
     at: Endpoint,
     /// The topic registrations. The map is sparse, because with many topics most are sent to only a few brokers.
     registered: BTreeMap<TopicId, Registration>,
@@ -118,8 +118,8 @@ struct Sending {
     /// The broker to which the message was sent, or for which it is parked.
     broker: Option<BrokerId>,
     /// The position in submission order.
-    place: u64,
-    turn: Turn,
+    sequence: u64,
+    key_state: KeyState,
     partition: u32,
     id: MessageId,
     body: Bytes,
@@ -164,9 +164,9 @@ impl Producer {
     pub(crate) fn new(seed: Seed, single: bool, timers: &mut Timers<Timer>) -> Self {
         Self {
             ops: Slab::new(),
-            again: BTreeMap::new(),
+            requeued: BTreeMap::new(),
             backlog: VecDeque::new(),
-            lines: Lines::new(single),
+            key_queues: KeyQueues::new(single),
             accepted: 0,
             waiting: 0,
             waiting_bytes: 0,
@@ -175,7 +175,7 @@ impl Producer {
             topics: Slab::new(),
             by_key: BTreeMap::new(),
             last: None,
-            most_topics: topics::KEPT,
+            eviction_threshold: topics::KEPT,
             brokers: Table::default(),
             registry: Registry::default(),
             ids: Rng::new(seed, Purpose::MessageIds),
@@ -209,8 +209,8 @@ impl Producer {
         let sending = Sending {
             to: To::Topic(self.topic_id(topic, cx.now.mono)),
             broker: None,
-            place: self.accepted,
-            turn: Turn::Next,
+            sequence: self.accepted,
+            key_state: KeyState::Next,
             partition: 0,
             id: id.unwrap_or_else(|| self.new_id(cx)),
             body,
@@ -280,7 +280,7 @@ impl Producer {
     /// Returns the next operation that needs a broker, with the hash of its key.
     pub(crate) fn next_waiting(&mut self) -> Option<(OpId, Option<u64>)> {
         loop {
-            let op = *self.again.values().next().or_else(|| self.backlog.front())?;
+            let op = *self.requeued.values().next().or_else(|| self.backlog.front())?;
             match self.ops.get(op) {
                 Some(Pending::Send(sending)) if self.waits_for_key(sending) => self.hold(op),
                 Some(Pending::Send(sending)) => return Some((op, sending.key_hash)),
@@ -299,9 +299,9 @@ impl Producer {
             self.deadlines.remove(&(sending.deadline, op));
         }
         let topic = if let To::Topic(topic) = sending.to { topic } else { TopicId::QUEUES };
-        self.set_out(op, broker);
-        if let Some(standing) = self.register(topic, broker, cx) {
-            return self.send_or_refuse(op, broker, standing, cx);
+        self.assign(op, broker);
+        if let Some(status) = self.register(topic, broker, cx) {
+            return self.send_or_refuse(op, broker, status, cx);
         }
         match self.registration(topic, broker) {
             Some(registration) => {
@@ -316,16 +316,22 @@ impl Producer {
         None
     }
 
-    fn send_or_refuse(&mut self, op: OpId, broker: BrokerId, standing: Standing, cx: &mut Cx<'_>) -> Option<Command> {
-        match standing {
-            Standing::Partitions(count) => self.send(op, broker, count, cx),
-            Standing::Differs(theirs) => {
+    fn send_or_refuse(
+        &mut self,
+        op: OpId,
+        broker: BrokerId,
+        status: PartitionStatus,
+        cx: &mut Cx<'_>,
+    ) -> Option<Command> {
+        match status {
+            PartitionStatus::Partitions(count) => self.send(op, broker, count, cx),
+            PartitionStatus::Differs(theirs) => {
                 let Some(Pending::Send(Sending { to: To::Topic(topic), ambiguous, .. })) = self.ops.get(op) else {
                     return None;
                 };
-                let (topic, doubt) = (*topic, ambiguous.clone());
+                let (topic, ambiguous_at) = (*topic, ambiguous.clone());
                 let differ = self.differ(topic, broker, theirs).map(|differ| OpError::Partitions(differ.into()));
-                let error = doubt.map(|at| OpError::Ambiguous(*at)).or(differ);
+                let error = ambiguous_at.map(|at| OpError::Ambiguous(*at)).or(differ);
                 self.finish(op, Err(error.unwrap_or(OpError::NotSent(NotSent::NotReady))), cx);
                 None
             }
@@ -364,7 +370,7 @@ impl Producer {
     }
 
     /// Counts a sent message towards the next trim of its partition.
-    pub(crate) fn on_gone_out(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) {
+    pub(crate) fn on_sent(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) {
         if let Some(Pending::Send(Sending { to: To::Topic(topic), partition, .. })) = self.ops.get(op)
             && self.topics.get(*topic).is_some_and(|topic| topic.spec.keeps().is_none())
         {
@@ -400,7 +406,7 @@ impl Producer {
             }
             // Remove the deadline first, so that the loop ends regardless of the operation's state.
             self.deadlines.pop_first();
-            self.give_up(op, NotSent::NoBroker, cx);
+            self.fail(op, NotSent::NoBroker, cx);
         }
         cx.timers.disarm(self.timer);
     }
@@ -408,9 +414,9 @@ impl Producer {
     /// Starts shutdown: rejects new operations and fails the waiting ones. In-flight operations may still finish.
     pub(crate) fn stop(&mut self, cx: &mut Cx<'_>) {
         self.stopping = true;
-        self.dissolve_lines();
+        self.release_all_keys();
         while let Some((op, _)) = self.next_waiting() {
-            self.give_up(op, NotSent::Stopping, cx);
+            self.fail(op, NotSent::Stopping, cx);
         }
     }
 
@@ -422,7 +428,7 @@ impl Producer {
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         let open: Vec<OpId> = self.ops.keys().collect();
         for op in open {
-            self.give_up(op, NotSent::Stopping, cx);
+            self.fail(op, NotSent::Stopping, cx);
         }
     }
 
@@ -461,15 +467,15 @@ impl Producer {
 
     /// Removes finished operations from the queues, so that they do not pile up behind one that waits for a long time.
     fn drop_finished(&mut self) {
-        if self.again.len() + self.backlog.len() > 2 * self.waiting + 64 {
+        if self.requeued.len() + self.backlog.len() > 2 * self.waiting + 64 {
             let ops = &self.ops;
-            self.again.retain(|_, op| ops.contains(*op));
+            self.requeued.retain(|_, op| ops.contains(*op));
             self.backlog.retain(|op| ops.contains(*op));
         }
     }
 
     fn pop_waiting(&mut self) {
-        if self.again.pop_first().is_none() {
+        if self.requeued.pop_first().is_none() {
             self.backlog.pop_front();
         }
     }

@@ -42,7 +42,7 @@ impl Producer {
                 }
                 None => Err(match &sending.ambiguous {
                     Some(at) => OpError::Ambiguous((**at).clone()),
-                    None => OpError::Unanswered(self.at(broker).unwrap_or_else(nowhere)),
+                    None => OpError::Unanswered(self.at(broker).unwrap_or_else(unknown_endpoint)),
                 }),
             },
         };
@@ -60,7 +60,7 @@ impl Producer {
     /// later entries, including their bodies, and would block the broker meanwhile. Applications that cannot tolerate
     /// duplicates deduplicate in the consumer, which also catches duplicates on other brokers.
     pub(crate) fn on_orphan(&mut self, op: OpId, broker: BrokerId, sent: bool, cx: &mut Cx<'_>) {
-        let at = self.at(broker).unwrap_or_else(nowhere);
+        let at = self.at(broker).unwrap_or_else(unknown_endpoint);
         if cx.mutant(Mutant::OrphanUnresolved) {
             self.ops.remove(op);
         }
@@ -85,11 +85,11 @@ impl Producer {
                 }
                 sending.ambiguous = Some(at.into());
                 cx.stats.ambiguous_again += 1;
-                self.again(op, cx);
+                self.requeue(op, cx);
             }
             Some(Pending::Send(_)) => {
                 cx.stats.placed_again += 1;
-                self.again(op, cx);
+                self.requeue(op, cx);
             }
         }
     }
@@ -103,7 +103,7 @@ impl Producer {
         }
         if class == ErrorClass::Oom || class.is_transient() {
             sending.refused = Some(refused);
-            self.again(op, cx);
+            self.requeue(op, cx);
         } else {
             // This broker refused the message, but an earlier attempt may have stored it.
             let error = sending.ambiguous.take().map_or(OpError::Refused(refused), |at| OpError::Ambiguous(*at));
@@ -112,60 +112,60 @@ impl Producer {
     }
 
     pub(super) fn refused(&self, broker: BrokerId, error: ErrorReply) -> Box<Refused> {
-        Box::new(Refused { broker: self.at(broker).unwrap_or_else(nowhere), error })
+        Box::new(Refused { broker: self.at(broker).unwrap_or_else(unknown_endpoint), error })
     }
 
     pub(super) fn at(&self, broker: BrokerId) -> Option<Endpoint> {
         self.brokers.get(broker).map(|contact| contact.at.clone())
     }
 
-    pub(super) fn again(&mut self, op: OpId, cx: &mut Cx<'_>) {
+    pub(super) fn requeue(&mut self, op: OpId, cx: &mut Cx<'_>) {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return };
         if self.stopping || sending.deadline <= cx.now.mono {
             let why = if self.stopping { NotSent::Stopping } else { NotSent::NoBroker };
-            return self.give_up(op, why, cx);
+            return self.fail(op, why, cx);
         }
         sending.queued = true;
         self.waiting += 1;
         self.waiting_bytes += sending.bytes;
-        if !self.come_back(op) {
-            self.join_again(op);
+        if !self.unassign(op) {
+            self.push_requeued(op);
         }
     }
 
     /// Requeues a message that was assigned to a broker but not sent.
     pub(super) fn place_again(&mut self, op: OpId, cx: &mut Cx<'_>) {
-        if self.give_up_expired(op, cx) {
+        if self.fail_if_expired(op, cx) {
             return;
         }
         if !self.stopping {
-            if !self.come_back(op) {
-                self.join_again(op);
+            if !self.unassign(op) {
+                self.push_requeued(op);
             }
         } else if self.ops.contains(op) {
-            self.give_up(op, NotSent::Stopping, cx);
+            self.fail(op, NotSent::Stopping, cx);
         }
     }
 
     /// Fails a message that expired while it was parked. Returns whether it had expired.
-    pub(super) fn give_up_expired(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn fail_if_expired(&mut self, op: OpId, cx: &mut Cx<'_>) -> bool {
         let is_over = matches!(self.ops.get(op), Some(Pending::Send(sending)) if sending.expires <= cx.now.mono);
         if is_over {
-            self.give_up(op, NotSent::NoBroker, cx);
+            self.fail(op, NotSent::NoBroker, cx);
         }
         is_over
     }
 
-    pub(super) fn join_again(&mut self, op: OpId) {
+    pub(super) fn push_requeued(&mut self, op: OpId) {
         if let Some(Pending::Send(sending)) = self.ops.get(op) {
-            self.again.insert(sending.place, op);
+            self.requeued.insert(sending.sequence, op);
             self.deadlines.insert((sending.deadline, op));
         }
     }
 
     /// Fails an operation: as ambiguous if an attempt may have stored it, otherwise with its last refusal, and
     /// otherwise as not sent.
-    pub(super) fn give_up(&mut self, op: OpId, why: NotSent, cx: &mut Cx<'_>) {
+    pub(super) fn fail(&mut self, op: OpId, why: NotSent, cx: &mut Cx<'_>) {
         let error = match self.ops.get_mut(op) {
             Some(Pending::Send(sending)) => match (sending.ambiguous.take(), sending.refused.take()) {
                 (Some(_), _) if cx.mutant(Mutant::GiveUpForgetsDoubt) => OpError::NotSent(why),
@@ -181,7 +181,7 @@ impl Producer {
 
     pub(super) fn finish(&mut self, op: OpId, result: Result<Outcome, OpError>, cx: &mut Cx<'_>) {
         if let Some(Pending::Send(mut sending)) = self.ops.remove(op) {
-            self.lines.leave(&mut sending);
+            self.key_queues.leave(&mut sending);
             if sending.queued {
                 self.waiting -= 1;
                 let freed = if cx.mutant(Mutant::BacklogBytesLeaked) { 0 } else { sending.bytes };
@@ -227,6 +227,6 @@ fn already_scheduled(id: MessageId) -> Diagnostic {
 }
 
 /// A placeholder address for a reply from an unknown broker. That should be impossible, but must not panic.
-pub(super) fn nowhere() -> Endpoint {
+pub(super) fn unknown_endpoint() -> Endpoint {
     Endpoint::Name("unknown".into(), 0)
 }

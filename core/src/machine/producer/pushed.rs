@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-use super::{Due, Producer, Sending, To, Turn};
+use super::{Due, KeyState, Producer, Sending, To};
 use crate::command::list::OnList;
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::Cx;
@@ -25,8 +25,8 @@ impl Producer {
         let sending = Sending {
             to: To::List(list),
             broker: None,
-            place: self.accepted,
-            turn: Turn::Next,
+            sequence: self.accepted,
+            key_state: KeyState::Next,
             partition: 0,
             id,
             bytes: body.len() as u64,

@@ -12,7 +12,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Contact, Producer, Reclaim, Topic};
+use super::{BrokerState, Producer, Reclaim, Topic};
 use crate::command::{By, Command, Eval};
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Route};
@@ -28,7 +28,7 @@ use crate::topic::partitions::{Count, REGISTER_AGAIN, registrations};
 /// How long a registration permits sends (12 s). After that the producer may have missed a drain mark, so it waits for
 /// a new reply before sending. `flota drain` relies on this limit to know that a broker gets no more messages 20 s
 /// after it was marked, and can be stopped once it is empty.
-const HEARD: Duration = REGISTER_AGAIN.saturating_add(Duration::from_secs(2));
+const VALID_FOR: Duration = REGISTER_AGAIN.saturating_add(Duration::from_secs(2));
 
 /// How many messages may wait for one registration reply before messages without a key go to other brokers.
 pub(super) const PARKED: usize = 256;
@@ -39,9 +39,9 @@ pub(super) struct Registration {
     /// When the registration was last sent. `None` forces a renewal at the next send.
     pub(super) sent: Option<Mono>,
     /// When the registration was last sent, even if an early renewal has been forced since.
-    pub(super) told: Mono,
+    pub(super) last_registered: Mono,
     /// The broker's reply. Messages are parked while this is `None`.
-    pub(super) standing: Option<Standing>,
+    pub(super) status: Option<PartitionStatus>,
     pub(super) parked: Vec<OpId>,
     /// Messages sent to each partition since it was last trimmed.
     pub(super) placed: Vec<u32>,
@@ -49,7 +49,7 @@ pub(super) struct Registration {
 
 /// A broker's partition count for a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum PartitionStatus {
     /// The topic has this many partitions on the broker.
     Partitions(u32),
     /// The topic has this many partitions on the broker, which conflicts with the count configured in this process.
@@ -68,7 +68,7 @@ impl Topic {
     }
 }
 
-impl Contact {
+impl BrokerState {
     #[cfg(any(test, feature = "mutants"))]
     pub(super) fn registrations(&self) -> impl Iterator<Item = &Registration> {
         self.registered.values().chain([&self.queues])
@@ -89,7 +89,7 @@ impl Producer {
         self.forget(broker, cx);
         let queues = Registration::default();
         let (registered, reclaim) = (BTreeMap::new(), Reclaim::default());
-        let contact = Contact { at, registered, queues, reclaim, crowded: false, next_partition: 0 };
+        let contact = BrokerState { at, registered, queues, reclaim, crowded: false, next_partition: 0 };
         self.brokers.insert(broker, contact);
     }
 
@@ -100,8 +100,8 @@ impl Producer {
 
     /// Requeues the messages that are parked for a broker that is no longer eligible for sends.
     pub(crate) fn unpark(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        let told = self.brokers.get_mut(broker).into_iter().flat_map(Contact::registrations_mut);
-        let parked: Vec<OpId> = told.flat_map(|of| core::mem::take(&mut of.parked)).collect();
+        let all = self.brokers.get_mut(broker).into_iter().flat_map(BrokerState::registrations_mut);
+        let parked: Vec<OpId> = all.flat_map(|of| core::mem::take(&mut of.parked)).collect();
         parked.into_iter().for_each(|op| self.place_again(op, cx));
         self.set_crowded(broker, false, cx);
     }
@@ -143,14 +143,14 @@ impl Producer {
             self.on_unregistered(id, broker, cx);
             return false;
         }
-        let standing = if id == TopicId::QUEUES {
-            Some(Standing::Partitions(1))
+        let status = if id == TopicId::QUEUES {
+            Some(PartitionStatus::Partitions(1))
         } else {
-            self.hear_of_topic(id, broker, reply, cx)
+            self.apply_registration_reply(id, broker, reply, cx)
         };
-        let Some(standing) = standing else { return false };
+        let Some(status) = status else { return false };
         if let Some(registration) = self.registration(id, broker) {
-            registration.standing = Some(standing);
+            registration.status = Some(status);
         }
         // For channels and list queues, the reply is just the drain mark.
         let marked = match reply {
@@ -168,12 +168,12 @@ impl Producer {
         let rest = parked.split_off(most.min(parked.len()));
         let sends = !parked.is_empty();
         for op in parked {
-            if self.give_up_expired(op, cx) {
+            if self.fail_if_expired(op, cx) {
                 continue;
             }
-            if let Some(command) = self.send_or_refuse(op, broker, standing, cx) {
+            if let Some(command) = self.send_or_refuse(op, broker, status, cx) {
                 cx.effect(Effect::Command { broker, command, route: Route::Op(op) });
-                self.on_gone_out(op, broker, cx);
+                self.on_sent(op, broker, cx);
             }
         }
         rest.into_iter().for_each(|op| self.place_again(op, cx));
@@ -181,20 +181,26 @@ impl Producer {
     }
 
     /// Records the partition count and groups from a registration reply, and warns about changes and conflicts.
-    fn hear_of_topic(&mut self, id: TopicId, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) -> Option<Standing> {
+    fn apply_registration_reply(
+        &mut self,
+        id: TopicId,
+        broker: BrokerId,
+        reply: &Reply,
+        cx: &mut Cx<'_>,
+    ) -> Option<PartitionStatus> {
         let at = self.at(broker)?;
         let topic = self.topics.get_mut(id)?;
         let (count, before) = (Count::answered(reply), topic.count);
-        let standing = match count {
+        let status = match count {
             Some(count) => {
                 topic.learn(count);
                 match topic.spec.stated() {
-                    Some(ours) if count.contradicts(ours) => Standing::Differs(count.used()),
-                    _ => Standing::Partitions(count.used()),
+                    Some(ours) if count.contradicts(ours) => PartitionStatus::Differs(count.used()),
+                    _ => PartitionStatus::Partitions(count.used()),
                 }
             }
             // The broker gave no count, so use the configured one or the one from other brokers.
-            None => Standing::Partitions(topic.count.used()),
+            None => PartitionStatus::Partitions(topic.count.used()),
         };
         let spec = topic.spec.clone();
         if let Reply::Error(error) = reply {
@@ -217,45 +223,45 @@ impl Producer {
             // Register again to include the additional partitions.
             registration.sent = None;
         }
-        let was = registration.standing;
-        if was != Some(standing) {
+        let was = registration.status;
+        if was != Some(status) {
             let topic = spec.name().into();
-            match (was, standing) {
-                (_, Standing::Differs(theirs)) => {
+            match (was, status) {
+                (_, PartitionStatus::Differs(theirs)) => {
                     if let Some(differ) = self.differ(id, broker, theirs) {
                         cx.event(Event::Warning(Warning::Partitions(differ.into()).into()));
                     }
                 }
-                (Some(Standing::Partitions(from)), Standing::Partitions(to)) => {
+                (Some(PartitionStatus::Partitions(from)), PartitionStatus::Partitions(to)) => {
                     cx.event(Event::Warning(Warning::Grown { topic, broker: at, from, to }.into()));
                 }
-                (Some(Standing::Differs(_)) | None, Standing::Partitions(_)) => {}
+                (Some(PartitionStatus::Differs(_)) | None, PartitionStatus::Partitions(_)) => {}
             }
         }
-        Some(standing)
+        Some(status)
     }
 
     /// Registers a topic with a broker before the first send, and periodically afterwards: a group must exist before
     /// messages are stored even if its consumers are offline, and the topic may have gained partitions. Returns the
     /// broker's last reply if it is still valid.
-    pub(super) fn register(&mut self, id: TopicId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<Standing> {
+    pub(super) fn register(&mut self, id: TopicId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<PartitionStatus> {
         let contact = self.brokers.get_mut(broker)?;
         let is_topic = id != TopicId::QUEUES;
         let registered = if is_topic { contact.registered.entry(id).or_default() } else { &mut contact.queues };
         if registered.sent.is_some_and(|sent| cx.now.mono < sent + REGISTER_AGAIN) {
-            return registered.standing;
+            return registered.status;
         }
         // Wait for the new reply if the old registration may have missed a drain mark, or reported a conflict.
-        let heard = cx.now.mono < registered.told + HEARD;
-        let may_send = |standing: &Standing| heard && matches!(standing, Standing::Partitions(_));
-        registered.standing = registered.standing.filter(may_send);
+        let is_fresh = cx.now.mono < registered.last_registered + VALID_FOR;
+        let may_send = |status: &PartitionStatus| is_fresh && matches!(status, PartitionStatus::Partitions(_));
+        registered.status = registered.status.filter(may_send);
         registered.sent = Some(cx.now.mono);
-        registered.told = cx.now.mono;
-        let standing = registered.standing;
+        registered.last_registered = cx.now.mono;
+        let status = registered.status;
         let Some(topic) = self.topics.get(id).filter(|topic| topic.spec.keeps().is_none()) else {
             // Channels and list queues need no registration, only the drain check.
             cx.effect(Effect::Command { broker, command: Command::is_draining(), route: Route::Register(id) });
-            return standing;
+            return status;
         };
         let name = topic.spec.name();
         let mut args = topic.count.args();
@@ -269,7 +275,7 @@ impl Producer {
             cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route: Route::Discard });
         }
         self.trim_aged(id, broker, cx);
-        standing
+        status
     }
 
     pub(super) fn differ(&self, id: TopicId, broker: BrokerId, theirs: u32) -> Option<PartitionsDiffer> {

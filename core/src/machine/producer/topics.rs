@@ -39,7 +39,7 @@ impl Producer {
                 *id
             }
             None => {
-                if self.topics.len() >= self.most_topics {
+                if self.topics.len() >= self.eviction_threshold {
                     self.forget_idle(now);
                 }
                 let count = spec.stated().map(Count::stated).unwrap_or_default();
@@ -60,9 +60,10 @@ impl Producer {
             Pending::Send(Sending { to: To::Topic(id), .. }) => Some(*id),
             _ => None,
         });
-        let told = self.brokers.iter().flat_map(|(_, contact)| &contact.registered);
-        let lately = told.filter(|(_, registration)| now < registration.told + IDLE).map(|(id, _)| *id);
-        let used: BTreeSet<TopicId> = open.chain(lately).collect();
+        let registrations = self.brokers.iter().flat_map(|(_, contact)| &contact.registered);
+        let recent =
+            registrations.filter(|(_, registration)| now < registration.last_registered + IDLE).map(|(id, _)| *id);
+        let used: BTreeSet<TopicId> = open.chain(recent).collect();
         let idle: Vec<TopicId> = self.topics.keys().filter(|id| !used.contains(id)).collect();
         for id in idle {
             let topic = self.topics.remove(id);
@@ -74,7 +75,7 @@ impl Producer {
             contact.registered.retain(|id, _| topics.contains(*id));
         }
         // Doubling the threshold keeps the amortised cost of the scan constant per topic.
-        self.most_topics = KEPT.max(2 * topics.len());
+        self.eviction_threshold = KEPT.max(2 * topics.len());
     }
 }
 

@@ -13,7 +13,7 @@ use crate::session::report_trim;
 use crate::topic::retention::{Trimmed, YOUNG_MS};
 
 /// The number of messages sent to a partition between two trims.
-const EACH: u32 = 1_000;
+const TRIM_EVERY: u32 = 1_000;
 
 impl Producer {
     /// Counts a message sent to a partition, and trims the partition if that is due.
@@ -25,7 +25,7 @@ impl Producer {
         }
         let Some(placed) = registration.placed.get_mut(at) else { return };
         *placed += 1;
-        if *placed >= EACH {
+        if *placed >= TRIM_EVERY {
             self.trim(id, broker, partition, cx);
         }
     }

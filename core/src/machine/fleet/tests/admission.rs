@@ -170,13 +170,13 @@ fn sources_are_forgotten_when_they_have_the_most_tokens() {
     let spender = "10.0.0.1".parse().expect("an address");
     let now = Mono(1_000_000);
     for _ in 0..config.limits.newcomers_burst {
-        assert_eq!(sources.draw(spender, now), Ok(()));
+        assert_eq!(sources.take_token(spender, now), Ok(()));
     }
     // Ten times as many sources as are remembered, each of which draws once.
     for n in 0..10_240_u32 {
-        assert_eq!(sources.draw(core::net::Ipv4Addr::from(0x0b00_0000 + n).into(), now), Ok(()));
+        assert_eq!(sources.take_token(core::net::Ipv4Addr::from(0x0b00_0000 + n).into(), now), Ok(()));
     }
-    assert_eq!(sources.draw(spender, now), Err(NotAdmitted::TooFast), "who has spent most is remembered longest");
+    assert_eq!(sources.take_token(spender, now), Err(NotAdmitted::TooFast), "who has spent most is remembered longest");
 }
 
 #[test]

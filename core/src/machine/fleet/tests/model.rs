@@ -69,7 +69,7 @@ impl World {
             let guid = (1..=3).find(|n| member.guid() == Some(guid_of(*n))).expect("one of the three");
             members.insert(at, guid);
             alternatives
-                .extend(member.rest.alternatives.iter().map(|place| (Self::address_number(&place.address), at)));
+                .extend(member.cold.alternatives.iter().map(|location| (Self::address_number(&location.address), at)));
         }
         (members, alternatives)
     }
@@ -162,12 +162,12 @@ pub(super) fn check(world: &World) {
     let mut guids: BTreeMap<Guid, (u64, BrokerId, u32)> = BTreeMap::new();
     for (broker, member) in fleet.iter() {
         assert!(!(member.is_leaving() && member.is_static()), "a configured broker is leaving");
-        assert_eq!(member.place.is_alive(), !member.is_leaving());
-        assert!(member.rest.alternatives.iter().all(Place::is_alive));
-        for place in member.places() {
+        assert_eq!(member.location.is_alive(), !member.is_leaving());
+        assert!(member.cold.alternatives.iter().all(Location::is_alive));
+        for location in member.locations() {
             addresses += 1;
-            assert_eq!(fleet.index.by_address((&place.address).into(), &fleet.members), Some(broker));
-            for heard in &place.guids {
+            assert_eq!(fleet.index.by_address((&location.address).into(), &fleet.members), Some(broker));
+            for heard in &location.guids {
                 let entry = guids.entry(heard.guid).or_insert((u64::MAX, broker, 0));
                 *entry = ((entry.0, entry.1).min((heard.first, broker)).0, entry.1, entry.2 + 1);
                 if entry.0 == heard.first {
@@ -175,7 +175,7 @@ pub(super) fn check(world: &World) {
                 }
             }
         }
-        if let Some(run) = &member.rest.run {
+        if let Some(run) = &member.cold.run {
             runs += 1;
             assert_eq!(fleet.index.by_run(run, &fleet.members), Some(broker));
         }
@@ -184,8 +184,8 @@ pub(super) fn check(world: &World) {
         assert!(armed <= due, "{armed:?} is after {due:?}");
         assert!(world.timers.deadline(member.timer).is_none_or(|due| due > world.now));
     }
-    for (guid, (_, first, places)) in &guids {
-        assert_eq!((fleet.index.by_guid(*guid), fleet.index.places_of(*guid)), (Some(*first), *places));
+    for (guid, (_, first, locations)) in &guids {
+        assert_eq!((fleet.index.by_guid(*guid), fleet.index.address_count(*guid)), (Some(*first), *locations));
     }
     assert_eq!(fleet.index.lens(), (addresses, guids.len(), runs));
 }

@@ -104,7 +104,9 @@ pub async fn first_to_answer<S, D: Future<Output = io::Result<S>>>(
         if !dials.is_empty() {
             return Poll::Pending;
         }
-        Poll::Ready(Err(last.take().unwrap_or_else(|| DialError::Unresolved("it has no address".into()).into())))
+        Poll::Ready(Err(last
+            .take()
+            .unwrap_or_else(|| DialError::Unresolved("the lookup returned no addresses".into()).into())))
     })
     .await
 }
@@ -126,7 +128,7 @@ impl fmt::Display for ConnectError {
             Self::Config(error) => error.fmt(f),
             Self::Bind(error) => error.fmt(f),
             Self::Random(error) => {
-                write!(f, "cannot draw a seed from the operating system: {error}; is /dev/urandom there?")
+                write!(f, "cannot get a random seed from the operating system: {error}; check /dev/urandom")
             }
         }
     }

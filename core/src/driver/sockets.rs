@@ -86,13 +86,13 @@ impl fmt::Display for BindError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hint = match self.error.kind() {
             io::ErrorKind::AddrInUse => {
-                "another program listens there without sharing the port: stop it, or choose another port for the fleet"
+                "another program has bound the port exclusively: stop it, or use another port for the fleet"
             }
             io::ErrorKind::AddrNotAvailable => {
-                "this machine has no such address: listen on 0.0.0.0 with the same port, or on one of its addresses"
+                "the address is not local: listen on 0.0.0.0 or on an address of this machine"
             }
-            io::ErrorKind::PermissionDenied => "ports below 1024 need privileges: choose a higher one",
-            _ => "check the address to listen on",
+            io::ErrorKind::PermissionDenied => "ports below 1024 require privileges: use a higher port",
+            _ => "check the discovery address",
         };
         write!(f, "cannot listen for announcements on udp {}: {}; {hint}", self.address, self.error)
     }

@@ -105,61 +105,58 @@ impl fmt::Display for ProtocolError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotResp { start } => {
-                write!(f, "this is not a RESP server: it answered \"{start}\"; {}", hint(start))
+                write!(f, "not a RESP server: received \"{start}\"; {}", hint(start))
             }
             Self::UnknownType { byte } => {
-                write!(f, "a reply begins with '{}', which starts no RESP value; {SLIPPED}", byte.escape_ascii())
+                write!(f, "unknown RESP type byte '{}'; {SLIPPED}", byte.escape_ascii())
             }
             Self::Streamed { kind } => {
-                write!(f, "a streamed RESP3 value ('{}'), which is not supported; ", kind.escape_ascii())?;
-                f.write_str("no Redis or Valkey sends these: check what stands between")
+                write!(f, "streamed RESP3 values ('{}') are not supported; ", kind.escape_ascii())?;
+                f.write_str("Redis and Valkey do not send them, so check any proxy in between")
             }
             Self::BadLength { kind, line } => {
-                write!(f, "the length after '{}' is \"{line}\", which is none; {SLIPPED}", kind.escape_ascii())
+                write!(f, "invalid RESP length \"{line}\" after '{}'; {SLIPPED}", kind.escape_ascii())
             }
             Self::BadValue { kind, line } => {
-                write!(f, "the value after '{}' is \"{line}\", which is none; {SLIPPED}", kind.escape_ascii())
+                write!(f, "invalid RESP value \"{line}\" after '{}'; {SLIPPED}", kind.escape_ascii())
             }
-            Self::BadVerbatim => write!(f, "a verbatim string without a format in front of its text; {SLIPPED}"),
+            Self::BadVerbatim => write!(f, "a verbatim string has no format prefix; {SLIPPED}"),
             Self::BareNewline => write!(f, "a line does not end with CRLF; {SLIPPED}"),
             Self::BodyNotEnded { length, found } => {
                 write!(
                     f,
-                    "after a body of {length} bytes stands \"{}\" instead of CRLF; {SLIPPED}",
+                    "expected CRLF after a bulk string of {length} bytes, found \"{}\"; {SLIPPED}",
                     found.escape_ascii()
                 )
             }
             Self::LineTooLong => write!(f, "a line is longer than {} bytes; {SLIPPED}", Self::LINE),
-            Self::NestedPush => write!(f, "a push inside of a reply; {SLIPPED}"),
+            Self::NestedPush => write!(f, "a push message is nested in a reply; {SLIPPED}"),
             Self::TooDeep { limit } => {
-                write!(f, "a reply is nested deeper than {limit}; raise the limit on depth if the server is trusted")
+                write!(f, "a reply is nested deeper than {limit} levels; raise the depth limit if you trust the server")
             }
             Self::TooManyElements { limit } => {
-                write!(
-                    f,
-                    "a reply has more than {limit} values; ask for fewer at a time or raise the limit on elements"
-                )
+                write!(f, "a reply has more than {limit} values; request fewer at a time, or raise the element limit")
             }
             Self::TooLarge { bytes, limit } => {
-                write!(f, "a reply needs at least {bytes} bytes, allowed are {limit}; ")?;
-                f.write_str("ask for less at a time or raise the limit on bytes")
+                write!(f, "a reply of at least {bytes} bytes exceeds the limit of {limit}; ")?;
+                f.write_str("request less data at a time, or raise the byte limit")
             }
         }
     }
 }
 
 /// The remedy for a framing error.
-const SLIPPED: &str = "the connection cannot be used any further: dial again, and check what stands between";
+const SLIPPED: &str = "the connection is out of sync: reconnect, and check any proxy between client and server";
 
 fn hint(start: &str) -> &'static str {
     if start.starts_with("HTTP/") {
-        "that is an HTTP server: check the port"
+        "this looks like an HTTP server: check the port"
     } else if start.starts_with("SSH-") {
-        "that is an SSH server: check the port"
+        "this looks like an SSH server: check the port"
     } else if start.starts_with("\\x15\\x03") {
-        "that is a TLS alert: the server wants TLS, configure it"
+        "this is a TLS alert: the server requires TLS, so enable it"
     } else {
-        "check address and port, and whether the server wants TLS"
+        "check the address and port, and whether the server requires TLS"
     }
 }
 

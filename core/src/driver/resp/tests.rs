@@ -197,10 +197,10 @@ fn an_error_stays() {
 fn who_is_not_a_server_is_told_apart_from_a_slipped_stream() {
     let message = |bytes: &[u8]| error(bytes, Limits::default()).to_string();
     let http = message(b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n");
-    assert!(http.starts_with("this is not a RESP server: it answered \"HTTP/1.1 400 Bad Request\\r\\n"), "{http}");
-    assert!(http.ends_with("that is an HTTP server: check the port"), "{http}");
+    assert!(http.starts_with("not a RESP server: received \"HTTP/1.1 400 Bad Request\\r\\n"), "{http}");
+    assert!(http.ends_with("this looks like an HTTP server: check the port"), "{http}");
     assert!(message(b"SSH-2.0-OpenSSH_9.6\r\n").contains("an SSH server"));
-    assert!(message(b"\x15\x03\x03\0\x02\x02\x28").contains("wants TLS"));
+    assert!(message(b"\x15\x03\x03\0\x02\x02\x28").contains("requires TLS"));
 
     let mut scan = Scan::new(Limits::default());
     let (_, taken) = scan.poll(b"+OK\r\nHTTP").unwrap().unwrap();
@@ -211,7 +211,7 @@ fn who_is_not_a_server_is_told_apart_from_a_slipped_stream() {
 fn every_message_says_what_to_do() {
     for bytes in ["$x\r\n", ":x\r\n", "$?\r\n", "+a\n", "$1\r\nabc", "=1\r\na\r\n", "*1\r\n>0\r\n", "*1\r\nx", "x"] {
         let text = error(bytes.as_bytes(), Limits::default()).to_string();
-        assert!(text.contains("dial again") || text.contains("check"), "{text}");
+        assert!(text.contains("reconnect") || text.contains("check"), "{text}");
     }
 }
 
@@ -311,7 +311,7 @@ fn commands_are_arrays_of_bulk_strings() {
 }
 
 #[test]
-#[should_panic(expected = "1 arguments early")]
+#[should_panic(expected = "missing 1 declared argument")]
 fn a_command_without_all_its_arguments_is_not_sent() {
     let mut out = Vec::new();
     let mut writer = Writer::new(&mut out);
@@ -321,7 +321,7 @@ fn a_command_without_all_its_arguments_is_not_sent() {
 }
 
 #[test]
-#[should_panic(expected = "more arguments than it announced")]
+#[should_panic(expected = "more arguments than it declared")]
 fn a_command_with_too_many_arguments_is_not_sent() {
     let mut out = Vec::new();
     let mut writer = Writer::new(&mut out);

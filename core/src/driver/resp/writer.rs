@@ -26,13 +26,13 @@ impl<'a> Writer<'a> {
 
     /// Ends the command, and checks that all of its declared arguments were written.
     pub fn finish(self) {
-        assert!(self.left == 0, "a command ends {} arguments early", self.left);
+        assert!(self.left == 0, "a command is missing {} declared argument(s)", self.left);
     }
 
     /// Inlined into [`word`](ArgSink::word), where the length and its digits are compile-time constants.
     #[inline(always)]
     fn put(&mut self, bytes: &[u8]) {
-        assert!(self.left > 0, "a command has more arguments than it announced");
+        assert!(self.left > 0, "a command has more arguments than it declared");
         self.left -= 1;
         // Reserve once, instead of growing up to three times.
         self.out.reserve(bytes.len() + HEADER_ROOM);
@@ -70,7 +70,7 @@ const HEADER_ROOM: usize = 25;
 
 impl ArgSink for Writer<'_> {
     fn count(&mut self, n: usize) {
-        assert!(self.left == 0, "a command ends {} arguments early", self.left);
+        assert!(self.left == 0, "a command is missing {} declared argument(s)", self.left);
         self.left = n;
         self.header(b'*', n);
     }

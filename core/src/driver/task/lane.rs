@@ -275,7 +275,7 @@ fn hear(
                 at += taken;
                 // An unsolicited error is allowed, because that is how a server refuses a connection.
                 if !reply.is_push() && !output.answered() && !matches!(reply, Reply::Error(_)) {
-                    break Err("an answer to a command that it has not got".into());
+                    break Err("the server sent a reply that matches no command".into());
                 }
                 heard(reply);
             }
@@ -288,7 +288,11 @@ fn hear(
 }
 
 fn ended(rest: &[u8]) -> Closed {
-    let detail = if rest.is_empty() { "the server closed the connection" } else { "it ended in the middle of a reply" };
+    let detail = if rest.is_empty() {
+        "the server closed the connection"
+    } else {
+        "the server closed the connection in the middle of a reply"
+    };
     Closed { reason: ClosedReason::Eof, detail: detail.into() }
 }
 

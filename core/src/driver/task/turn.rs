@@ -70,7 +70,7 @@ pub struct Setup<N: Net> {
 ///
 /// It completes when the client has been closed, or when the last handle has been dropped and outstanding work has
 /// finished. If it is dropped earlier, outstanding operations fail and subscriptions end.
-#[must_use = "without its driver a client waits for ever"]
+#[must_use = "the client makes no progress unless its driver is spawned or polled"]
 pub struct Driver<N: Net> {
     dialler: Dialler<N>,
     engine: Engine,

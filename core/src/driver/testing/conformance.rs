@@ -81,26 +81,26 @@ type Checked = Result<(), String>;
 /// The first check that fails.
 pub async fn conformance(host: &mut impl Host) -> Result<(), Failure> {
     passes("every message is stored once and handled once, on both brokers", handles_all(host).await)?;
-    passes("messages of a key are handled in order, and a retry holds up its key", keeps_order(host).await)?;
-    passes("what a handler refuses is a dead letter", refuses(host).await)?;
-    passes("no more is in hand than may be, and a settled message makes room", bounds_hands(host).await)?;
-    passes("what a dropped subscription held goes to the next one", gives_back(host).await)?;
-    passes("a message that is dropped without a verdict comes again", drops_jobs(host).await)?;
-    passes("timers ring, and not early", waits(host).await)?;
-    passes("what arrives while a thread is busy is read before time passes", reads_first(host).await)?;
-    passes("a dropped send takes its course", drops_sends(host).await)?;
-    passes("more sends than there is room for wait for it", waits_for_room(host).await)?;
-    passes("a body arrives that is larger than what a stream takes at once", uploads(host).await)?;
-    passes("a send that gives up its place in the line lets the next one through", leaves_the_line(host).await)?;
-    passes("a cancelled message never comes", cancels(host).await)?;
-    passes("who listens hears what is published, once and in order", hears(host).await)?;
-    passes("a call is answered, and one that nobody answers ends in time", answers(host).await)?;
-    passes("a list queue gives what was put into it, in order", pops(host).await)?;
-    passes("a broker that is announced is used, and one that says goodbye is not", discovers(host).await)?;
+    passes("messages of a key are handled in order, and a retry blocks its key", keeps_order(host).await)?;
+    passes("a rejected message becomes a dead letter", refuses(host).await)?;
+    passes("the in-flight limit holds, and settling frees capacity", bounds_hands(host).await)?;
+    passes("a dropped subscription releases its messages", gives_back(host).await)?;
+    passes("a message dropped without a verdict is redelivered", drops_jobs(host).await)?;
+    passes("timers fire, and never early", waits(host).await)?;
+    passes("replies received while the thread is blocked are read before timeouts", reads_first(host).await)?;
+    passes("a submitted send completes after its future is dropped", drops_sends(host).await)?;
+    passes("sends wait while the backlog is full", waits_for_room(host).await)?;
+    passes("a body larger than one socket write is sent completely", uploads(host).await)?;
+    passes("cancelling a waiting send does not block later sends", leaves_the_line(host).await)?;
+    passes("a cancelled message is never delivered", cancels(host).await)?;
+    passes("subscribers receive each broadcast once and in order", hears(host).await)?;
+    passes("a call gets its reply, or times out without a server", answers(host).await)?;
+    passes("a list queue delivers its messages in order", pops(host).await)?;
+    passes("an announced broker is used until it announces that it is leaving", discovers(host).await)?;
     passes("an idle client sleeps", idles(host).await)?;
-    passes("a broker that crashes is left out, and used again when it is back", outlives(host).await)?;
-    passes("what is under way when the last handle is dropped is done", finishes(host).await)?;
-    passes("a closed client refuses, and the last handle ends the driver", ends(host).await)
+    passes("a crashed broker is skipped, and used again after it restarts", outlives(host).await)?;
+    passes("outstanding sends complete after the last handle is dropped", finishes(host).await)?;
+    passes("a closed client rejects sends, and dropping the last handle stops the driver", ends(host).await)
 }
 
 fn passes(check: &'static str, outcome: Checked) -> Result<(), Failure> {
@@ -161,9 +161,9 @@ async fn keeps_order(host: &impl Host) -> Checked {
         // Stopping the run ends the race.
         core::future::pending::<()>().await;
     };
-    within(host, race(run, all)).await?.ok_or("a race without an end has ended")?.map_err(text)?;
+    within(host, race(run, all)).await?.ok_or("a future that never completes has completed")?.map_err(text)?;
     for (key, seen) in seen.into_inner() {
-        ensure(seen.is_sorted() && seen.len() == 100 / KEYS, || format!("of key {key} came {seen:?}"))?;
+        ensure(seen.is_sorted() && seen.len() == 100 / KEYS, || format!("key {key} received {seen:?}"))?;
     }
     Ok(())
 }
@@ -182,8 +182,8 @@ async fn refuses(host: &impl Host) -> Checked {
             }
         }
     };
-    let reason = within(host, race(dead, run)).await?.ok_or("a handler's loop has ended by itself")??;
-    ensure(reason == "never", || format!("the reason of a dead letter is {reason:?}"))
+    let reason = within(host, race(dead, run)).await?.ok_or("the handler loop ended unexpectedly")??;
+    ensure(reason == "never", || format!("the dead letter has the reason {reason:?}"))
 }
 
 async fn bounds_hands(host: &impl Host) -> Checked {
@@ -198,7 +198,7 @@ async fn bounds_hands(host: &impl Host) -> Checked {
         hands.push(next(host, &mut jobs).await?);
     }
     let more = race(jobs.next(), host.sleep(Duration::from_millis(400))).await;
-    ensure(more.is_none(), || "a fifth message came although four were in hand".to_string())?;
+    ensure(more.is_none(), || "a fifth message was delivered with four in flight".to_string())?;
     for _ in 4..10 {
         drop(hands.remove(0).done());
         hands.push(next(host, &mut jobs).await?);
@@ -218,7 +218,7 @@ async fn gives_back(host: &impl Host) -> Checked {
     let mut jobs = within(host, group.subscribe()).await?.map_err(text)?;
     let first = next(host, &mut jobs).await?;
     let released = within(host, first.release()).await?.map_err(text)?;
-    ensure(released == Settled::Ok, || format!("a message was given back as {released:?}"))?;
+    ensure(released == Settled::Ok, || format!("a release was settled as {released:?}"))?;
     drop(jobs);
     let mut jobs = within(host, group.subscribe()).await?.map_err(text)?;
     let mut seen = BTreeMap::new();
@@ -238,7 +238,7 @@ async fn drops_jobs(host: &impl Host) -> Checked {
     within(host, topic.send("x")).await?.map_err(text)?;
     drop(next(host, &mut jobs).await?);
     let job = next(host, &mut jobs).await?;
-    ensure(job.attempt() == 2, || format!("after a message was dropped came attempt {}", job.attempt()))
+    ensure(job.attempt() == 2, || format!("a dropped message was redelivered as attempt {}", job.attempt()))
 }
 
 async fn waits(host: &impl Host) -> Checked {
@@ -250,9 +250,9 @@ async fn waits(host: &impl Host) -> Checked {
     let job = next(host, &mut jobs).await?;
     within(host, job.retry_after("later", DELAY)).await?.map_err(text)?;
     let early = race(jobs.next(), host.sleep(DELAY * 4 / 5)).await;
-    ensure(early.is_none(), || format!("a retry that was due after {DELAY:?} came before"))?;
+    ensure(early.is_none(), || format!("a retry with a delay of {DELAY:?} was delivered early"))?;
     let job = next(host, &mut jobs).await?;
-    ensure(job.attempt() == 2, || format!("a retry was attempt {}", job.attempt()))
+    ensure(job.attempt() == 2, || format!("the retry was delivered as attempt {}", job.attempt()))
 }
 
 async fn reads_first(host: &impl Host) -> Checked {
@@ -269,7 +269,7 @@ async fn reads_first(host: &impl Host) -> Checked {
     // This may wake the driver before the runtime has polled its sockets.
     within(host, topic.send("y")).await?.map_err(text)?;
     let after = dials(host, &client).await?;
-    ensure(after == before, || format!("{} connections were given up whose answers had arrived", after - before))
+    ensure(after == before, || format!("{} connections timed out with unread replies", after - before))
 }
 
 /// The client's number of dials, after allowing time for a reconnect.
@@ -293,7 +293,7 @@ async fn waits_for_room(host: &impl Host) -> Checked {
     let client = client_with(host, config).await?;
     let sent = within(host, client.topic("conformance-room").send_all((0..500).map(|n| n.to_string()))).await?;
     let failed = sent.into_iter().find_map(Result::err);
-    ensure(failed.is_none(), || format!("a send that should have waited ended with {failed:?}"))
+    ensure(failed.is_none(), || format!("a send that should have waited failed with {failed:?}"))
 }
 
 async fn uploads(host: &impl Host) -> Checked {
@@ -331,7 +331,7 @@ async fn cancels(host: &impl Host) -> Checked {
     ensure(count <= 1, || format!("{count} messages were cancelled instead of one"))?;
     within(host, topic.send(Message::new("later").delay(DELAY * 2))).await?.map_err(text)?;
     let job = next(host, &mut jobs).await?;
-    ensure(count == 0 || job.body() == b"later", || "a cancelled message came".to_string())
+    ensure(count == 0 || job.body() == b"later", || "a cancelled message was delivered".to_string())
 }
 
 async fn hears(host: &impl Host) -> Checked {
@@ -344,8 +344,8 @@ async fn hears(host: &impl Host) -> Checked {
             drop(other.take());
         }
         within(host, client.publish("conformance-news", n.to_string())).await?.map_err(text)?;
-        let heard = within(host, news.next()).await?.ok_or("a listener has ended by itself")?;
-        ensure(heard.body() == n.to_string().as_bytes(), || format!("{heard:?} came instead of message {n}"))?;
+        let heard = within(host, news.next()).await?.ok_or("a broadcast subscription ended unexpectedly")?;
+        ensure(heard.body() == n.to_string().as_bytes(), || format!("expected message {n}, received {heard:?}"))?;
     }
     Ok(())
 }
@@ -359,13 +359,13 @@ async fn answers(host: &impl Host) -> Checked {
             // The reply to this abandoned call must not reach another caller.
             begin(pin!(service.call("forgotten"))).await;
             let answer = within(host, service.call(format!("call {n}"))).await?.map_err(text)?;
-            ensure(answer.content.body == format!("CALL {n}"), || format!("call {n} has the answer {answer:?}"))?;
+            ensure(answer.content.body == format!("CALL {n}"), || format!("call {n} got the reply {answer:?}"))?;
         }
         Ok::<_, String>(())
     };
-    race(calling, serving).await.ok_or("a server has ended by itself")??;
+    race(calling, serving).await.ok_or("the service ended unexpectedly")??;
     let unheard = within(host, service.timeout(Duration::from_millis(300)).call("anybody?")).await?;
-    ensure(matches!(unheard, Err(Error::Call(_))), || format!("without a server the answer is {unheard:?}"))
+    ensure(matches!(unheard, Err(Error::Call(_))), || format!("a call without a server returned {unheard:?}"))
 }
 
 async fn pops(host: &impl Host) -> Checked {
@@ -378,9 +378,9 @@ async fn pops(host: &impl Host) -> Checked {
     }
     let mut mails = within(host, list.subscribe()).await?.map_err(text)?;
     for n in 0..20 {
-        let mail = within(host, mails.next()).await?.ok_or("a consumer of a list has ended by itself")?;
+        let mail = within(host, mails.next()).await?.ok_or("a list consumer ended unexpectedly")?;
         let value: i32 = mail.json().map_err(|why| why.0)?;
-        ensure(value == n, || format!("{value} came instead of {n}"))?;
+        ensure(value == n, || format!("expected {n}, received {value}"))?;
         drop(mail.done());
     }
     Ok(())
@@ -415,7 +415,7 @@ async fn discovers(host: &impl Host) -> Checked {
     for stored in within(host, topic.send_all((0..10).map(|n| n.to_string()))).await? {
         brokers.insert(stored.map_err(text)?.broker, ());
     }
-    ensure(brokers.len() == 1, || "a broker that has said goodbye gets messages".to_string())
+    ensure(brokers.len() == 1, || "a leaving broker received messages".to_string())
 }
 
 async fn idles(host: &impl Host) -> Checked {
@@ -426,7 +426,7 @@ async fn idles(host: &impl Host) -> Checked {
     host.sleep(Duration::from_secs(3)).await;
     let after = within(host, client.inspect()).await?.map_err(text)?;
     let turns = after.turns - before.turns;
-    ensure(turns <= TURNS, || format!("{turns} turns of the driver in three idle seconds, more than {TURNS}"))
+    ensure(turns <= TURNS, || format!("the idle driver was polled {turns} times in 3 s; the limit is {TURNS}"))
 }
 
 async fn outlives(host: &mut impl Host) -> Checked {
@@ -448,12 +448,12 @@ async fn outlives(host: &mut impl Host) -> Checked {
     for stored in within(host, topic.send_all((100..200).map(|n| n.to_string()))).await? {
         *brokers.entry(stored.map_err(text)?.broker).or_insert(0) += 1;
     }
-    ensure(brokers.len() == 2, || "the broker that is back gets no messages".to_string())?;
+    ensure(brokers.len() == 2, || "the restarted broker received no messages".to_string())?;
     take_different(host, &mut jobs, 200).await?;
     for n in 0..20 {
         within(host, client.publish("conformance-crash", n.to_string())).await?.map_err(text)?;
-        let heard = within(host, news.next()).await?.ok_or("a listener has ended by itself")?;
-        ensure(heard.body() == n.to_string().as_bytes(), || format!("{heard:?} came instead of message {n}"))?;
+        let heard = within(host, news.next()).await?.ok_or("a broadcast subscription ended unexpectedly")?;
+        ensure(heard.body() == n.to_string().as_bytes(), || format!("expected message {n}, received {heard:?}"))?;
     }
     Ok(())
 }
@@ -478,7 +478,7 @@ async fn ends(host: &impl Host) -> Checked {
     within(host, topic.send("x")).await?.map_err(text)?;
     within(host, closed.close(Duration::from_secs(5))).await?.map_err(text)?;
     let refused = within(host, topic.send("y")).await?;
-    ensure(refused == Err(Error::Stopped), || format!("a closed client answered a send with {refused:?}"))?;
+    ensure(refused == Err(Error::Stopped), || format!("a send on a closed client returned {refused:?}"))?;
 
     let dropped = client(host).await?;
     let jobs = within(host, dropped.topic("conformance-end").group("end").subscribe()).await?.map_err(text)?;
@@ -499,7 +499,7 @@ async fn stays_alone(host: &impl Host, watcher: &Client, broker: BrokerId) -> Ch
         }
         host.sleep(Duration::from_millis(100)).await;
     }
-    Err("connections stay open ten seconds after the last handle is gone".to_string())
+    Err("connections were still open 10 s after the last handle was dropped".to_string())
 }
 
 async fn connections(host: &impl Host, client: &Client, broker: BrokerId) -> Result<usize, String> {
@@ -532,7 +532,7 @@ async fn client_with(host: &impl Host, config: Config) -> Result<Client, String>
 }
 
 async fn next(host: &impl Host, jobs: &mut Subscription) -> Result<Job, String> {
-    within(host, jobs.next()).await?.ok_or_else(|| "a subscription has ended by itself".to_string())
+    within(host, jobs.next()).await?.ok_or_else(|| "a subscription ended unexpectedly".to_string())
 }
 
 /// Polls a future once, to start it.
@@ -563,7 +563,7 @@ async fn take_different(host: &impl Host, jobs: &mut Subscription, messages: usi
 async fn within<T>(host: &impl Host, future: impl Future<Output = T>) -> Result<T, String> {
     /// Longer than any step takes, so that only a hang fails.
     const PATIENCE: Duration = Duration::from_secs(30);
-    race(future, host.sleep(PATIENCE)).await.ok_or_else(|| format!("nothing has happened within {PATIENCE:?}"))
+    race(future, host.sleep(PATIENCE)).await.ok_or_else(|| format!("timed out after {PATIENCE:?}"))
 }
 
 /// The output of `future`, or `None` if `other` completes first.

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use bytes::BufMut;
 
 use super::net;
-use super::task::lane::{Next, Traffic};
+use super::task::conn::{Next, Traffic};
 use crate::command::Command;
 use crate::engine::Engine;
 use crate::id::ConnId;

@@ -10,8 +10,8 @@ use std::io::{self, Read, Write};
 use super::Connection;
 use crate::config::Config;
 use crate::driver::net::{Net, Stream};
-use crate::driver::task::lane::WINDOW;
-use crate::driver::testing::fake::{Wire, World, answer};
+use crate::driver::task::conn::WINDOW;
+use crate::driver::testing::fake::{FakeNet, FakeStream, answer};
 use crate::engine::{Engine, Incarnation};
 use crate::op::Send;
 use crate::output::{Event, Output, UnreadyReason};
@@ -22,7 +22,7 @@ use crate::topic::TopicSpec;
 const NOW: Now = Now { mono: Mono(1_000_000), wall: Wall(1_700_000_000_000) };
 
 /// A wire as the standard library has streams that do not block.
-struct Blocking(Wire);
+struct Blocking(FakeStream);
 
 fn or_block<T>(polled: Poll<io::Result<T>>) -> io::Result<T> {
     match polled {
@@ -51,7 +51,7 @@ impl Write for Blocking {
 struct Loop {
     now: Now,
     engine: Engine,
-    world: World,
+    world: FakeNet,
     connection: Option<Connection<Blocking>>,
     stored: usize,
     /// The server stops in the middle of its next reply.
@@ -62,7 +62,7 @@ impl Loop {
     fn new() -> Self {
         let config = Config::brokers(["10.0.0.1:6379"]).unwrap();
         let engine = Engine::new(config, Incarnation(1), Seed::from_u64(1), NOW).unwrap();
-        let mut own = Self { now: NOW, engine, world: World::new(), connection: None, stored: 0, freezes: false };
+        let mut own = Self { now: NOW, engine, world: FakeNet::new(), connection: None, stored: 0, freezes: false };
         own.run();
         own
     }
@@ -96,7 +96,7 @@ impl Loop {
         let wire = &connection.stream().0;
         let commands = wire.commands();
         for command in &commands {
-            wire.say(if self.freezes { "$3\r\n1-".into() } else { answer("10.0.0.1:6379", command) });
+            wire.reply(if self.freezes { "$3\r\n1-".into() } else { answer("10.0.0.1:6379", command) });
         }
         if !connection.read(&mut self.engine, self.now) {
             self.connection = None;
@@ -115,7 +115,7 @@ fn everything_is_answered_however_little_a_stream_takes() {
     for _ in 0..12 {
         own.engine.submit(NOW, Send::new(topic.clone(), vec![b'x'; LENGTH])).unwrap();
     }
-    own.connection.as_ref().unwrap().stream().0.ends().takes.extend([1, 7, 100, LENGTH, 3, 2 * LENGTH]);
+    own.connection.as_ref().unwrap().stream().0.ends().write_limits.extend([1, 7, 100, LENGTH, 3, 2 * LENGTH]);
     own.run();
     assert_eq!(own.stored, 12);
     assert!(!own.connection.unwrap().wants_write());
@@ -124,11 +124,11 @@ fn everything_is_answered_however_little_a_stream_takes() {
 #[test]
 fn what_a_stream_does_not_take_waits() {
     let mut own = Loop::new();
-    own.connection.as_ref().unwrap().stream().0.ends().stuck = true;
+    own.connection.as_ref().unwrap().stream().0.ends().blocked = true;
     own.engine.submit(NOW, Send::new(TopicSpec::new("t", 1).unwrap(), "x")).unwrap();
     own.run();
     assert!(own.stored == 0 && own.connection.as_ref().unwrap().wants_write());
-    own.connection.as_ref().unwrap().stream().0.unstick();
+    own.connection.as_ref().unwrap().stream().0.unblock();
     own.run();
     assert_eq!(own.stored, 1);
 }

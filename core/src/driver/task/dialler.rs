@@ -2,8 +2,8 @@
 
 use alloc::boxed::Box;
 
-use super::lane::Lane;
-use super::lanes::Lanes;
+use super::conn::Conn;
+use super::conns::Conns;
 use crate::config::{ConfigError, Endpoint};
 use crate::driver::net::Net;
 use crate::driver::tls::Connector;
@@ -33,7 +33,7 @@ impl<N: Net> Dialler<N> {
         Ok(Self { net, tls: connector.map(|connector| Box::new((settings.clone(), connector))) })
     }
 
-    pub(crate) fn dial(&mut self, target: &Target<'_>, lanes: &mut Lanes<N>, engine: &mut Engine, now: Now) {
+    pub(crate) fn dial(&mut self, target: &Target<'_>, conns: &mut Conns<N>, engine: &mut Engine, now: Now) {
         let session = match self.tls.as_deref_mut() {
             Some((settings, connector)) if settings.uses_tls(target.broker) => {
                 connector.session(target.broker).map(Some)
@@ -41,7 +41,7 @@ impl<N: Net> Dialler<N> {
             _ => Ok(None),
         };
         match session {
-            Ok(session) => lanes.insert(Lane::new(target.conn, self.net.dial(target.address), session)),
+            Ok(session) => conns.insert(Conn::new(target.conn, self.net.dial(target.address), session)),
             Err(error) => engine.handle_closed(now, target.conn, Closed::from(&error)),
         }
     }

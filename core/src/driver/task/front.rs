@@ -40,11 +40,11 @@ pub(super) struct Front {
     receipts: Receipts,
     failures: Failures,
     subscribers: Routes<SubId, Subscriber>,
-    listeners: Routes<ListenerId, Ears>,
+    listeners: Routes<ListenerId, ListenerState>,
     /// The timers that handles requested, by deadline.
     timers: BTreeSet<(Mono, Ticket)>,
     /// Above this number of timers, abandoned ones are removed. A batch that fills early abandons its timer.
-    timers_kept: usize,
+    timer_prune_threshold: usize,
     /// Subscribers with unpublished deliveries or overdue notices.
     touched: Vec<SubId>,
     watchers: Vec<Watcher>,
@@ -70,8 +70,8 @@ struct Subscriber {
 }
 
 /// A broadcast subscriber's queue, and its ticket until the subscription is established.
-struct Ears {
-    heard: Arc<ListenerQueue>,
+struct ListenerState {
+    queue: Arc<ListenerQueue>,
     ticket: Option<Ticket>,
 }
 
@@ -88,7 +88,7 @@ impl Front {
             subscribers: Routes::new(),
             listeners: Routes::new(),
             timers: BTreeSet::new(),
-            timers_kept: 0,
+            timer_prune_threshold: 0,
             touched: Vec::new(),
             watchers: Vec::new(),
             reporter,
@@ -116,7 +116,7 @@ impl Front {
     }
 
     /// Passes the messages from [`take`](Self::take) to the engine.
-    pub(super) fn obey(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>) {
+    pub(super) fn process_messages(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>) {
         let mut taken = mem::take(&mut self.taken);
         for message in taken.drain(..) {
             self.message(engine, now, socket, message);
@@ -161,7 +161,7 @@ impl Front {
             Message::Unlisten(heard) => {
                 if let Some(listener) = heard.listener() {
                     // The caller that was waiting for the subscription to start is gone too.
-                    let ticket = self.listeners.remove(listener).and_then(|ears| ears.ticket);
+                    let ticket = self.listeners.remove(listener).and_then(|state| state.ticket);
                     ticket.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Unsubscribed));
                     // Stale here means that the engine has stopped.
                     let _ = engine.unlisten(now, listener);
@@ -170,7 +170,7 @@ impl Front {
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),
             Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
             Message::Watch(watcher) => {
-                self.forget_watchers();
+                self.prune_watchers();
                 self.watchers.push(watcher);
             }
             Message::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
@@ -253,9 +253,9 @@ impl Front {
     }
 
     fn wake_at(&mut self, at: Mono, ticket: Ticket) {
-        if self.timers.len() > self.timers_kept {
+        if self.timers.len() > self.timer_prune_threshold {
             self.timers.retain(|(_, ticket)| !self.inbox.free_abandoned(*ticket));
-            self.timers_kept = 2 * self.timers.len();
+            self.timer_prune_threshold = 2 * self.timers.len();
         }
         self.timers.insert((at, ticket));
     }
@@ -268,7 +268,7 @@ impl Front {
     }
 
     /// Completes the timers that are due. Their results are sent by the next [`publish`](Self::publish).
-    pub(crate) fn ring(&mut self, now: Mono) {
+    pub(crate) fn fire_timers(&mut self, now: Mono) {
         while let Some(due) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.timers.remove(&due);
             self.completions.push(due.1, Completion::Timer);
@@ -319,7 +319,7 @@ impl Front {
         match engine.listen(now, listen) {
             Ok(listener) => {
                 heard.opened(listener);
-                self.listeners.insert(listener, Ears { heard, ticket: Some(ticket) });
+                self.listeners.insert(listener, ListenerState { queue: heard, ticket: Some(ticket) });
             }
             Err(rejected) => {
                 heard.end();
@@ -387,34 +387,34 @@ impl Front {
                 }
             }
             Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
-            Event::Partition(change) => self.tell(engine, now, &FleetEvent::Partition((*change).into())),
+            Event::Partition(change) => self.emit(engine, now, &FleetEvent::Partition((*change).into())),
             Event::Unsubscribed { sub } => self.unsubscribed(sub),
             Event::Broker(change) => {
                 self.fleet_changed = true;
-                self.tell(engine, now, &FleetEvent::Broker((*change).into()));
+                self.emit(engine, now, &FleetEvent::Broker((*change).into()));
             }
             Event::Listening { listener } => {
-                if let Some(ticket) = self.listeners.get_mut(listener).and_then(|ears| ears.ticket.take()) {
+                if let Some(ticket) = self.listeners.get_mut(listener).and_then(|state| state.ticket.take()) {
                     self.completions.push(ticket, Completion::Subscribed);
                 }
             }
             Event::Heard(heard) => {
-                if let Some(ears) = self.listeners.get_mut(heard.listener) {
-                    ears.heard.push(heard);
+                if let Some(state) = self.listeners.get_mut(heard.listener) {
+                    state.queue.push(heard);
                 }
             }
             Event::Behind { listener, messages } => {
-                if let Some(ears) = self.listeners.get_mut(listener) {
-                    ears.heard.note_behind(messages);
+                if let Some(state) = self.listeners.get_mut(listener) {
+                    state.queue.note_behind(messages);
                 }
             }
             Event::Gap(gap) => {
-                if let Some(ears) = self.listeners.get_mut(gap.listener) {
-                    ears.heard.note_gap();
+                if let Some(state) = self.listeners.get_mut(gap.listener) {
+                    state.queue.note_gap();
                 }
-                self.tell(engine, now, &FleetEvent::Gap((*gap).into()));
+                self.emit(engine, now, &FleetEvent::Gap((*gap).into()));
             }
-            Event::Warning(warning) => self.tell(engine, now, &FleetEvent::Warning((*warning).into())),
+            Event::Warning(warning) => self.emit(engine, now, &FleetEvent::Warning((*warning).into())),
             Event::Stopped => self.stopped = true,
         }
     }
@@ -465,18 +465,18 @@ impl Front {
         }
     }
 
-    fn tell(&mut self, engine: &Engine, now: Now, event: &FleetEvent) {
+    fn emit(&mut self, engine: &Engine, now: Now, event: &FleetEvent) {
         self.reporter.report_event(event, engine, now.mono);
-        self.forget_watchers();
+        self.prune_watchers();
         self.watchers.iter().for_each(|watcher| watcher.push(event.clone()));
     }
 
-    fn forget_watchers(&mut self) {
+    fn prune_watchers(&mut self) {
         self.watchers.retain(Watcher::has_audience);
     }
 
     /// Whether a single delivery waits for the next [`publish`](Self::publish).
-    pub(super) fn delivers_one(&mut self) -> bool {
+    pub(super) fn has_single_delivery(&mut self) -> bool {
         let [sub] = *self.touched else { return false };
         self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.deliveries.len() == 1)
     }
@@ -512,7 +512,7 @@ impl Drop for Front {
             }
         }
         self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.queue.end());
-        self.listeners.iter_mut().for_each(|(_, ears)| ears.heard.end());
+        self.listeners.iter_mut().for_each(|(_, state)| state.queue.end());
         self.fleet.end();
     }
 }

@@ -19,8 +19,8 @@ use std::sync::{Mutex, PoisonError};
 
 use census::{Census, Count};
 
+use super::conns::Conns;
 use super::dialler::{Dialler, Target};
-use super::lanes::Lanes;
 use crate::config::{Config, Credentials, Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
 use crate::driver::net::{DialError, Lookup, Net};
@@ -95,7 +95,7 @@ impl<N: Net> Resolver<N> {
         to: Endpoint,
         dialler: &mut Dialler<N>,
         engine: &mut Engine,
-        lanes: &mut Lanes<N>,
+        conns: &mut Conns<N>,
         now: Now,
     ) {
         if self.must_wait(&to, now.mono) {
@@ -109,7 +109,7 @@ impl<N: Net> Resolver<N> {
         match address {
             Ok(address) => {
                 let broker = engine.configured_as(&to).clone();
-                dialler.dial(&Target { conn, address: &address, broker: &broker }, lanes, engine, now);
+                dialler.dial(&Target { conn, address: &address, broker: &broker }, conns, engine, now);
             }
             Err(error) => engine.handle_closed(now, conn, Closed::from(&error.into())),
         }
@@ -124,7 +124,7 @@ impl<N: Net> Resolver<N> {
         &mut self,
         dialler: &mut Dialler<N>,
         engine: &mut Engine,
-        lanes: &mut Lanes<N>,
+        conns: &mut Conns<N>,
         now: Now,
         cx: &mut Context<'_>,
     ) {
@@ -138,7 +138,7 @@ impl<N: Net> Resolver<N> {
                 self.held.push((conn, to));
             } else if !is_replaced {
                 engine.handle_dial_stage(now, conn, DialStage::Connecting);
-                self.dial(conn, to, dialler, engine, lanes, now);
+                self.dial(conn, to, dialler, engine, conns, now);
             }
         }
     }

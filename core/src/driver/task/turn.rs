@@ -16,11 +16,11 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
+use super::announce_socket::AnnounceSocket;
+use super::conns::Conns;
 use super::dialler::{Dialler, Target};
 use super::front::Front;
-use super::lanes::Lanes;
 use super::password::PasswordFile;
-use super::port::Port;
 use super::resolver::Resolver;
 use crate::config::{Config, ConfigError};
 use crate::driver::client::{BACKGROUND_GRACE, Client};
@@ -40,10 +40,10 @@ mod tests;
 /// runs timeouts.
 const SUSPENDED: Duration = Duration::from_millis(250);
 /// An alarm set this far ahead makes the runtime poll its sockets before the alarm fires.
-const LOOK: Duration = Duration::from_millis(1);
+const REACTOR_DELAY: Duration = Duration::from_millis(1);
 /// The most consecutive rounds for which timeouts wait for queued announcements. This is enough to empty any receive
 /// buffer, and still lets timeouts run during a flood.
-const POSTPONED: u32 = 256;
+const MAX_POSTPONED_ROUNDS: u32 = 256;
 /// The most rounds per poll. The driver then yields to other tasks, even if work remains.
 const ROUNDS: usize = 16;
 
@@ -74,10 +74,10 @@ pub struct Setup<N: Net> {
 pub struct Driver<N: Net> {
     dialler: Dialler<N>,
     engine: Engine,
-    lanes: Lanes<N>,
+    conns: Conns<N>,
     resolver: Option<Box<Resolver<N>>>,
     password: Option<Box<PasswordFile>>,
-    port: Option<Port<N::Socket>>,
+    udp: Option<AnnounceSocket<N::Socket>>,
     alarm: N::Alarm,
     /// The earliest deadline of the engine and the handles.
     deadline: Option<Mono>,
@@ -85,7 +85,7 @@ pub struct Driver<N: Net> {
     resumed: Option<Mono>,
     /// The number of consecutive rounds for which timeouts have waited for announcements.
     postponed: u32,
-    pace: Pace,
+    yield_policy: YieldPolicy,
     // Declared last, so that it notifies the handles after everything else has been dropped.
     front: Front,
 }
@@ -134,12 +134,25 @@ impl<N: Net> Driver<N> {
         let now = dialler.net.now();
         let resolver = Resolver::new(&options, seed, now.mono);
         let engine = Engine::with_options(options, incarnation, seed, now)?;
-        let lanes = Lanes::new();
-        let port = socket.map(|socket| Port::new(socket, gauge, lanes.port_waker()));
-        let pace = Pace::default();
+        let conns = Conns::new();
+        let udp = socket.map(|socket| AnnounceSocket::new(socket, gauge, conns.announce_waker()));
+        let yield_policy = YieldPolicy::default();
         let (deadline, resumed, postponed) = (None, None, 0);
         Ok((
-            Self { dialler, engine, lanes, resolver, password, port, alarm, deadline, resumed, postponed, pace, front },
+            Self {
+                dialler,
+                engine,
+                conns,
+                resolver,
+                password,
+                udp,
+                alarm,
+                deadline,
+                resumed,
+                postponed,
+                yield_policy,
+                front,
+            },
             client,
         ))
     }
@@ -150,19 +163,19 @@ impl<N: Net> Driver<N> {
         // close connections and expire brokers whose replies and announcements are waiting in its sockets.
         let late = self.is_late(cx, now);
         let taken = self.front.take(cx.waker());
-        if self.lanes.look(cx.waker())
-            && let Some(port) = &mut self.port
+        if self.conns.collect_ready(cx.waker())
+            && let Some(udp) = &mut self.udp
         {
-            port.flag();
+            udp.flag();
         }
         // Announcements come first, so that a broker does not expire while its announcement is queued.
-        let mut moved = self.hear_announcements(now, late);
+        let mut moved = self.receive_announcements(now, late);
         let late = late && !self.postpones();
-        if self.pace.yields(taken.messages) && !late {
+        if self.yield_policy.yields(taken.messages) && !late {
             return Round::Yielded;
         }
-        self.front.obey(&mut self.engine, now, self.port.as_ref().and_then(Port::gauge));
-        self.front.ring(now.mono);
+        self.front.process_messages(&mut self.engine, now, self.udp.as_ref().and_then(AnnounceSocket::gauge));
+        self.front.fire_timers(now.mono);
         if taken.last_handle_gone {
             self.front.abandoned(BACKGROUND_GRACE);
         }
@@ -172,22 +185,22 @@ impl<N: Net> Driver<N> {
             self.drain(now);
         }
         if let Some(resolver) = &mut self.resolver {
-            resolver.poll(&mut self.dialler, &mut self.engine, &mut self.lanes, now, cx);
+            resolver.poll(&mut self.dialler, &mut self.engine, &mut self.conns, now, cx);
             self.drain(now);
         }
         if self.front.shut_down(&mut self.engine, now) {
             self.drain(now);
         }
-        let wrote = self.lanes.write(&mut self.engine, now);
+        let wrote = self.conns.write(&mut self.engine, now);
         if wrote {
-            self.pace.wrote();
+            self.yield_policy.wrote();
         }
-        moved |= wrote | self.lanes.read(&mut self.engine, now);
+        moved |= wrote | self.conns.read(&mut self.engine, now);
         // Go idle only if every source can wake the driver. The handler may block this thread, and another thread must
         // then be able to run the driver.
-        if !late && taken.messages == 0 && self.hand_over_one(now) {
-            moved |= self.lanes.read(&mut self.engine, now);
-            if !self.lanes.have_work() && !self.has_announcements() && self.is_alarm_set(cx, now) {
+        if !late && taken.messages == 0 && self.publish_single_delivery(now) {
+            moved |= self.conns.read(&mut self.engine, now);
+            if !self.conns.has_work() && !self.has_announcements() && self.is_alarm_set(cx, now) {
                 self.dialler.net.let_others_run(cx);
                 return Round::Idle;
             }
@@ -200,11 +213,11 @@ impl<N: Net> Driver<N> {
             moved = true;
         }
         let completed = self.front.publish(&self.engine);
-        self.pace.completed(completed);
+        self.yield_policy.completed(completed);
         if self.front.is_stopped() {
             return Round::Stopped;
         }
-        if moved || taken.messages > 0 || completed > 0 || self.lanes.have_work() {
+        if moved || taken.messages > 0 || completed > 0 || self.conns.has_work() {
             return Round::Moved;
         }
         // Nothing progressed. The turn ends unless a deadline has passed.
@@ -228,24 +241,24 @@ impl<N: Net> Driver<N> {
         if now.mono.since(at) >= SUSPENDED {
             // After a suspend, the old alarm may fire before the reactor has polled the sockets, and other tasks may
             // wake the driver any number of times before it does. So set a new alarm and wait for that.
-            self.resumed.get_or_insert(now.mono + LOOK);
+            self.resumed.get_or_insert(now.mono + REACTOR_DELAY);
         }
         if self.is_alarm_set(cx, now) {
             return false;
         }
         if self.resumed.is_some() {
-            self.lanes.read_all();
+            self.conns.read_all();
         }
         true
     }
 
-    fn hear_announcements(&mut self, now: Now, late: bool) -> bool {
-        let Some(port) = &mut self.port else { return false };
+    fn receive_announcements(&mut self, now: Now, late: bool) -> bool {
+        let Some(udp) = &mut self.udp else { return false };
         if late {
             // Timeouts are about to run, so read the socket even if it was not woken.
-            port.hear(&mut self.engine, now)
+            udp.receive(&mut self.engine, now)
         } else {
-            port.hear_if_flagged(&mut self.engine, now)
+            udp.receive_if_flagged(&mut self.engine, now)
         }
     }
 
@@ -253,12 +266,12 @@ impl<N: Net> Driver<N> {
     fn postpones(&mut self) -> bool {
         let more = self.has_announcements();
         self.postponed = if more { self.postponed + 1 } else { 0 };
-        more && self.postponed <= POSTPONED
+        more && self.postponed <= MAX_POSTPONED_ROUNDS
     }
 
     /// Whether unread announcements may be queued.
     fn has_announcements(&self) -> bool {
-        self.port.as_ref().is_some_and(Port::is_flagged)
+        self.udp.as_ref().is_some_and(AnnounceSocket::is_flagged)
     }
 
     /// Publishes a single delivery before the engine decides on its next read. Returns whether there was exactly one.
@@ -266,14 +279,14 @@ impl<N: Net> Driver<N> {
     /// Most handlers finish immediately, so the acknowledgement and the next read can then share one write. The same
     /// applies to a single request and the read for its reply. This matters because a write costs the server about as
     /// much as the commands in it.
-    fn hand_over_one(&mut self, now: Now) -> bool {
+    fn publish_single_delivery(&mut self, now: Now) -> bool {
         while let Some(output) = self.engine.poll_said() {
-            self.carry_out(now, output);
+            self.execute(now, output);
         }
-        let is_alone = self.front.delivers_one();
+        let is_alone = self.front.has_single_delivery();
         if is_alone {
             let completed = self.front.publish(&self.engine);
-            self.pace.completed(completed);
+            self.yield_policy.completed(completed);
         }
         is_alone
     }
@@ -282,8 +295,7 @@ impl<N: Net> Driver<N> {
     fn drain(&mut self, now: Now) {
         loop {
             let output = self.engine.poll_output();
-            if !self.carry_out(now, output) && !self.port.as_mut().is_some_and(|port| port.flush(&mut self.engine, now))
-            {
+            if !self.execute(now, output) && !self.udp.as_mut().is_some_and(|udp| udp.flush(&mut self.engine, now)) {
                 break;
             }
         }
@@ -292,26 +304,26 @@ impl<N: Net> Driver<N> {
     }
 
     /// Executes one output. Returns `false` for `Output::Wait`.
-    fn carry_out(&mut self, now: Now, output: Output) -> bool {
+    fn execute(&mut self, now: Now, output: Output) -> bool {
         match output {
-            Output::Send { conn, command } => self.lanes.send(conn, command),
+            Output::Send { conn, command } => self.conns.send(conn, command),
             Output::Event(event) => self.front.event(&mut self.engine, now, event),
             Output::Dial { conn, to } => match &mut self.resolver {
-                Some(resolver) => resolver.dial(conn, to, &mut self.dialler, &mut self.engine, &mut self.lanes, now),
+                Some(resolver) => resolver.dial(conn, to, &mut self.dialler, &mut self.engine, &mut self.conns, now),
                 None => {
                     let target = Target { conn, address: &to, broker: &to };
-                    self.dialler.dial(&target, &mut self.lanes, &mut self.engine, now);
+                    self.dialler.dial(&target, &mut self.conns, &mut self.engine, now);
                 }
             },
             Output::Hangup(conn) => {
                 if let Some(resolver) = &mut self.resolver {
                     resolver.hang_up(conn);
                 }
-                self.lanes.hang_up(conn);
+                self.conns.hang_up(conn);
             }
             Output::Datagram { to, payload } => {
-                if let Some(port) = &mut self.port {
-                    port.send(to, payload);
+                if let Some(udp) = &mut self.udp {
+                    udp.send(to, payload);
                 }
             }
             Output::Wait(deadline) => {
@@ -363,7 +375,7 @@ impl<N: Net> core::fmt::Debug for Driver<N> {
 /// run, and each message gets its own write, which is four times slower. A yield would only delay a single sender, so
 /// the driver yields only when it sees more than one message.
 #[derive(Debug, Default)]
-struct Pace {
+struct YieldPolicy {
     /// The number of messages taken since the last write, and for that write.
     taken: usize,
     taken_before: usize,
@@ -372,7 +384,7 @@ struct Pace {
     yielded: bool,
 }
 
-impl Pace {
+impl YieldPolicy {
     /// Whether to yield now. Called after each read of the inbox, with the number of messages taken.
     fn yields(&mut self, taken: usize) -> bool {
         self.taken += taken;

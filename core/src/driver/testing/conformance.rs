@@ -82,23 +82,23 @@ type Checked = Result<(), String>;
 pub async fn conformance(host: &mut impl Host) -> Result<(), Failure> {
     passes("every message is stored once and handled once, on both brokers", handles_all(host).await)?;
     passes("messages of a key are handled in order, and a retry blocks its key", keeps_order(host).await)?;
-    passes("a rejected message becomes a dead letter", refuses(host).await)?;
-    passes("the in-flight limit holds, and settling frees capacity", bounds_hands(host).await)?;
-    passes("a dropped subscription releases its messages", gives_back(host).await)?;
+    passes("a rejected message becomes a dead letter", dead_letters(host).await)?;
+    passes("the in-flight limit holds, and settling frees capacity", limits_in_flight(host).await)?;
+    passes("a dropped subscription releases its messages", releases(host).await)?;
     passes("a message dropped without a verdict is redelivered", drops_jobs(host).await)?;
     passes("timers fire, and never early", waits(host).await)?;
     passes("replies received while the thread is blocked are read before timeouts", reads_first(host).await)?;
     passes("a submitted send completes after its future is dropped", drops_sends(host).await)?;
-    passes("sends wait while the backlog is full", waits_for_room(host).await)?;
+    passes("sends wait while the backlog is full", waits_for_capacity(host).await)?;
     passes("a body larger than one socket write is sent completely", uploads(host).await)?;
-    passes("cancelling a waiting send does not block later sends", leaves_the_line(host).await)?;
+    passes("cancelling a waiting send does not block later sends", cancels_waiting_sends(host).await)?;
     passes("a cancelled message is never delivered", cancels(host).await)?;
-    passes("subscribers receive each broadcast once and in order", hears(host).await)?;
-    passes("a call gets its reply, or times out without a server", answers(host).await)?;
+    passes("subscribers receive each broadcast once and in order", broadcasts(host).await)?;
+    passes("a call gets its reply, or times out without a server", calls(host).await)?;
     passes("a list queue delivers its messages in order", pops(host).await)?;
     passes("an announced broker is used until it announces that it is leaving", discovers(host).await)?;
     passes("an idle client sleeps", idles(host).await)?;
-    passes("a crashed broker is skipped, and used again after it restarts", outlives(host).await)?;
+    passes("a crashed broker is skipped, and used again after it restarts", survives_crash(host).await)?;
     passes("outstanding sends complete after the last handle is dropped", finishes(host).await)?;
     passes("a closed client rejects sends, and dropping the last handle stops the driver", ends(host).await)
 }
@@ -168,7 +168,7 @@ async fn keeps_order(host: &impl Host) -> Checked {
     Ok(())
 }
 
-async fn refuses(host: &impl Host) -> Checked {
+async fn dead_letters(host: &impl Host) -> Checked {
     let client = client(host).await?;
     let topic = client.topic("conformance-dead");
     within(host, topic.send("bad")).await?.map_err(text)?;
@@ -186,27 +186,27 @@ async fn refuses(host: &impl Host) -> Checked {
     ensure(reason == "never", || format!("the dead letter has the reason {reason:?}"))
 }
 
-async fn bounds_hands(host: &impl Host) -> Checked {
+async fn limits_in_flight(host: &impl Host) -> Checked {
     let client = client(host).await?;
     let topic = client.topic("conformance-hands");
     for stored in within(host, topic.send_all((0..10).map(|n| n.to_string()))).await? {
         stored.map_err(text)?;
     }
     let mut jobs = within(host, topic.group("four").in_flight(4).subscribe()).await?.map_err(text)?;
-    let mut hands = Vec::new();
+    let mut in_flight = Vec::new();
     for _ in 0..4 {
-        hands.push(next(host, &mut jobs).await?);
+        in_flight.push(next(host, &mut jobs).await?);
     }
     let more = race(jobs.next(), host.sleep(Duration::from_millis(400))).await;
     ensure(more.is_none(), || "a fifth message was delivered with four in flight".to_string())?;
     for _ in 4..10 {
-        drop(hands.remove(0).done());
-        hands.push(next(host, &mut jobs).await?);
+        drop(in_flight.remove(0).done());
+        in_flight.push(next(host, &mut jobs).await?);
     }
     Ok(())
 }
 
-async fn gives_back(host: &impl Host) -> Checked {
+async fn releases(host: &impl Host) -> Checked {
     // Disable claiming, so that only released messages can be redelivered.
     const NEVER: Duration = Duration::from_secs(3_600);
     let client = client(host).await?;
@@ -284,10 +284,10 @@ async fn drops_sends(host: &impl Host) -> Checked {
     for n in 0..50 {
         begin(pin!(topic.send(n.to_string()))).await;
     }
-    takes_different(host, &topic, 50).await
+    consume_distinct(host, &topic, 50).await
 }
 
-async fn waits_for_room(host: &impl Host) -> Checked {
+async fn waits_for_capacity(host: &impl Host) -> Checked {
     let mut config = config(host);
     config.limits.backlog_ops = 4;
     let client = client_with(host, config).await?;
@@ -303,7 +303,7 @@ async fn uploads(host: &impl Host) -> Checked {
     Ok(())
 }
 
-async fn leaves_the_line(host: &impl Host) -> Checked {
+async fn cancels_waiting_sends(host: &impl Host) -> Checked {
     let mut config = config(host);
     config.limits.backlog_ops = 2;
     let client = client_with(host, config).await?;
@@ -317,7 +317,7 @@ async fn leaves_the_line(host: &impl Host) -> Checked {
     for send in wanted {
         within(host, send).await?.map_err(text)?;
     }
-    takes_different(host, &topic, 25).await
+    consume_distinct(host, &topic, 25).await
 }
 
 async fn cancels(host: &impl Host) -> Checked {
@@ -334,7 +334,7 @@ async fn cancels(host: &impl Host) -> Checked {
     ensure(count == 0 || job.body() == b"later", || "a cancelled message was delivered".to_string())
 }
 
-async fn hears(host: &impl Host) -> Checked {
+async fn broadcasts(host: &impl Host) -> Checked {
     let client = client(host).await?;
     let mut news = within(host, client.subscribe("conformance-news")).await?.map_err(text)?;
     let mut other = Some(within(host, client.subscribe("conformance-news")).await?.map_err(text)?);
@@ -344,13 +344,13 @@ async fn hears(host: &impl Host) -> Checked {
             drop(other.take());
         }
         within(host, client.publish("conformance-news", n.to_string())).await?.map_err(text)?;
-        let heard = within(host, news.next()).await?.ok_or("a broadcast subscription ended unexpectedly")?;
-        ensure(heard.body() == n.to_string().as_bytes(), || format!("expected message {n}, received {heard:?}"))?;
+        let received = within(host, news.next()).await?.ok_or("a broadcast subscription ended unexpectedly")?;
+        ensure(received.body() == n.to_string().as_bytes(), || format!("expected message {n}, received {received:?}"))?;
     }
     Ok(())
 }
 
-async fn answers(host: &impl Host) -> Checked {
+async fn calls(host: &impl Host) -> Checked {
     let client = client(host).await?;
     let service = client.service("conformance");
     let serving = service.serve(|request: Request| ready(Ok::<_, String>(request.body().to_uppercase())));
@@ -429,7 +429,7 @@ async fn idles(host: &impl Host) -> Checked {
     ensure(turns <= TURNS, || format!("the idle driver was polled {turns} times in 3 s; the limit is {TURNS}"))
 }
 
-async fn outlives(host: &mut impl Host) -> Checked {
+async fn survives_crash(host: &mut impl Host) -> Checked {
     let client = client(host).await?;
     let [first, _] = host.brokers();
     let topic = client.topic("conformance-crash");
@@ -449,11 +449,11 @@ async fn outlives(host: &mut impl Host) -> Checked {
         *brokers.entry(stored.map_err(text)?.broker).or_insert(0) += 1;
     }
     ensure(brokers.len() == 2, || "the restarted broker received no messages".to_string())?;
-    take_different(host, &mut jobs, 200).await?;
+    receive_distinct(host, &mut jobs, 200).await?;
     for n in 0..20 {
         within(host, client.publish("conformance-crash", n.to_string())).await?.map_err(text)?;
-        let heard = within(host, news.next()).await?.ok_or("a broadcast subscription ended unexpectedly")?;
-        ensure(heard.body() == n.to_string().as_bytes(), || format!("expected message {n}, received {heard:?}"))?;
+        let received = within(host, news.next()).await?.ok_or("a broadcast subscription ended unexpectedly")?;
+        ensure(received.body() == n.to_string().as_bytes(), || format!("expected message {n}, received {received:?}"))?;
     }
     Ok(())
 }
@@ -464,14 +464,14 @@ async fn finishes(host: &impl Host) -> Checked {
         begin(pin!(dropped.topic("conformance-last").send(n.to_string()))).await;
     }
     drop(dropped);
-    takes_different(host, &watcher.topic("conformance-last"), 50).await
+    consume_distinct(host, &watcher.topic("conformance-last"), 50).await
 }
 
 async fn ends(host: &impl Host) -> Checked {
     let watcher = client(host).await?;
     let broker = watcher.fleet().first().map(|broker| broker.id).ok_or("there is no broker")?;
     // Clients of earlier checks may still be shutting down.
-    stays_alone(host, &watcher, broker).await?;
+    wait_for_disconnects(host, &watcher, broker).await?;
 
     let closed = client(host).await?;
     let topic = closed.topic("conformance-end");
@@ -488,11 +488,11 @@ async fn ends(host: &impl Host) -> Checked {
     for _ in 0..20 {
         drop(within(host, host.connect(config(host))).await?.map_err(text)?);
     }
-    stays_alone(host, &watcher, broker).await
+    wait_for_disconnects(host, &watcher, broker).await
 }
 
 /// Waits until `watcher` has the broker's only connection. It polls, because brokers do not report disconnects.
-async fn stays_alone(host: &impl Host, watcher: &Client, broker: BrokerId) -> Checked {
+async fn wait_for_disconnects(host: &impl Host, watcher: &Client, broker: BrokerId) -> Checked {
     for _ in 0..100 {
         if connections(host, watcher, broker).await? == 1 {
             return Ok(());
@@ -545,12 +545,12 @@ async fn begin(mut what: Pin<&mut impl Future>) {
 }
 
 /// Consumes from a topic until `messages` distinct messages have arrived.
-async fn takes_different(host: &impl Host, topic: &Topic, messages: usize) -> Checked {
+async fn consume_distinct(host: &impl Host, topic: &Topic, messages: usize) -> Checked {
     let mut jobs = within(host, topic.group("all").subscribe()).await?.map_err(text)?;
-    take_different(host, &mut jobs, messages).await
+    receive_distinct(host, &mut jobs, messages).await
 }
 
-async fn take_different(host: &impl Host, jobs: &mut Subscription, messages: usize) -> Checked {
+async fn receive_distinct(host: &impl Host, jobs: &mut Subscription, messages: usize) -> Checked {
     let mut seen = BTreeMap::new();
     while seen.len() < messages {
         let job = next(host, jobs).await?;

@@ -14,7 +14,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::fake::{Wakes, Wire, World, answer};
+use super::fake::{FakeNet, FakeStream, Wakes, answer};
 use crate::command::Command;
 use crate::config::Config;
 use crate::driver::client::{Client, Error};
@@ -38,9 +38,9 @@ pub fn check(acts: &[u8]) -> (usize, usize) {
 const TURNS: usize = 10_000;
 
 struct Bench {
-    driver: Driver<World>,
+    driver: Driver<FakeNet>,
     client: Client,
-    world: World,
+    world: FakeNet,
     wakes: Arc<Wakes>,
     waker: Waker,
     /// One for each connection.
@@ -53,9 +53,9 @@ struct Bench {
 
 /// The server side of a connection.
 struct Server {
-    wire: Wire,
+    wire: FakeStream,
     /// Reply bytes that the network has not delivered yet.
-    said: VecDeque<u8>,
+    replies: VecDeque<u8>,
 }
 
 struct Caller {
@@ -65,7 +65,7 @@ struct Caller {
 
 impl Bench {
     fn new(config: Config) -> Self {
-        let world = World::new();
+        let world = FakeNet::new();
         let setup = Setup {
             config,
             net: world.clone(),
@@ -97,16 +97,16 @@ impl Bench {
     fn act(&mut self, act: u8, n: u8) {
         match act {
             0..72 => self.ask(),
-            72..88 => self.give_up(n),
+            72..88 => self.cancel(n),
             88..136 => self.servers.iter_mut().for_each(Server::answer),
-            136..192 => self.last().arrive(n.into()),
+            136..192 => self.last().deliver(n.into()),
             192..208 => {
                 let wire = &self.last().wire;
-                wire.ends().takes.push_back(n.into());
-                wire.unstick();
+                wire.ends().write_limits.push_back(n.into());
+                wire.unblock();
             }
             208..212 => self.last().wire.end(),
-            212..220 => self.world.pass(Duration::from_millis(u64::from(n) * 20)),
+            212..220 => self.world.advance(Duration::from_millis(u64::from(n) * 20)),
             220..=255 => self.turn(),
         }
     }
@@ -117,13 +117,13 @@ impl Bench {
         let (client, broker) = (self.client.clone(), self.client.fleet()[0].id);
         let command = Command::Raw(["ECHO".into(), text.clone().into()].into());
         let mut call = Caller { text, call: Box::pin(async move { client.command(broker, command).await }) };
-        if !self.hear(&mut call) {
+        if !self.poll_call(&mut call) {
             self.callers.push(call);
         }
     }
 
     /// Cancels a call. Its reply still arrives.
-    fn give_up(&mut self, n: u8) {
+    fn cancel(&mut self, n: u8) {
         if let Some(at) = usize::from(n).checked_rem(self.callers.len()) {
             drop(self.callers.swap_remove(at));
         }
@@ -139,14 +139,14 @@ impl Bench {
         assert!(Pin::new(&mut self.driver).poll(&mut Context::from_waker(&self.waker)).is_pending());
         let known = self.servers.len();
         let new = self.world.wires().into_iter().skip(known);
-        self.servers.extend(new.map(|wire| Server { wire, said: VecDeque::new() }));
+        self.servers.extend(new.map(|wire| Server { wire, replies: VecDeque::new() }));
         let mut callers = core::mem::take(&mut self.callers);
-        callers.retain_mut(|caller| !self.hear(caller));
+        callers.retain_mut(|caller| !self.poll_call(caller));
         self.callers = callers;
     }
 
     /// Polls a call and returns whether it has finished. Panics if it got another call's reply.
-    fn hear(&mut self, caller: &mut Caller) -> bool {
+    fn poll_call(&mut self, caller: &mut Caller) -> bool {
         match caller.call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => return false,
             Poll::Ready(Ok(reply)) => {
@@ -164,9 +164,9 @@ impl Bench {
             self.wakes.take();
             self.turn();
             for server in &mut self.servers {
-                server.wire.unstick();
+                server.wire.unblock();
                 server.answer();
-                server.arrive(usize::MAX);
+                server.deliver(usize::MAX);
             }
             if self.wakes.take() == 0 {
                 return;
@@ -181,7 +181,7 @@ impl Bench {
             if self.callers.is_empty() {
                 return (self.answered, self.refused);
             }
-            self.world.pass_to_the_alarm();
+            self.world.advance_to_alarm();
             self.settle();
         }
         panic!("{} callers wait for ever", self.callers.len());
@@ -192,19 +192,19 @@ impl Server {
     /// Answers the complete commands received so far, in order.
     fn answer(&mut self) {
         for command in self.wire.commands() {
-            let said = match &*command {
+            let replies = match &*command {
                 [echo, text] if echo == "ECHO" => format!("${}\r\n{text}\r\n", text.len()),
                 _ => answer(&self.wire.ends().to, &command),
             };
-            self.said.extend(said.into_bytes());
+            self.replies.extend(replies.into_bytes());
         }
     }
 
     /// Delivers up to `bytes` reply bytes as one chunk.
-    fn arrive(&mut self, bytes: usize) {
-        let piece: Vec<u8> = self.said.drain(..bytes.min(self.said.len())).collect();
+    fn deliver(&mut self, bytes: usize) {
+        let piece: Vec<u8> = self.replies.drain(..bytes.min(self.replies.len())).collect();
         if !piece.is_empty() {
-            self.wire.say(piece);
+            self.wire.reply(piece);
         }
     }
 }

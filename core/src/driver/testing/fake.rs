@@ -24,13 +24,13 @@ use crate::time::{Mono, Now, Wall};
 
 /// The driver's environment: clock, network, announcement socket and alarm. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct World(Arc<Mutex<State>>);
+pub(crate) struct FakeNet(Arc<Mutex<State>>);
 
 #[derive(Default)]
 pub(crate) struct State {
     now: Now,
     /// Every connection so far, oldest first.
-    pub(crate) wires: Vec<Wire>,
+    pub(crate) wires: Vec<FakeStream>,
     /// If set, dials fail with this error.
     pub(crate) refuse: Option<io::ErrorKind>,
     arrived: VecDeque<(Vec<u8>, SocketAddr)>,
@@ -39,7 +39,7 @@ pub(crate) struct State {
     alarm: Option<(Mono, Waker)>,
 }
 
-impl World {
+impl FakeNet {
     pub(crate) fn new() -> Self {
         let state = State { now: Now { mono: Mono(1_000_000), wall: Wall(1_700_000_000_000) }, ..State::default() };
         Self(Arc::new(Mutex::new(state)))
@@ -49,7 +49,7 @@ impl World {
         self.0.lock().unwrap()
     }
 
-    pub(crate) fn wires(&self) -> Vec<Wire> {
+    pub(crate) fn wires(&self) -> Vec<FakeStream> {
         self.state().wires.clone()
     }
 
@@ -67,7 +67,7 @@ impl World {
     }
 
     /// Advances the clock, and fires the alarm if it is due.
-    pub(crate) fn pass(&self, by: Duration) {
+    pub(crate) fn advance(&self, by: Duration) {
         let mut state = self.state();
         state.now.mono = state.now.mono + by;
         let mono = state.now.mono;
@@ -77,19 +77,19 @@ impl World {
     }
 
     /// Advances the clock to the alarm's deadline.
-    pub(crate) fn pass_to_the_alarm(&self) {
+    pub(crate) fn advance_to_alarm(&self) {
         let wait = {
             let state = self.state();
             let (at, _) = state.alarm.as_ref().expect("an alarm is set");
             at.since(state.now.mono)
         };
-        self.pass(wait);
+        self.advance(wait);
     }
 }
 
-impl net::Net for World {
-    type Stream = Wire;
-    type Dial = Ready<io::Result<Wire>>;
+impl net::Net for FakeNet {
+    type Stream = FakeStream;
+    type Dial = Ready<io::Result<FakeStream>>;
     type Socket = Self;
     type Alarm = Self;
 
@@ -102,13 +102,13 @@ impl net::Net for World {
         if let Some(kind) = state.refuse {
             return ready(Err(kind.into()));
         }
-        let wire = Wire::new(to);
+        let wire = FakeStream::new(to);
         state.wires.push(wire.clone());
         ready(Ok(wire))
     }
 }
 
-impl net::Socket for World {
+impl net::Socket for FakeNet {
     fn poll_recv(&mut self, cx: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<(usize, SocketAddr)>> {
         let mut state = self.state();
         match state.arrived.pop_front() {
@@ -129,7 +129,7 @@ impl net::Socket for World {
     }
 }
 
-impl net::Alarm for World {
+impl net::Alarm for FakeNet {
     fn poll_at(&mut self, cx: &mut Context<'_>, at: Mono, _: Mono) -> Poll<()> {
         let mut state = self.state();
         if at <= state.now.mono {
@@ -142,10 +142,10 @@ impl net::Alarm for World {
 
 /// Both ends of one connection. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct Wire(Arc<Mutex<Ends>>);
+pub(crate) struct FakeStream(Arc<Mutex<StreamState>>);
 
 #[derive(Default)]
-pub(crate) struct Ends {
+pub(crate) struct StreamState {
     /// The address that was dialled.
     pub(crate) to: String,
     /// Incoming data, one chunk per read.
@@ -154,31 +154,31 @@ pub(crate) struct Ends {
     /// Outgoing data, one item per write.
     pub(crate) written: Vec<Vec<u8>>,
     /// The byte limits of the next writes. Later writes are unlimited.
-    pub(crate) takes: VecDeque<usize>,
+    pub(crate) write_limits: VecDeque<usize>,
     /// Whether writes block once those limits are used up.
-    pub(crate) stuck: bool,
+    pub(crate) blocked: bool,
     pub(crate) write_error: Option<io::ErrorKind>,
     /// Whether flushes block.
-    pub(crate) holds: bool,
+    pub(crate) flush_blocked: bool,
     /// The number of `poll_read` calls.
     pub(crate) reads: usize,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    /// Written and not yet seen by [`Wire::commands`].
+    /// Written and not yet seen by [`FakeStream::commands`].
     unseen: Vec<u8>,
 }
 
-impl Wire {
+impl FakeStream {
     fn new(to: &Endpoint) -> Self {
-        Self(Arc::new(Mutex::new(Ends { to: to.to_string(), ..Ends::default() })))
+        Self(Arc::new(Mutex::new(StreamState { to: to.to_string(), ..StreamState::default() })))
     }
 
-    pub(crate) fn ends(&self) -> MutexGuard<'_, Ends> {
+    pub(crate) fn ends(&self) -> MutexGuard<'_, StreamState> {
         self.0.lock().unwrap()
     }
 
     /// Delivers bytes from the server as one chunk.
-    pub(crate) fn say(&self, bytes: impl AsRef<[u8]>) {
+    pub(crate) fn reply(&self, bytes: impl AsRef<[u8]>) {
         let mut ends = self.ends();
         ends.inbound.push_back(bytes.as_ref().to_vec());
         let waker = ends.reader.take();
@@ -196,9 +196,9 @@ impl Wire {
     }
 
     /// Unblocks writes.
-    pub(crate) fn unstick(&self) {
+    pub(crate) fn unblock(&self) {
         let mut ends = self.ends();
-        ends.stuck = false;
+        ends.blocked = false;
         let waker = ends.writer.take();
         drop(ends);
         waker.into_iter().for_each(Waker::wake);
@@ -232,7 +232,7 @@ fn parse(bytes: &[u8]) -> Option<(Vec<String>, usize)> {
     (at <= bytes.len()).then_some((words, at))
 }
 
-impl net::Stream for Wire {
+impl net::Stream for FakeStream {
     fn poll_read(&mut self, cx: &mut Context<'_>, into: &mut impl BufMut) -> Poll<io::Result<usize>> {
         let mut ends = self.ends();
         ends.reads += 1;
@@ -256,9 +256,9 @@ impl net::Stream for Wire {
         if let Some(kind) = ends.write_error {
             return Poll::Ready(Err(kind.into()));
         }
-        let takes = match ends.takes.pop_front() {
+        let takes = match ends.write_limits.pop_front() {
             Some(takes) => takes.min(from.len()),
-            None if ends.stuck => 0,
+            None if ends.blocked => 0,
             None => from.len(),
         };
         if takes == 0 {
@@ -272,7 +272,7 @@ impl net::Stream for Wire {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut ends = self.ends();
-        if ends.holds {
+        if ends.flush_blocked {
             ends.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }

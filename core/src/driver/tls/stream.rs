@@ -17,7 +17,7 @@ use rustls::ClientConnection;
 use super::connector::Session;
 use super::explain;
 use crate::driver::net::{DialError, Stream};
-use crate::driver::task::lane::READ;
+use crate::driver::task::conn::READ;
 
 pub(in crate::driver) struct TlsStream<S: Stream> {
     socket: S,

@@ -22,7 +22,7 @@ use super::material::provider;
 use super::{Connector, TlsStream};
 use crate::command::Command;
 use crate::driver::net::Stream;
-use crate::driver::task::lane::Traffic;
+use crate::driver::task::conn::Traffic;
 use crate::tls::Tls;
 
 /// A socket with the server directly behind it.

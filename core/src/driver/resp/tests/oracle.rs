@@ -215,7 +215,7 @@ fn value(resp: Resp) -> BoxedStrategy<Model> {
     prop_oneof![9 => nested, 1 => push].boxed()
 }
 
-/// What a lane does: bytes come in pieces, replies leave from the front.
+/// Parses as a connection does: input arrives in chunks, and replies are removed from the front.
 fn read_in_pieces(bytes: &[u8], cuts: &[usize], limits: Limits) -> (Vec<(Reply, usize)>, Option<ProtocolError>) {
     let mut scan = Scan::new(limits);
     let (mut front, mut replies) = (0, Vec::new());

@@ -77,7 +77,7 @@ impl Front {
             && (engine.requests_in_flight() == 0 || until <= now.mono)
         {
             self.note_interrupted(engine.messages_in_flight() + engine.requests_in_flight());
-            self.listeners.iter_mut().for_each(|(_, ears)| ears.heard.end());
+            self.listeners.iter_mut().for_each(|(_, state)| state.queue.end());
             engine.shutdown_by(now, until);
             stage = Stage::Engine;
         }

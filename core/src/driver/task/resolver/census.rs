@@ -10,8 +10,8 @@ use core::time::Duration;
 
 use crate::config::Endpoint;
 use crate::driver::net::Net;
+use crate::driver::task::conns::Conns;
 use crate::driver::task::dialler::{Dialler, Target};
-use crate::driver::task::lanes::Lanes;
 use crate::engine::{BrokerView, Engine, Incarnation};
 use crate::options::Options;
 use crate::output::Output;
@@ -23,7 +23,7 @@ const STRAGGLERS: Duration = Duration::from_millis(500);
 
 pub(super) struct Census<N: Net> {
     engine: Engine,
-    lanes: Lanes<N>,
+    conns: Conns<N>,
     name: Endpoint,
     addresses: Vec<SocketAddr>,
     until: Mono,
@@ -49,7 +49,7 @@ impl<N: Net> Census<N> {
         let mut seed = Seed::from_u64(0);
         rng.fill(&mut seed.0);
         let engine = Engine::with_options(options, Incarnation(rng.next_u64()), seed, now).ok()?;
-        Some(Self { engine, lanes: Lanes::new(), name: name.clone(), addresses, until })
+        Some(Self { engine, conns: Conns::new(), name: name.clone(), addresses, until })
     }
 
     pub(super) fn deadline(&self) -> Mono {
@@ -64,22 +64,22 @@ impl<N: Net> Census<N> {
         now: Now,
         cx: &mut Context<'_>,
     ) -> Poll<Count> {
-        self.lanes.look(cx.waker());
-        self.lanes.read(&mut self.engine, now);
+        self.conns.collect_ready(cx.waker());
+        self.conns.read(&mut self.engine, now);
         loop {
             match self.engine.poll_output() {
                 Output::Dial { conn, to } => {
                     let target = Target { conn, address: &to, broker: &self.name };
-                    dialler.dial(&target, &mut self.lanes, &mut self.engine, now);
+                    dialler.dial(&target, &mut self.conns, &mut self.engine, now);
                 }
-                Output::Send { conn, command } => self.lanes.send(conn, command),
-                Output::Hangup(conn) => self.lanes.hang_up(conn),
+                Output::Send { conn, command } => self.conns.send(conn, command),
+                Output::Hangup(conn) => self.conns.hang_up(conn),
                 Output::Event(_) | Output::Datagram { .. } => {}
                 Output::Wait(_) => break,
             }
         }
-        self.lanes.write(&mut self.engine, now);
-        if self.lanes.have_work() {
+        self.conns.write(&mut self.engine, now);
+        if self.conns.has_work() {
             cx.waker().wake_by_ref();
         }
         if self.engine.fleet().any(|broker| broker.ready) {

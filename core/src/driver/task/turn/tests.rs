@@ -11,11 +11,11 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::io;
 
-use super::{Driver, Pace, Setup};
+use super::{Driver, Setup, YieldPolicy};
 use crate::config::Config;
 use crate::driver::client::{Client, Error, Stopped};
 use crate::driver::message::{Completion, Message as Said};
-use crate::driver::testing::fake::{Wakes, Wire, World, answer};
+use crate::driver::testing::fake::{FakeNet, FakeStream, Wakes, answer};
 use crate::engine::Incarnation;
 use crate::op::{OpError, Send, Settled, Stored, Sub, Verdict};
 use crate::rng::Seed;
@@ -26,8 +26,8 @@ mod late;
 
 /// A driver in a world of its own, and who plays the servers.
 struct Bench {
-    driver: Driver<World>,
-    world: World,
+    driver: Driver<FakeNet>,
+    world: FakeNet,
     wakes: Arc<Wakes>,
     waker: Waker,
     /// Ids of entries that the next read finds. Reads that find none stay unanswered.
@@ -35,7 +35,7 @@ struct Bench {
 }
 
 fn bench(config: Config) -> (Bench, Client) {
-    let world = World::new();
+    let world = FakeNet::new();
     let setup = Setup {
         config,
         net: world.clone(),
@@ -79,19 +79,19 @@ impl Bench {
         panic!("the driver does not come to rest");
     }
 
-    fn wire(&self) -> Wire {
+    fn wire(&self) -> FakeStream {
         self.world.wires().last().unwrap().clone()
     }
 }
 
-fn serve(wire: &Wire, entries: &mut Vec<&'static str>) {
+fn serve(wire: &FakeStream, entries: &mut Vec<&'static str>) {
     for command in wire.commands() {
         let said = match command[0].as_str() {
             "XREADGROUP" if entries.is_empty() => continue,
             "XREADGROUP" => found(&command, &core::mem::take(entries)),
             _ => answer(&wire.ends().to, &command),
         };
-        wire.say(said);
+        wire.reply(said);
     }
 }
 
@@ -194,20 +194,20 @@ fn a_busy_broker_is_left_alone_until_it_has_answered_where_there_are_many() {
 
 #[test]
 fn pace_yields_once_and_only_when_busy() {
-    let mut pace = Pace::default();
-    assert!(!pace.yields(1), "a lone sender");
-    pace.wrote();
-    pace.completed(1);
-    assert!(!pace.yields(1), "a lone sender again");
-    pace.wrote();
-    pace.completed(64);
-    assert!(pace.yields(1), "64 are about to send");
-    assert!(!pace.yields(63), "once");
-    pace.wrote();
-    assert!(pace.yields(1), "64 were here last time");
-    assert!(!pace.yields(0));
-    pace.wrote();
-    assert!(!pace.yields(0), "nothing was taken");
+    let mut yield_policy = YieldPolicy::default();
+    assert!(!yield_policy.yields(1), "a lone sender");
+    yield_policy.wrote();
+    yield_policy.completed(1);
+    assert!(!yield_policy.yields(1), "a lone sender again");
+    yield_policy.wrote();
+    yield_policy.completed(64);
+    assert!(yield_policy.yields(1), "64 are about to send");
+    assert!(!yield_policy.yields(63), "once");
+    yield_policy.wrote();
+    assert!(yield_policy.yields(1), "64 were here last time");
+    assert!(!yield_policy.yields(0));
+    yield_policy.wrote();
+    assert!(!yield_policy.yields(0), "nothing was taken");
 }
 
 #[test]
@@ -226,21 +226,21 @@ fn what_was_accepted_is_reported_before_the_end() {
 fn what_was_not_accepted_is_placed_again() {
     let (mut bench, client) = ready();
     let wire = bench.wire();
-    wire.ends().takes.extend([10]);
-    wire.ends().stuck = true;
+    wire.ends().write_limits.extend([10]);
+    wire.ends().blocked = true;
     let mut sent = sending(&client, Policy::AtMostOnce);
     assert!(bench.turn().is_pending());
     wire.end();
     bench.settle();
     assert!(poll(&mut sent).is_pending(), "it waits for a broker");
-    bench.world.pass_to_the_alarm();
+    bench.world.advance_to_alarm();
     for _ in 0..10 {
         bench.settle();
         if let Poll::Ready(result) = poll(&mut sent) {
             assert!(result.is_ok(), "{result:?}");
             return;
         }
-        bench.world.pass_to_the_alarm();
+        bench.world.advance_to_alarm();
     }
     panic!("it was not placed again");
 }
@@ -253,7 +253,7 @@ fn the_alarm_ends_the_wait_for_a_broker() {
     bench.settle();
     for _ in 0..100 {
         assert_eq!(bench.wakes.take(), 0);
-        bench.world.pass_to_the_alarm();
+        bench.world.advance_to_alarm();
         bench.settle();
         if let Poll::Ready(result) = poll(&mut sent) {
             assert!(matches!(result, Err(Error::Op(OpError::NotSent(_)))), "{result:?}");
@@ -270,7 +270,7 @@ fn answers_that_have_arrived_are_read_before_time_passes() {
     assert!(bench.turn().is_pending() && bench.turn().is_pending());
     let wire = bench.wire();
     // The process was suspended for much longer than an answer may take, and the answers lie in the socket.
-    bench.world.pass(Duration::from_secs(60));
+    bench.world.advance(Duration::from_secs(60));
     serve(&wire, &mut bench.entries);
     bench.settle();
     assert!(matches!(poll(&mut sent), Poll::Ready(Ok(_))));
@@ -288,11 +288,11 @@ fn a_reply_may_take_long_while_more_of_it_arrives() {
     let wire = bench.wire();
     assert_eq!(wire.commands().len(), 1);
     for byte in b"$3\r\n1-1" {
-        bench.world.pass(Duration::from_secs(4));
-        wire.say([*byte]);
+        bench.world.advance(Duration::from_secs(4));
+        wire.reply([*byte]);
         bench.settle();
     }
-    wire.say("\r\n");
+    wire.reply("\r\n");
     bench.settle();
     assert!(matches!(poll(&mut sent), Poll::Ready(Ok(_))));
     assert_eq!(bench.world.wires().len(), 1, "dialled again");
@@ -305,10 +305,10 @@ fn a_part_of_a_reply_that_has_arrived_counts_before_time_passes() {
     assert!(bench.turn().is_pending());
     let wire = bench.wire();
     assert_eq!(wire.commands().len(), 1);
-    bench.world.pass(Duration::from_secs(60));
-    wire.say("$3\r\n1-");
+    bench.world.advance(Duration::from_secs(60));
+    wire.reply("$3\r\n1-");
     bench.settle();
-    wire.say("1\r\n");
+    wire.reply("1\r\n");
     bench.settle();
     assert!(matches!(poll(&mut sent), Poll::Ready(Ok(_))));
     assert_eq!(bench.world.wires().len(), 1, "dialled again");
@@ -321,11 +321,11 @@ fn half_a_reply_keeps_no_dead_connection() {
     assert!(bench.turn().is_pending());
     let wire = bench.wire();
     assert_eq!(wire.commands().len(), 1);
-    wire.say("$3\r\n1-");
+    wire.reply("$3\r\n1-");
     // The driver is late each time, and looks at the line before time passes.
     for _ in 0..10 {
         bench.settle();
-        bench.world.pass(Duration::from_secs(2));
+        bench.world.advance(Duration::from_secs(2));
     }
     bench.settle();
     assert_eq!(bench.world.wires().len(), 2, "a frozen server is trusted");
@@ -340,7 +340,7 @@ fn delivered_alone(meanwhile: impl FnOnce(&Client)) -> (Bench, Client) {
     bench.settle();
     let Poll::Ready(Ok(feed)) = poll(&mut fed) else { panic!("not subscribed") };
     let words = ["XREADGROUP", "STREAMS", "stream:topic:t:p:0"].map(String::from);
-    bench.wire().say(found(&words, &["1-1"]));
+    bench.wire().reply(found(&words, &["1-1"]));
     meanwhile(&client);
     assert!(bench.turn().is_pending());
     assert!(feed.queue().poll_next(&mut Context::from_waker(Waker::noop())).is_ready(), "it was handed over");
@@ -363,7 +363,7 @@ fn whoever_handles_a_lone_message_holds_up_nobody_else() {
         assert_eq!(bench.wakes.take(), 1, "a message does not wake the driver, busy: {busy}");
     }
     let (bench, _client) = delivered_alone(|_| {});
-    bench.wire().say("+");
+    bench.wire().reply("+");
     assert_eq!(bench.wakes.take(), 1, "an answer does not wake the driver");
 }
 
@@ -371,7 +371,7 @@ fn whoever_handles_a_lone_message_holds_up_nobody_else() {
 fn who_speaks_no_resp_is_not_used() {
     let (mut bench, client) = bench(Config::brokers(["10.0.0.1:6379"]).unwrap());
     assert!(bench.turn().is_pending());
-    bench.wire().say("HTTP/1.1 400 Bad Request\r\n\r\n");
+    bench.wire().reply("HTTP/1.1 400 Bad Request\r\n\r\n");
     bench.settle();
     let fleet = client.fleet();
     assert!(!fleet[0].ready);
@@ -440,14 +440,14 @@ fn without_handles_the_driver_ends_by_itself() {
         }
         bench.world.wires().iter().for_each(|wire| serve(wire, &mut bench.entries));
         if bench.wakes.take() == 0 {
-            bench.world.pass_to_the_alarm();
+            bench.world.advance_to_alarm();
         }
     }
     panic!("it goes on");
 }
 
 /// What was done to entries, in order of its arrival: the command's name, or the script's that gives back.
-fn settled(wire: &Wire) -> Vec<String> {
+fn settled(wire: &FakeStream) -> Vec<String> {
     let ends = wire.ends();
     let all = String::from_utf8_lossy(&ends.written.concat()).into_owned();
     let mut found: Vec<(usize, String)> = Vec::new();
@@ -490,7 +490,7 @@ fn what_was_not_taken_is_given_back_when_a_subscription_ends() {
             assert!(matches!(queue.poll_next(&mut cx), Poll::Ready(None)));
             return;
         }
-        bench.world.pass_to_the_alarm();
+        bench.world.advance_to_alarm();
     }
     panic!("the subscription does not end");
 }
@@ -526,14 +526,14 @@ fn a_timer_is_answered_when_its_time_is_over() {
     let soon = Duration::from_millis(300);
     let mut soon = client.inbox().push_with_ticket(|ticket| Said::WakeAt { after: soon, ticket });
     bench.settle();
-    bench.world.pass(Duration::from_millis(299));
+    bench.world.advance(Duration::from_millis(299));
     bench.settle();
     assert!(poll(&mut soon).is_pending());
-    bench.world.pass_to_the_alarm();
+    bench.world.advance_to_alarm();
     bench.settle();
     assert!(matches!(poll(&mut soon), Poll::Ready(Ok(Completion::Timer))));
     assert!(poll(&mut late).is_pending());
-    bench.world.pass_to_the_alarm();
+    bench.world.advance_to_alarm();
     bench.settle();
     assert!(matches!(poll(&mut late), Poll::Ready(Ok(Completion::Timer))));
 }

@@ -29,9 +29,9 @@ fn an_announcement_that_has_arrived_is_heard_before_time_passes() {
             |guid| if seen { world.announce(&up(guid), from) } else { world.announce_unseen(&up(guid), from) };
         (0..2_000).for_each(|_| announce(2));
         announce(1);
-        bench.world.pass(Duration::from_secs(60));
+        bench.world.advance(Duration::from_secs(60));
         bench.settle();
-        bench.world.pass_to_the_alarm();
+        bench.world.advance_to_alarm();
         bench.settle();
         while let Poll::Ready(event) = poll(&mut pin!(events.next())) {
             if let Some(FleetEvent::Broker(event)) = &event {
@@ -55,12 +55,12 @@ fn a_flood_postpones_timers_for_a_bounded_number_of_datagrams() {
     assert!(is_member());
 
     (0..2 * LIMIT).for_each(|_| bench.world.announce(b"junk", from));
-    bench.world.pass(Duration::from_millis(6_001));
+    bench.world.advance(Duration::from_millis(6_001));
     while is_member() {
         let heard = bench.driver.engine.stats().datagrams;
         assert!(heard < LIMIT + 2 * TURN, "the silent broker is still a member after {heard} datagrams");
         assert!(bench.turn().is_pending());
-        bench.world.pass(Duration::from_millis(1));
+        bench.world.advance(Duration::from_millis(1));
     }
 }
 
@@ -71,7 +71,7 @@ fn whoever_wakes_the_driver_after_a_stop_lets_no_time_pass() {
     assert!(bench.turn().is_pending());
     let wire = bench.wire();
     // The alarm is heard first, and applications speak before the runtime has looked at its sockets.
-    bench.world.pass(Duration::from_secs(60));
+    bench.world.advance(Duration::from_secs(60));
     for _ in 0..5 {
         drop(client.inbox().push_with_ticket(Said::Inspect));
         assert!(bench.turn().is_pending());
@@ -85,10 +85,10 @@ fn whoever_wakes_the_driver_after_a_stop_lets_no_time_pass() {
 #[test]
 fn a_full_socket_does_not_keep_the_driver_busy_while_it_is_late() {
     let (mut bench, client) = acquainted();
-    bench.wire().ends().stuck = true;
+    bench.wire().ends().blocked = true;
     let _sent = sending(&client, Policy::AtLeastOnce);
     assert!(bench.turn().is_pending());
-    bench.world.pass(Duration::from_secs(60));
+    bench.world.advance(Duration::from_secs(60));
     assert!(bench.turn().is_pending());
     assert_eq!(bench.wakes.take(), 0, "it wakes itself");
 }

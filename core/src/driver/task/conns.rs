@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::task::{Context, Poll, Waker};
 
-use super::lane::{Dialled, Lane, Next};
+use super::conn::{Conn, Dialled, Next};
 use crate::command::Command;
 use crate::driver::net::Net;
 use crate::driver::ready::ReadySet;
@@ -14,9 +14,9 @@ use crate::mutant::Mutant;
 use crate::time::Now;
 
 /// The announcement socket's index in the ready set. Connections use the following indices.
-const PORT: u32 = 0;
+const ANNOUNCE_SOCKET: u32 = 0;
 
-pub(super) struct Lanes<N: Net> {
+pub(super) struct Conns<N: Net> {
     /// Indexed by connection id.
     slots: Vec<Slot<N>>,
     ready: ReadySet,
@@ -30,12 +30,12 @@ pub(super) struct Lanes<N: Net> {
 }
 
 struct Slot<N: Net> {
-    lane: Option<Lane<N>>,
+    connection: Option<Conn<N>>,
     /// Created once per slot, so that `Waker::will_wake` lets streams skip cloning it.
     waker: Waker,
 }
 
-impl<N: Net> Lanes<N> {
+impl<N: Net> Conns<N> {
     pub(crate) fn new() -> Self {
         Self {
             slots: Vec::new(),
@@ -49,51 +49,51 @@ impl<N: Net> Lanes<N> {
     }
 
     /// The waker for the announcement socket.
-    pub(super) fn port_waker(&self) -> Waker {
-        self.ready.waker(PORT)
+    pub(super) fn announce_waker(&self) -> Waker {
+        self.ready.waker(ANNOUNCE_SOCKET)
     }
 
     /// Collects the connections that were woken, and registers `waker` for the next wake-up. Returns whether the
     /// announcement socket was woken.
-    pub(crate) fn look(&mut self, waker: &Waker) -> bool {
+    pub(crate) fn collect_ready(&mut self, waker: &Waker) -> bool {
         let mut flagged = mem::take(&mut self.flagged);
         self.ready.take(&mut flagged, waker);
-        let mut port = false;
+        let mut udp_ready = false;
         for link in flagged.drain(..) {
-            match link.checked_sub(PORT + 1) {
-                None => port = true,
+            match link.checked_sub(ANNOUNCE_SOCKET + 1) {
+                None => udp_ready = true,
                 Some(index) => self.woken(index),
             }
         }
         self.flagged = flagged;
-        port
+        udp_ready
     }
 
-    pub(crate) fn insert(&mut self, lane: Lane<N>) {
-        let index = lane.conn.index();
+    pub(crate) fn insert(&mut self, connection: Conn<N>) {
+        let index = connection.conn.index();
         while self.slots.len() <= index as usize {
-            let link = u32::try_from(self.slots.len()).unwrap_or(u32::MAX - 1) + PORT + 1;
-            self.slots.push(Slot { lane: None, waker: self.ready.waker(link) });
+            let link = u32::try_from(self.slots.len()).unwrap_or(u32::MAX - 1) + ANNOUNCE_SOCKET + 1;
+            self.slots.push(Slot { connection: None, waker: self.ready.waker(link) });
         }
         if let Some(slot) = self.slots.get_mut(index as usize) {
-            slot.lane = Some(lane);
+            slot.connection = Some(connection);
             self.woken(index);
         }
     }
 
     /// Queues a command. A command for a closed connection is dropped, because the engine is notified of the close.
     pub(crate) fn send(&mut self, conn: ConnId, command: Command) {
-        if let Some(lane) = lane_of(&mut self.slots, conn) {
-            lane.send(command);
-            list_to_write(&mut self.to_write, lane, conn.index());
+        if let Some(connection) = find(&mut self.slots, conn) {
+            connection.send(command);
+            mark_for_write(&mut self.to_write, connection, conn.index());
         }
     }
 
     pub(super) fn hang_up(&mut self, conn: ConnId) {
-        if lane_of(&mut self.slots, conn).is_some()
+        if find(&mut self.slots, conn).is_some()
             && let Some(slot) = self.slots.get_mut(conn.index() as usize)
         {
-            slot.lane = None;
+            slot.connection = None;
         }
     }
 
@@ -104,18 +104,18 @@ impl<N: Net> Lanes<N> {
         let mut listed = mem::take(&mut self.to_write);
         for index in listed.drain(..) {
             let Some(slot) = self.slots.get_mut(index as usize) else { continue };
-            let Some(lane) = &mut slot.lane else { continue };
-            lane.to_write = false;
-            lane.set_gathering(many);
-            let conn = lane.conn;
+            let Some(connection) = &mut slot.connection else { continue };
+            connection.to_write = false;
+            connection.set_batching(many);
+            let conn = connection.conn;
             let mut cx = Context::from_waker(&slot.waker);
-            wrote |= lane.write(&mut cx, |commands| {
+            wrote |= connection.write(&mut cx, |commands| {
                 if !engine.is_mutant(Mutant::DriverSentUnreported) {
                     engine.handle_sent(now, conn, commands);
                 }
             });
-            if lane.is_broken() {
-                list_to_read(&mut self.to_read, lane, index);
+            if connection.is_broken() {
+                mark_for_read(&mut self.to_read, connection, index);
             }
         }
         self.to_write = listed;
@@ -135,46 +135,46 @@ impl<N: Net> Lanes<N> {
 
     fn read_one(&mut self, engine: &mut Engine, now: Now, index: u32) -> bool {
         let Some(slot) = self.slots.get_mut(index as usize) else { return false };
-        let Some(lane) = &mut slot.lane else { return false };
-        lane.to_read = false;
-        let conn = lane.conn;
+        let Some(connection) = &mut slot.connection else { return false };
+        connection.to_read = false;
+        let conn = connection.conn;
         let mut cx = Context::from_waker(&slot.waker);
-        if lane.is_dialling() {
-            match lane.poll_dial(&mut cx) {
+        if connection.is_dialling() {
+            match connection.poll_dial(&mut cx) {
                 Poll::Pending => return false,
                 Poll::Ready(Ok(Dialled::Socket)) => {
-                    list_to_read(&mut self.to_read, lane, index);
+                    mark_for_read(&mut self.to_read, connection, index);
                     engine.handle_dial_stage(now, conn, DialStage::Tls);
                 }
                 Poll::Ready(Ok(Dialled::Open)) => {
-                    list_to_read(&mut self.to_read, lane, index);
+                    mark_for_read(&mut self.to_read, connection, index);
                     engine.handle_connected(now, conn);
                 }
                 Poll::Ready(Err(why)) => {
-                    slot.lane = None;
+                    slot.connection = None;
                     engine.handle_closed(now, conn, why);
                 }
             }
             return true;
         }
-        let mut heard = false;
-        let next = lane.read(&mut cx, &mut self.spare, |reply| {
-            heard = true;
+        let mut got_reply = false;
+        let next = connection.read(&mut cx, &mut self.spare, |reply| {
+            got_reply = true;
             engine.handle_reply(now, conn, reply);
         });
-        if lane.has_progressed() {
+        if connection.has_progressed() {
             engine.handle_partial(now, conn);
         }
         // Replies may have freed room in the window.
-        list_to_write(&mut self.to_write, lane, index);
+        mark_for_write(&mut self.to_write, connection, index);
         match next {
-            Next::Wait => heard,
+            Next::Wait => got_reply,
             Next::Again => {
-                list_to_read(&mut self.to_read, lane, index);
+                mark_for_read(&mut self.to_read, connection, index);
                 true
             }
             Next::Closed(why) => {
-                slot.lane = None;
+                slot.connection = None;
                 engine.handle_closed(now, conn, why);
                 true
             }
@@ -184,37 +184,37 @@ impl<N: Net> Lanes<N> {
     /// Marks every connection for reading in the next round, even if it was not woken.
     pub(super) fn read_all(&mut self) {
         for (slot, index) in self.slots.iter_mut().zip(0u32..) {
-            if let Some(lane) = &mut slot.lane {
-                list_to_read(&mut self.to_read, lane, index);
+            if let Some(connection) = &mut slot.connection {
+                mark_for_read(&mut self.to_read, connection, index);
             }
         }
     }
 
     /// Whether any connection is marked for reading or writing.
-    pub(super) fn have_work(&self) -> bool {
+    pub(super) fn has_work(&self) -> bool {
         !self.to_write.is_empty() || !self.to_read.is_empty()
     }
 
     fn woken(&mut self, index: u32) {
-        if let Some(Slot { lane: Some(lane), .. }) = self.slots.get_mut(index as usize) {
-            list_to_write(&mut self.to_write, lane, index);
-            list_to_read(&mut self.to_read, lane, index);
+        if let Some(Slot { connection: Some(connection), .. }) = self.slots.get_mut(index as usize) {
+            mark_for_write(&mut self.to_write, connection, index);
+            mark_for_read(&mut self.to_read, connection, index);
         }
     }
 }
 
-fn lane_of<N: Net>(slots: &mut [Slot<N>], conn: ConnId) -> Option<&mut Lane<N>> {
-    slots.get_mut(conn.index() as usize)?.lane.as_mut().filter(|lane| lane.conn == conn)
+fn find<N: Net>(slots: &mut [Slot<N>], conn: ConnId) -> Option<&mut Conn<N>> {
+    slots.get_mut(conn.index() as usize)?.connection.as_mut().filter(|connection| connection.conn == conn)
 }
 
-fn list_to_write<N: Net>(list: &mut Vec<u32>, lane: &mut Lane<N>, index: u32) {
-    if lane.has_output() && !mem::replace(&mut lane.to_write, true) {
+fn mark_for_write<N: Net>(list: &mut Vec<u32>, connection: &mut Conn<N>, index: u32) {
+    if connection.has_output() && !mem::replace(&mut connection.to_write, true) {
         list.push(index);
     }
 }
 
-fn list_to_read<N: Net>(list: &mut Vec<u32>, lane: &mut Lane<N>, index: u32) {
-    if !mem::replace(&mut lane.to_read, true) {
+fn mark_for_read<N: Net>(list: &mut Vec<u32>, connection: &mut Conn<N>, index: u32) {
+    if !mem::replace(&mut connection.to_read, true) {
         list.push(index);
     }
 }

@@ -16,11 +16,11 @@ use crate::time::Now;
 /// The most datagrams received per call.
 const BUDGET: usize = 512;
 /// The maximum size of a UDP datagram.
-const LONGEST: usize = 65_535;
+const MAX_DATAGRAM: usize = 65_535;
 /// The most queued outgoing datagrams. Older ones are dropped, because the next announcement supersedes them.
-const WAITING: usize = 64;
+const MAX_QUEUED: usize = 64;
 
-pub(super) struct Port<S> {
+pub(super) struct AnnounceSocket<S> {
     socket: S,
     gauge: Option<Gauge>,
     waker: Waker,
@@ -30,10 +30,10 @@ pub(super) struct Port<S> {
     flagged: bool,
 }
 
-impl<S: Socket> Port<S> {
+impl<S: Socket> AnnounceSocket<S> {
     /// `waker` is the socket's own waker. The driver calls [`flag`](Self::flag) when it is woken.
     pub(crate) fn new(socket: S, gauge: Option<Gauge>, waker: Waker) -> Self {
-        Self { socket, gauge, waker, buffer: alloc::vec![0; LONGEST], outbox: VecDeque::new(), flagged: true }
+        Self { socket, gauge, waker, buffer: alloc::vec![0; MAX_DATAGRAM], outbox: VecDeque::new(), flagged: true }
     }
 
     pub(crate) fn gauge(&self) -> Option<&Gauge> {
@@ -51,14 +51,14 @@ impl<S: Socket> Port<S> {
     }
 
     /// Receives datagrams until the socket is empty or [`BUDGET`] is reached. Returns whether there were any.
-    pub(crate) fn hear(&mut self, engine: &mut Engine, now: Now) -> bool {
+    pub(crate) fn receive(&mut self, engine: &mut Engine, now: Now) -> bool {
         let mut cx = Context::from_waker(&self.waker);
-        let mut heard = false;
+        let mut received = false;
         for _ in 0..BUDGET {
             match self.socket.poll_recv(&mut cx, &mut self.buffer) {
                 Poll::Pending => {
                     self.flagged = false;
-                    return heard;
+                    return received;
                 }
                 Poll::Ready(Ok((length, from))) => {
                     engine.handle_datagram(now, from, self.buffer.get(..length).unwrap_or_default());
@@ -66,21 +66,21 @@ impl<S: Socket> Port<S> {
                 // An ICMP error for an earlier send, such as "port unreachable". It needs no action.
                 Poll::Ready(Err(_)) => {}
             }
-            heard = true;
+            received = true;
         }
         // The budget ran out, so read again, even if this call was not caused by a wake-up.
         self.flagged = true;
-        heard
+        received
     }
 
-    /// Like [`hear`](Self::hear), but only if the socket was woken since it was last empty.
-    pub(super) fn hear_if_flagged(&mut self, engine: &mut Engine, now: Now) -> bool {
-        self.flagged && self.hear(engine, now)
+    /// Like [`receive`](Self::receive), but only if the socket was woken since it was last empty.
+    pub(super) fn receive_if_flagged(&mut self, engine: &mut Engine, now: Now) -> bool {
+        self.flagged && self.receive(engine, now)
     }
 
     /// Queues a datagram, and drops the oldest one if the queue is full.
     pub(crate) fn send(&mut self, to: SocketAddr, payload: Bytes) {
-        if self.outbox.len() >= WAITING {
+        if self.outbox.len() >= MAX_QUEUED {
             self.outbox.pop_front();
         }
         self.outbox.push_back((to, payload));

@@ -37,10 +37,10 @@ pub(crate) const READ: usize = 64 * 1024;
 /// The most reads from one connection per round, for fairness to the others.
 const READS: usize = 16;
 /// An empty buffer with a larger capacity is freed.
-const KEPT: usize = 1024 * 1024;
+const MAX_IDLE_BUFFER: usize = 1024 * 1024;
 
 /// One connection, from the dial to the close.
-pub(super) struct Lane<N: Net> {
+pub(super) struct Conn<N: Net> {
     pub(crate) conn: ConnId,
     phase: Phase<N>,
     traffic: Traffic,
@@ -79,7 +79,7 @@ pub(crate) enum Next {
     Closed(Closed),
 }
 
-impl<N: Net> Lane<N> {
+impl<N: Net> Conn<N> {
     pub(crate) fn new(conn: ConnId, dial: N::Dial, tls: Option<Session>) -> Self {
         Self { conn, phase: Phase::Dialling(dial, tls), traffic: Traffic::new(), to_write: false, to_read: false }
     }
@@ -125,8 +125,8 @@ impl<N: Net> Lane<N> {
     /// With batching, a connection with [`BUSY`] unanswered commands holds new ones until replies arrive, and then
     /// writes them together. The server executes them sequentially either way, and a write costs both sides more than a
     /// message does. With few brokers, batching would only make client and server wait for each other.
-    pub(super) fn set_gathering(&mut self, many: bool) {
-        self.traffic.output.gathers = many;
+    pub(super) fn set_batching(&mut self, many: bool) {
+        self.traffic.output.batches = many;
     }
 
     /// Whether a write has failed. The connection must still be read to its end.
@@ -149,10 +149,10 @@ impl<N: Net> Lane<N> {
     }
 
     /// See [`Traffic::read`]. Does nothing until the connection is open.
-    pub(crate) fn read(&mut self, cx: &mut Context<'_>, spare: &mut Vec<u8>, heard: impl FnMut(Reply)) -> Next {
+    pub(crate) fn read(&mut self, cx: &mut Context<'_>, spare: &mut Vec<u8>, on_reply: impl FnMut(Reply)) -> Next {
         match &mut self.phase {
-            Phase::Plain(stream) => self.traffic.read(stream, cx, spare, heard),
-            Phase::Tls { stream, is_handshaking: false } => self.traffic.read(&mut **stream, cx, spare, heard),
+            Phase::Plain(stream) => self.traffic.read(stream, cx, spare, on_reply),
+            Phase::Tls { stream, is_handshaking: false } => self.traffic.read(&mut **stream, cx, spare, on_reply),
             Phase::Dialling(..) | Phase::Tls { .. } => Next::Wait,
         }
     }
@@ -214,7 +214,7 @@ impl Traffic {
         from: &mut impl Stream,
         cx: &mut Context<'_>,
         spare: &mut Vec<u8>,
-        mut heard: impl FnMut(Reply),
+        mut on_reply: impl FnMut(Reply),
     ) -> Next {
         if self.input.capacity() == 0 {
             self.input = mem::take(spare);
@@ -239,7 +239,7 @@ impl Traffic {
                 }
             };
             self.fresh = true;
-            if let Err(why) = hear(&mut self.scan, &mut self.input, &mut self.output, &mut heard) {
+            if let Err(why) = parse_replies(&mut self.scan, &mut self.input, &mut self.output, &mut on_reply) {
                 next = Next::Closed(Closed { reason: ClosedReason::Protocol, detail: why });
                 break;
             }
@@ -250,7 +250,7 @@ impl Traffic {
         }
         if self.input.is_empty() {
             let used = mem::take(&mut self.input);
-            if used.capacity() <= KEPT {
+            if used.capacity() <= MAX_IDLE_BUFFER {
                 *spare = used;
             }
         }
@@ -262,11 +262,11 @@ impl Traffic {
 }
 
 /// Parses and removes every complete reply in `input`.
-fn hear(
+fn parse_replies(
     scan: &mut Scan,
     input: &mut Vec<u8>,
     output: &mut Output,
-    heard: &mut impl FnMut(Reply),
+    on_reply: &mut impl FnMut(Reply),
 ) -> Result<(), String> {
     let mut at = 0;
     let result = loop {
@@ -277,7 +277,7 @@ fn hear(
                 if !reply.is_push() && !output.answered() && !matches!(reply, Reply::Error(_)) {
                     break Err("the server sent a reply that matches no command".into());
                 }
-                heard(reply);
+                on_reply(reply);
             }
             Ok(None) => break Ok(()),
             Err(error) => break Err(error.to_string()),
@@ -315,7 +315,7 @@ struct Output {
     /// The window filled up, and fewer than [`RESUME`] bytes of it are free.
     full: bool,
     /// Whether commands are held for batching while the server is busy.
-    gathers: bool,
+    batches: bool,
     /// Bytes were written since the last complete flush.
     unflushed: bool,
 }
@@ -327,7 +327,7 @@ impl Output {
 
     /// Whether new commands must wait.
     fn is_closed(&self) -> bool {
-        self.full || (self.gathers && self.sizes.len() >= BUSY)
+        self.full || (self.batches && self.sizes.len() >= BUSY)
     }
 
     /// Calls `taken` after each write, with the result of [`accepted`](Self::accepted).
@@ -399,7 +399,7 @@ impl Output {
         if self.at == self.bytes.len() {
             self.bytes.clear();
             self.at = 0;
-            if self.bytes.capacity() > KEPT {
+            if self.bytes.capacity() > MAX_IDLE_BUFFER {
                 self.bytes = Vec::new();
             }
         } else if self.at >= WINDOW && self.at * 2 >= self.bytes.len() {

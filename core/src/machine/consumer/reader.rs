@@ -9,6 +9,7 @@ use super::claim::Job;
 use super::credit::{Appetite, Watch};
 use super::exclusive::Owned;
 use super::memory::Memory;
+use super::trim::Trim;
 use crate::effect::TopicTag;
 use crate::id::{BrokerId, DeliveryId};
 use crate::key::{self, Key};
@@ -106,13 +107,7 @@ pub(super) struct Reader {
     pub(super) claiming: Option<Job>,
     pub(super) renewing: VecDeque<u16>,
     pub(super) surveys: u32,
-    /// Entries done with since the last trim, whether one is planned, and how many are under way.
-    pub(super) done: u64,
-    pub(super) trim_planned: bool,
-    pub(super) trimming: u32,
-    pub(super) trims: super::trim::Trims,
-    /// A refusal was told once.
-    pub(super) trim_refused: bool,
+    pub(super) trim: Trim,
     pub(super) left: bool,
     pub(super) leaving: bool,
     /// It stands in the list of those that something has happened to.
@@ -194,11 +189,7 @@ impl Reader {
             claiming: None,
             renewing: VecDeque::new(),
             surveys: 0,
-            done: 0,
-            trim_planned: false,
-            trimming: 0,
-            trims: super::trim::Trims::default(),
-            trim_refused: false,
+            trim: Trim::default(),
             left: false,
             leaving: false,
             noted: false,
@@ -219,7 +210,7 @@ impl Reader {
         self.session.on_detach(now);
         self.ensuring = 0;
         self.checking = 0;
-        self.trimming = 0;
+        self.trim.on_detach();
         self.surveys = 0;
         self.renewing.clear();
         self.buckets.forget_asked();

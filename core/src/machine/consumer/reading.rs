@@ -89,7 +89,7 @@ impl Consumer {
             self.lines.move_all(numbers.0, numbers.1);
             let Ok([left, reader]) = self.readers.get_disjoint_mut([from, to]) else { continue };
             reader.held += core::mem::take(&mut left.held);
-            reader.done += core::mem::take(&mut left.done);
+            reader.trim.absorb(&mut left.trim);
             reader.lost |= left.lost;
             reader.take_verdicts(left);
         }

@@ -143,7 +143,7 @@ impl Consumer {
     }
 
     fn leave(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if self.readers.get(at as usize).is_some_and(|reader| reader.done > 0 || reader.trim_planned) {
+        if self.readers.get(at as usize).is_some_and(|reader| reader.trim.is_wanted()) {
             // Nobody may be left to do it later.
             self.trim(at, cx);
         }

@@ -31,14 +31,39 @@ const URGENT_FOR: Duration = Duration::from_secs(10);
 /// The shortest time between two trims of all streams on a full broker.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// A reader's state for trimming outside the regular period.
+/// When one reader trims its streams.
 #[derive(Debug, Default)]
-pub(super) struct Trims {
+pub(super) struct Trim {
+    /// Entries acknowledged since the last trim of all streams.
+    acked: u64,
+    /// A [`Task::Trim`] is on the agenda.
+    planned: bool,
+    /// Trim scripts that await a reply.
+    outstanding: u32,
     /// When the broker was last found full.
     full_at: Option<Mono>,
-    /// Streams to trim as soon as no trim is in flight.
+    /// Streams to trim as soon as no trim is outstanding.
     urgent: BTreeSet<u16>,
+    /// The subscription's retention has been offered to the broker.
     retention_stored: bool,
+    /// An error reply has been reported. Later ones are not.
+    warned: bool,
+}
+
+impl Trim {
+    pub(super) fn on_detach(&mut self) {
+        self.outstanding = 0;
+    }
+
+    /// Whether a trim is planned, or entries were acknowledged since the last one.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.acked > 0 || self.planned
+    }
+
+    /// Takes over the acknowledgement count of another reader of the same store.
+    pub(super) fn absorb(&mut self, other: &mut Self) {
+        self.acked += core::mem::take(&mut other.acked);
+    }
 }
 
 impl Consumer {
@@ -48,13 +73,13 @@ impl Consumer {
         if entries == 0 || reader.key(stream).is_none() {
             return;
         }
-        reader.done += entries;
-        if reader.done >= SOON && reader.trimming == 0 {
+        reader.trim.acked += entries;
+        if reader.trim.acked >= SOON && reader.trim.outstanding == 0 {
             self.trim(at, cx);
-        } else if reader.trims.full_at.is_some_and(|full_at| cx.now.mono < full_at + URGENT_FOR) {
-            reader.trims.urgent.insert(stream);
+        } else if reader.trim.full_at.is_some_and(|full_at| cx.now.mono < full_at + URGENT_FOR) {
+            reader.trim.urgent.insert(stream);
             self.trim_urgent(at, cx);
-        } else if !reader.trim_planned {
+        } else if !reader.trim.planned {
             self.plan_trim(at, cx);
         }
     }
@@ -65,13 +90,13 @@ impl Consumer {
             self.plan_trim(at, cx);
         }
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !core::mem::replace(&mut reader.trims.retention_stored, true)
+        if !core::mem::replace(&mut reader.trim.retention_stored, true)
             && let (Some(broker), Some(eval)) = (reader.broker, self.retention.store(self.spec.topic.name()))
         {
             cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route: Route::Discard });
         }
-        if full && reader.trims.full_at.is_none_or(|full_at| cx.now.mono >= full_at + FULL_PAUSE) {
-            reader.trims.full_at = Some(cx.now.mono);
+        if full && reader.trim.full_at.is_none_or(|full_at| cx.now.mono >= full_at + FULL_PAUSE) {
+            reader.trim.full_at = Some(cx.now.mono);
             self.trim(at, cx);
         }
     }
@@ -79,8 +104,8 @@ impl Consumer {
     /// Trims the streams with new acknowledgements, once no trim is in flight.
     fn trim_urgent(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if reader.is_live() && reader.trimming == 0 {
-            for stream in core::mem::take(&mut reader.trims.urgent) {
+        if reader.is_live() && reader.trim.outstanding == 0 {
+            for stream in core::mem::take(&mut reader.trim.urgent) {
                 self.trim_stream(at, stream, cx);
             }
         }
@@ -88,7 +113,7 @@ impl Consumer {
 
     fn plan_trim(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !core::mem::replace(&mut reader.trim_planned, true) {
+        if !core::mem::replace(&mut reader.trim.planned, true) {
             // Half to one and a half periods, by the consumer's name: the consumers of a group take turns.
             let share = u32::try_from(fnv1a(self.name.as_bytes()) % 100).unwrap_or(0);
             self.plan(cx.now.mono + PERIOD / 2 + PERIOD * share / 100, Task::Trim(at), cx);
@@ -97,17 +122,17 @@ impl Consumer {
 
     pub(super) fn on_trim_time(&mut self, at: u32, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(at as usize) {
-            reader.trim_planned = false;
+            reader.trim.planned = false;
             self.trim(at, cx);
         }
     }
 
     pub(super) fn trim(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !reader.is_live() || reader.trimming > 0 {
+        if !reader.is_live() || reader.trim.outstanding > 0 {
             return;
         }
-        reader.done = 0;
+        reader.trim.acked = 0;
         // Who leaves has no partitions any more, and trims what it had.
         let is_its = |stream: &u16| self.stop.is_some() || reader.may_read(*stream);
         let streams: alloc::vec::Vec<u16> = reader.existing().map(|(_, stream)| stream).filter(is_its).collect();
@@ -120,7 +145,7 @@ impl Consumer {
         let ruling = self.ruling(cx);
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(source) = reader.key(stream).cloned() else { return };
-        reader.trimming += 1;
+        reader.trim.outstanding += 1;
         let eval = if is_retry_stream(stream) {
             Ruling::trim_retry_stream(source)
         } else {
@@ -144,7 +169,7 @@ impl Consumer {
         self.on_trim_orphan(at);
         if let Reply::Error(error) = reply {
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
-            if !core::mem::replace(&mut reader.trim_refused, true) {
+            if !core::mem::replace(&mut reader.trim.warned, true) {
                 let warning = Warning::Refused {
                     broker: reader.session.endpoint().clone(),
                     what: "trimming (EVAL)",
@@ -169,7 +194,7 @@ impl Consumer {
 
     pub(super) fn on_trim_orphan(&mut self, at: u32) {
         if let Some(reader) = self.readers.get_mut(at as usize) {
-            reader.trimming = reader.trimming.saturating_sub(1);
+            reader.trim.outstanding = reader.trim.outstanding.saturating_sub(1);
         }
     }
 }

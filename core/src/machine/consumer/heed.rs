@@ -7,14 +7,13 @@ use super::Consumer;
 use super::credit::{Appetite, Watch};
 use crate::effect::Cx;
 use crate::output::{Event, Warning};
-use crate::topic::partitions::REGISTER_AGAIN;
 use crate::topic::registry::Heard;
 
 impl Consumer {
     /// A broker's entry of the group.
     pub(super) fn on_entry(&mut self, at: u32, entry: Option<&str>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.is_live()) else { return };
-        let registered = reader.counted;
+        let is_stale = reader.registration.is_stale(cx.now.mono);
         match self.registry.hear(self.spec.topic.name(), &self.spec.group, entry) {
             Heard::Same => {}
             Heard::News => {
@@ -25,7 +24,7 @@ impl Consumer {
                 }
             }
             // One that does not learn is not told more often than the others are asked.
-            Heard::Lags if cx.now.mono >= registered + REGISTER_AGAIN => self.ensure(at, cx),
+            Heard::Lags if is_stale => self.ensure(at, cx),
             Heard::Lags => {}
         }
     }

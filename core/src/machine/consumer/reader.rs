@@ -9,6 +9,7 @@ use super::claim::Job;
 use super::credit::{Appetite, Watch};
 use super::exclusive::Owned;
 use super::memory::Memory;
+use super::register::Registration;
 use super::trim::Trim;
 use crate::effect::TopicTag;
 use crate::id::{BrokerId, DeliveryId};
@@ -44,15 +45,7 @@ pub(super) struct Reader {
     pub(super) exclusive: bool,
     /// Its leases there; none as long as another reader of the same data has them.
     pub(super) owned: Option<Owned>,
-    pub(super) stage: Stage,
-    /// Registrations under way, and whether another is needed after them.
-    pub(super) ensuring: u32,
-    pub(super) again: bool,
-    pub(super) checking: usize,
-    /// Keys were asked for their types, and nothing has been registered since.
-    pub(super) typed: bool,
-    /// When it was last asked for the number of partitions.
-    pub(super) counted: Mono,
+    pub(super) registration: Registration,
     /// The streams, by their numbers: each partition's, and after it the group's retry stream of that partition.
     pub(super) keys: Vec<Key>,
     /// The highest entry seen of each stream.
@@ -114,20 +107,6 @@ pub(super) struct Reader {
     pub(super) noted: bool,
 }
 
-/// How far a reader has come; named for what it waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// The broker is away, or the registration must be sent.
-    New,
-    ExpectEnsure,
-    /// A key has another type: each is asked for its own.
-    ExpectTypes,
-    /// Registered; reads as soon as its connection is up and nothing lost is left to recover.
-    Live,
-    /// Refused something; tries again later.
-    Resting,
-}
-
 /// A command on the reader's own connection, and the credit reserved for its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outstanding {
@@ -147,12 +126,7 @@ impl Reader {
             session: Session::new(contact),
             exclusive,
             owned: None,
-            stage: Stage::New,
-            ensuring: 0,
-            again: false,
-            checking: 0,
-            typed: false,
-            counted: Mono(0),
+            registration: Registration::default(),
             keys: Vec::new(),
             seen: Vec::new(),
             read: None,
@@ -198,7 +172,7 @@ impl Reader {
 
     pub(super) fn on_broker_unready(&mut self, now: Mono) {
         self.session.on_unready(now);
-        self.stage = Stage::New;
+        self.registration.on_broker_unready();
         self.jobs.clear();
         self.part(now);
     }
@@ -208,8 +182,7 @@ impl Reader {
         self.forget_ticks();
         self.broker = None;
         self.session.on_detach(now);
-        self.ensuring = 0;
-        self.checking = 0;
+        self.registration.on_detach();
         self.trim.on_detach();
         self.surveys = 0;
         self.renewing.clear();
@@ -221,7 +194,7 @@ impl Reader {
         // What refuses to be read holds nobody up.
         let nothing_found = self.appetite == Appetite::Idle
             || self.watch.found_nothing()
-            || self.stage == Stage::Resting
+            || self.registration.is_backing_off()
             || self.owns_nothing();
         let nothing_claimed = self.jobs.is_empty() && self.claiming.is_none();
         let nothing_elsewhere = self.elsewhere.iter().all(|pending| *pending == 0);
@@ -298,7 +271,7 @@ impl Reader {
     }
 
     pub(super) fn is_live(&self) -> bool {
-        self.session.is_ready() && self.stage == Stage::Live
+        self.session.is_ready() && self.registration.is_complete()
     }
 
     /// Which of the streams each of a batch's streams is. Replies keep the order of the request, so the search goes on

@@ -1,8 +1,7 @@
 //! A subscription and its readers: brokers that come, go and are found again, reads that end, and reads that are lost.
 
 use super::credit::{Appetite, Watch};
-use super::reader::{Outstanding, Reader, Stage};
-use super::register::RECHECK;
+use super::reader::{Outstanding, Reader};
 use super::{Consumer, Held, Task};
 use crate::command::Command;
 use crate::effect::{Cx, Effect, TopicTag};
@@ -51,7 +50,7 @@ impl Consumer {
         reader.watch = Watch::default();
         // What was no stream may be one by now.
         reader.bad.fill(false);
-        reader.typed = false;
+        reader.registration.on_broker_ready();
         if self.stop.is_none() {
             let name = reader_name(&self.name, self.spec.topic.name(), &self.spec.group).into();
             cx.effect(Effect::OpenReader { sub: self.id, broker, name });
@@ -236,11 +235,8 @@ impl Consumer {
         match answer {
             TopicTag::Read | TopicTag::Tail | TopicTag::Watch => self.lose_read(at, cx),
             TopicTag::Ensure => {
-                if let Some(reader) = self.readers.get_mut(at as usize)
-                    && reader.stage == Stage::ExpectEnsure
-                {
-                    reader.stage = Stage::New;
-                    reader.ensuring = 0;
+                if let Some(reader) = self.readers.get_mut(at as usize) {
+                    reader.registration.on_ensure_orphan();
                 }
             }
             TopicTag::Ack => self.on_ack_orphan(at, 1, cx),
@@ -266,7 +262,7 @@ impl Consumer {
             TopicTag::Trim(_) => self.on_trim_orphan(at),
             TopicTag::Type(_) => {
                 if let Some(reader) = self.readers.get_mut(at as usize) {
-                    reader.checking = 0;
+                    reader.registration.on_type_orphan();
                 }
             }
             TopicTag::Kill => self.on_killed(at, false, cx),
@@ -309,25 +305,13 @@ impl Consumer {
                 }
                 Task::Recover(reader) => self.lose_track(reader),
                 Task::Trim(at) => self.on_trim_time(at, cx),
-                Task::Recheck(at) => {
-                    match self.readers.get(at as usize).map(|reader| reader.stage) {
-                        Some(Stage::Live | Stage::Resting) => self.check_types(at, cx),
-                        Some(Stage::ExpectEnsure) => self.plan(cx.now.mono + RECHECK, Task::Recheck(at), cx),
-                        // The next contact, or the types that are on their way, see to it.
-                        _ => {}
-                    }
-                }
+                Task::Recheck(reader) => self.on_recheck_time(reader, cx),
                 Task::Bury(reader) => {
                     if let Some(reader) = self.readers.get_mut(reader as usize) {
                         reader.death_memory.probe();
                     }
                 }
-                Task::Resume(reader) => {
-                    let resting = self.readers.get(reader as usize).is_some_and(|r| r.stage == Stage::Resting);
-                    if resting {
-                        self.ensure(reader, cx);
-                    }
-                }
+                Task::Resume(reader) => self.on_resume_time(reader, cx),
             }
         }
     }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::credit::{Appetite, Watch};
-use super::reader::{NOTHING_SEEN, Stage, is_retry_stream};
+use super::reader::{NOTHING_SEEN, is_retry_stream};
 use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
@@ -16,14 +16,84 @@ use crate::op::{PartitionsDiffer, Start};
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorClass, ErrorReply, Reply, StreamId, View};
 use crate::script::Script;
+use crate::time::Mono;
 use crate::topic::partitions::{Count, ENSURE_STREAMS, REGISTER_AGAIN, registrations};
 
 /// How long a reader rests after a refusal that will not pass by itself.
 const REST: Duration = Duration::from_secs(5);
 /// How long a key of another type is left alone.
-pub(super) const RECHECK: Duration = Duration::from_secs(60);
+const RECHECK: Duration = Duration::from_secs(60);
 /// How long it rests after one that may.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The progress of one reader's registration.
+#[derive(Debug, Default)]
+pub(super) struct Registration {
+    stage: Stage,
+    /// `ensure` scripts that await a reply.
+    ensures: u32,
+    /// Another registration must follow the current one.
+    repeat: bool,
+    /// `TYPE` commands that await a reply.
+    type_checks: usize,
+    /// A `WRONGTYPE` reply to `ensure` has led to a type check, and no later reply to `ensure` has arrived.
+    types_checked: bool,
+    /// When the broker was last asked for the number of partitions.
+    refreshed_at: Mono,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// The broker is unavailable, or the registration has not been sent.
+    #[default]
+    New,
+    ExpectEnsure,
+    /// A command failed with `WRONGTYPE`, and `TYPE` was sent for each stream.
+    ExpectTypes,
+    /// Registered. The reader reads once its read connection is up and it has no orphaned entries to recover.
+    Live,
+    /// The broker replied with an error, or no partition key is a stream. The reader registers again later.
+    BackingOff,
+}
+
+impl Registration {
+    pub(super) fn is_complete(&self) -> bool {
+        self.stage == Stage::Live
+    }
+
+    pub(super) fn is_backing_off(&self) -> bool {
+        self.stage == Stage::BackingOff
+    }
+
+    /// Whether the broker was last asked at least [`REGISTER_AGAIN`] ago.
+    pub(super) fn is_stale(&self, now: Mono) -> bool {
+        now >= self.refreshed_at + REGISTER_AGAIN
+    }
+
+    pub(super) fn on_broker_ready(&mut self) {
+        self.types_checked = false;
+    }
+
+    pub(super) fn on_broker_unready(&mut self) {
+        self.stage = Stage::New;
+    }
+
+    pub(super) fn on_detach(&mut self) {
+        self.ensures = 0;
+        self.type_checks = 0;
+    }
+
+    pub(super) fn on_ensure_orphan(&mut self) {
+        if self.stage == Stage::ExpectEnsure {
+            self.stage = Stage::New;
+            self.ensures = 0;
+        }
+    }
+
+    pub(super) fn on_type_orphan(&mut self) {
+        self.type_checks = 0;
+    }
+}
 
 impl Consumer {
     /// Registers the topic and the group, and creates what is missing.
@@ -34,12 +104,12 @@ impl Consumer {
         if !reader.session.is_ready() || self.stop.is_some() {
             return;
         }
-        reader.stage = Stage::ExpectEnsure;
-        reader.counted = cx.now.mono;
+        reader.registration.stage = Stage::ExpectEnsure;
+        reader.registration.refreshed_at = cx.now.mono;
         reader.grow(topic.name(), &group, topic.partitions().len().max(self.count.used() as usize));
         let partitions = reader.existing().filter(|(_, stream)| !is_retry_stream(*stream));
         let keys: Vec<Key> = partitions.map(|(key, _)| key.clone()).collect();
-        reader.ensuring = u32::try_from(keys.chunks(ENSURE_STREAMS).count()).unwrap_or(u32::MAX);
+        reader.registration.ensures = u32::try_from(keys.chunks(ENSURE_STREAMS).count()).unwrap_or(u32::MAX);
         let start = match self.spec.start {
             Start::Oldest if !cx.mutant(Mutant::StartNow) => alloc::string::String::from("0"),
             Start::Oldest | Start::Now => {
@@ -62,11 +132,11 @@ impl Consumer {
 
     pub(super) fn on_ensured(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        let was_typed = core::mem::take(&mut reader.typed);
+        let was_typed = core::mem::take(&mut reader.registration.types_checked);
         if let Reply::Error(error) = reply {
             // If it is none of the streams, their types say nothing new.
             if error.class() == ErrorClass::WrongType && !was_typed {
-                reader.typed = true;
+                reader.registration.types_checked = true;
                 return self.check_types(at, cx);
             }
             return self.rest(at, "registering a group (EVAL)", error, cx);
@@ -84,9 +154,9 @@ impl Consumer {
         reader
             .session
             .set_clock(reply.view().items().and_then(|mut parts| parts.nth(5)).and_then(View::as_int), cx.now.mono);
-        reader.ensuring = reader.ensuring.saturating_sub(1);
+        reader.registration.ensures = reader.registration.ensures.saturating_sub(1);
         if let Some(ours) = topic.stated().filter(|ours| count.contradicts(*ours))
-            && reader.ensuring == 0
+            && reader.registration.ensures == 0
         {
             // Nothing is lost by reading all there are: who must not go on is a producer.
             let (topic, broker) = (topic.name().into(), reader.session.endpoint().clone());
@@ -95,14 +165,14 @@ impl Consumer {
         }
         // A broker that knows more partitions than were just registered: register those too.
         // Somebody deleted this group: whoever consumes it begins it anew.
-        reader.again |= deleted | reader.grow(topic.name(), &self.spec.group, count.used() as usize);
-        if reader.ensuring > 0 || reader.stage != Stage::ExpectEnsure {
+        reader.registration.repeat |= deleted | reader.grow(topic.name(), &self.spec.group, count.used() as usize);
+        if reader.registration.ensures > 0 || reader.registration.stage != Stage::ExpectEnsure {
             return;
         }
-        if core::mem::take(&mut reader.again) {
+        if core::mem::take(&mut reader.registration.repeat) {
             return self.ensure(at, cx);
         }
-        reader.stage = Stage::Live;
+        reader.registration.stage = Stage::Live;
         reader.appetite = Appetite::Hungry;
         reader.watch = Watch::default();
         self.join_line(at, cx);
@@ -113,10 +183,10 @@ impl Consumer {
     /// Asks how many partitions the topic has by now, if that was long ago: others may have let it grow.
     pub(super) fn recount(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if cx.now.mono < reader.counted + REGISTER_AGAIN {
+        if !reader.registration.is_stale(cx.now.mono) {
             return;
         }
-        reader.counted = cx.now.mono;
+        reader.registration.refreshed_at = cx.now.mono;
         self.command(at, Count::query(self.spec.topic.name()), TopicTag::Meta, cx);
     }
 
@@ -149,20 +219,20 @@ impl Consumer {
         if reader.is_live() {
             self.ensure(at, cx);
         } else {
-            reader.again |= reader.stage == Stage::ExpectEnsure;
+            reader.registration.repeat |= reader.registration.stage == Stage::ExpectEnsure;
         }
     }
 
     /// A key has another type, and the command that met it does not say which: asks each.
     pub(super) fn check_types(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if reader.checking > 0 {
+        if reader.registration.type_checks > 0 {
             return;
         }
-        reader.stage = Stage::ExpectTypes;
+        reader.registration.stage = Stage::ExpectTypes;
         let named = reader.keys.iter().zip(0u16..).zip(&reader.absent).filter(|(_, absent)| !**absent);
         let named: Vec<(Key, u16)> = named.map(|((key, stream), _)| (key.clone(), stream)).collect();
-        reader.checking = named.len();
+        reader.registration.type_checks = named.len();
         for (key, stream) in named {
             let words = ["TYPE", key.as_str()].map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
             self.command(at, Command::Raw(words.into()), TopicTag::Type(stream), cx);
@@ -172,7 +242,7 @@ impl Consumer {
     pub(super) fn on_type(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         if let Reply::Error(error) = reply {
-            reader.checking = 0;
+            reader.registration.type_checks = 0;
             return self.rest(at, "asking for the type of a key (TYPE)", error, cx);
         }
         let bad = !matches!(reply.view().as_str(), Some("stream" | "none"));
@@ -185,13 +255,13 @@ impl Consumer {
                 Warning::Refused { broker: reader.session.endpoint().clone(), what: "reading (XREADGROUP)", error };
             cx.event(Event::Warning(warning.into()));
         }
-        reader.checking = reader.checking.saturating_sub(1);
-        if reader.checking > 0 || reader.stage != Stage::ExpectTypes {
+        reader.registration.type_checks = reader.registration.type_checks.saturating_sub(1);
+        if reader.registration.type_checks > 0 || reader.registration.stage != Stage::ExpectTypes {
             return;
         }
         let none_is_good = reader.existing().all(|(_, stream)| is_retry_stream(stream));
         if none_is_good {
-            reader.stage = Stage::Resting;
+            reader.registration.stage = Stage::BackingOff;
         }
         if reader.bad.contains(&true) {
             self.plan(cx.now.mono + RECHECK, Task::Recheck(at), cx);
@@ -201,9 +271,26 @@ impl Consumer {
         }
     }
 
+    /// Checks again whether the keys of the wrong type have been deleted or replaced.
+    pub(super) fn on_recheck_time(&mut self, at: u32, cx: &mut Cx<'_>) {
+        match self.readers.get(at as usize).map(|reader| reader.registration.stage) {
+            Some(Stage::Live | Stage::BackingOff) => self.check_types(at, cx),
+            Some(Stage::ExpectEnsure) => self.plan(cx.now.mono + RECHECK, Task::Recheck(at), cx),
+            // The next registration, or the outstanding `TYPE` commands, will find out.
+            Some(Stage::New | Stage::ExpectTypes) | None => {}
+        }
+    }
+
+    /// Registers again after a backoff.
+    pub(super) fn on_resume_time(&mut self, at: u32, cx: &mut Cx<'_>) {
+        if self.readers.get(at as usize).is_some_and(|reader| reader.registration.is_backing_off()) {
+            self.ensure(at, cx);
+        }
+    }
+
     /// The group is gone, on one stream at least.
     pub(super) fn rejoin(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        if self.readers.get(at as usize).is_some_and(|reader| reader.stage == Stage::Live) {
+        if self.readers.get(at as usize).is_some_and(|reader| reader.registration.stage == Stage::Live) {
             self.close_retry_streams(at);
             self.name_store(at, cx);
             self.register(at, hand, cx);
@@ -248,7 +335,7 @@ impl Consumer {
     /// A refusal: say so, and try again from the registration after a while.
     pub(super) fn rest(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        reader.stage = Stage::Resting;
+        reader.registration.stage = Stage::BackingOff;
         let passing = matches!(
             error.class(),
             ErrorClass::Loading

@@ -6,7 +6,8 @@
 use alloc::vec::Vec;
 
 use super::Consumer;
-use super::reader::{Reader, partition_of};
+use super::reader::Reader;
+use super::streams::partition_of;
 use crate::command::{Ack, Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::id::DeliveryId;
@@ -94,7 +95,7 @@ impl Reader {
     /// Acknowledgements of a partition that was lost are not said any more, nor said again.
     pub(super) fn void_acks(&mut self, partition: u32) {
         let is_its = |stream: u16| partition_of(stream) == partition;
-        for stream in (0..u16::try_from(self.keys.len()).unwrap_or(u16::MAX)).filter(|stream| is_its(*stream)) {
+        for stream in (0..u16::try_from(self.streams.len()).unwrap_or(u16::MAX)).filter(|stream| is_its(*stream)) {
             self.acks.clear(stream);
         }
         for (_, _, delivery) in self.told.extract_if(.., |(stream, ..)| is_its(*stream)) {
@@ -129,7 +130,7 @@ impl Consumer {
         }
         for settling in all {
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
-            let Some(key) = reader.key(settling.stream).cloned() else { continue };
+            let Some(key) = reader.streams.key(settling.stream).cloned() else { continue };
             let ack = Ack { key, group: self.spec.group.clone(), ids: settling.ids.clone() };
             reader.acking.push_back(settling);
             cx.stats.acks += 1;
@@ -146,7 +147,7 @@ impl Consumer {
         let mut args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
         let mut ids = 0;
         while let Some(settling) = all.next_if(|next| keys.len() <= BATCHES && ids + next.ids.len() <= IDS) {
-            let Some(key) = reader.key(settling.stream).cloned() else { continue };
+            let Some(key) = reader.streams.key(settling.stream).cloned() else { continue };
             ids += settling.ids.len();
             keys.push(key);
             args.push(partition_of(settling.stream).into());

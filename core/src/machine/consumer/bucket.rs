@@ -18,7 +18,7 @@ use core::time::Duration;
 
 use super::credit::Watch;
 use super::exclusive::Standing;
-use super::reader::{NOTHING_SEEN, is_retry_stream, partition_of, retry_stream_of};
+use super::streams::{is_retry_stream, partition_of, retry_stream_of};
 use super::{Consumer, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
@@ -108,12 +108,8 @@ impl Consumer {
         if let Some(again) = reader.buckets.again.take() {
             self.agenda.remove(&(again, Task::Due(at)));
         }
-        let left_out = reader.bad.iter().zip(&reader.absent);
-        let streams = reader.keys.iter().zip(0u16..).zip(left_out);
-        let absent: Vec<(Key, u16)> = streams
-            .filter(|(_, (bad, absent))| streams_too && **absent && !**bad)
-            .map(|((key, stream), _)| (key.clone(), stream))
-            .collect();
+        let absent = reader.streams.absent().filter(|_| streams_too);
+        let absent: Vec<(Key, u16)> = absent.map(|(key, stream)| (key.clone(), stream)).collect();
         let indexes =
             [key::retry_index(topic.name(), &group), key::delay_index(topic.name()), key::groups(topic.name())];
         let mut evals = Vec::new();
@@ -253,7 +249,7 @@ impl Consumer {
     fn move_due(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !reader.is_live() || self.stop.is_some() || reader.bad.get(stream as usize) != Some(&false) {
+        if !reader.is_live() || self.stop.is_some() || !reader.streams.is_writable(stream) {
             return;
         }
         let unmoved = if is_retry_stream(stream) { Mutant::RetryNever } else { Mutant::ScheduledUnmoved };
@@ -271,7 +267,7 @@ impl Consumer {
             return;
         }
         let shared = u16::from(is_retry_stream(stream) && cx.mutant(Mutant::RetryForAll));
-        let Some(target) = reader.keys.get((stream - shared) as usize).cloned() else { return };
+        let Some(target) = reader.streams.key(stream - shared).cloned() else { return };
         let partition = partition_of(stream);
         let (bucket, group) = if is_retry_stream(stream) {
             (key::retry_bucket(topic.name(), partition, &group), Arg::Text(group.clone()))
@@ -337,8 +333,7 @@ impl Consumer {
     /// A retry stream exists: it is read from now on.
     fn open_retry_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        let Some(absent) = reader.absent.get_mut(stream as usize) else { return };
-        if cx.mutant(Mutant::RetryStreamUnread) || !core::mem::replace(absent, false) {
+        if cx.mutant(Mutant::RetryStreamUnread) || !reader.streams.open(stream) {
             return;
         }
         reader.watch = Watch::default();
@@ -347,7 +342,7 @@ impl Consumer {
             return reader.stir();
         }
         // It was read before: what is pending there under this name may be in nobody's hand.
-        reader.lost |= reader.seen.get(stream as usize).is_some_and(|seen| *seen > NOTHING_SEEN);
+        reader.lost |= reader.streams.was_read(stream);
         // Others may have left something pending there, and this consumer may be gone before the next survey.
         self.survey_stream(at, stream, cx);
         // The read under way does not name it.
@@ -357,9 +352,7 @@ impl Consumer {
     /// Some streams are gone, and any of these may be among them: they are looked for again.
     pub(super) fn close_retry_streams(&mut self, at: u32) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        for (absent, stream) in reader.absent.iter_mut().zip(0u16..) {
-            *absent = is_retry_stream(stream);
-        }
+        reader.streams.close_retry_streams();
         reader.forget_retries_taken();
     }
 }

@@ -8,7 +8,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::exclusive::Standing;
-use super::reader::{Reader, partition_of};
+use super::reader::Reader;
+use super::streams::partition_of;
 use super::{Consumer, Held};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
@@ -172,7 +173,7 @@ impl Consumer {
         if !reader.is_live() || self.stop.is_some() {
             return;
         }
-        let Some(key) = reader.key(stream).cloned() else { return };
+        let Some(key) = reader.streams.key(stream).cloned() else { return };
         reader.surveys = reader.surveys.saturating_add(1);
         self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
     }
@@ -281,7 +282,9 @@ impl Consumer {
     }
 
     fn reap(&self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let Some(key) = self.readers.get(at as usize).and_then(|reader| reader.key(stream)).cloned() else { return };
+        let Some(key) = self.readers.get(at as usize).and_then(|reader| reader.streams.key(stream)).cloned() else {
+            return;
+        };
         let args = alloc::vec![
             Arg::Text(self.spec.group.clone()),
             Arg::Int(REAP_AFTER_MS),
@@ -326,7 +329,7 @@ impl Consumer {
             return self.wake_rich(true, cx);
         }
         let Some(mut job) = reader.jobs.remove(next) else { return };
-        let Some(source) = reader.key(job.stream).cloned() else { return };
+        let Some(source) = reader.streams.key(job.stream).cloned() else { return };
         let token = reader.token(job.stream);
         job.reserved = page;
         job.suspects = self.suspects_allowed(at, job.concerns(&own), cx.now.mono);

@@ -127,7 +127,7 @@ impl Consumer {
         self.news.idle.clear();
         for (reader, at) in self.readers.iter().zip(0u32..).filter(|(reader, _)| reader.reads_there()) {
             active += 1;
-            streams += reader.streams();
+            streams += reader.read_width();
             if reader.read.is_none() {
                 self.news.idle.push(at);
             }
@@ -165,7 +165,7 @@ impl Consumer {
         let first = self.deal_from % count;
         let mut idle = core::mem::take(&mut self.news.idle);
         idle.sort_unstable_by_key(|at| (*at as usize + count - first) % count);
-        let streams = |at: &u32| self.readers.get(*at as usize).map_or(0, Reader::streams);
+        let streams = |at: &u32| self.readers.get(*at as usize).map_or(0, Reader::read_width);
         let mut waiting: u32 = idle.iter().map(streams).sum();
         let mut starving = false;
         for at in &idle {
@@ -179,7 +179,7 @@ impl Consumer {
             } else if scarce {
                 self.ask_scarce(*at, cx);
             } else {
-                let own = reader.streams();
+                let own = reader.read_width();
                 waiting = waiting.saturating_sub(own);
                 starving |= !self.ask_ample(*at, own, active, waiting, cx);
             }
@@ -195,7 +195,7 @@ impl Consumer {
     pub(super) fn wake_rich(&mut self, scarce: bool, cx: &mut Cx<'_>) {
         for at in 0..self.readers.len() {
             let Some(reader) = self.readers.get(at) else { continue };
-            let least = if scarce { 0 } else { reader.streams() };
+            let least = if scarce { 0 } else { reader.read_width() };
             if reader.read.is_some_and(|read| read.reserved > least) {
                 self.wake(u32::try_from(at).unwrap_or(u32::MAX), cx);
             }
@@ -291,7 +291,7 @@ impl Consumer {
     pub(super) fn after_read(&mut self, at: u32, found: u32, read: Outstanding) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         // There may be more of one stream.
-        let all = found >= read.reserved / reader.streams();
+        let all = found >= read.reserved / reader.read_width();
         let (found, blocked) = (found > 0, read.blocks);
         if found {
             reader.most = reader.most.saturating_mul(2).min(MOST);
@@ -351,7 +351,7 @@ impl Consumer {
             }
             _ => {
                 // Begins with the stream that has the new entry: each one before it could cost a round trip.
-                let woken = reply.entries().ok().and_then(|batch| *reader.streams_of(&batch).first()?);
+                let woken = reply.entries().ok().and_then(|batch| *reader.streams.numbers_in(&batch).first()?);
                 let next = reader.readable().position(|(_, stream)| Some(stream) == woken);
                 let next = next.and_then(|next| u16::try_from(next).ok()).unwrap_or(0);
                 reader.watch = Watch::Asking { tails: None, next, clean: 0 };
@@ -382,7 +382,7 @@ impl Consumer {
 
 impl Reader {
     /// How many streams a read names.
-    fn streams(&self) -> u32 {
+    fn read_width(&self) -> u32 {
         u32::try_from(self.readable().count()).unwrap_or(u32::MAX).max(1)
     }
 

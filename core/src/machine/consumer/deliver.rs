@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 
 use super::claim;
 use super::exclusive::Standing;
-use super::reader::{is_retry_stream, partition_of};
+use super::streams::{is_retry_stream, partition_of};
 use super::{Consumer, Held, Place};
 use crate::effect::Cx;
 use crate::id::{DeliveryId, Slab};
@@ -25,7 +25,7 @@ impl Consumer {
     ) {
         let batch = Arc::new(batch);
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        let streams = reader.streams_of(&batch);
+        let streams = reader.streams.numbers_in(&batch);
         reader.delivered += batch.len() as u64;
         let server_ms = reader.session.server_ms(cx.now.mono);
         let mut expired = 0;
@@ -34,7 +34,7 @@ impl Consumer {
             let Some(stream) = claimed.map(claim::Job::stream).or_else(named) else { continue };
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
             let entry = batch.id(index);
-            reader.note_seen(stream, entry);
+            reader.streams.note_seen(stream, entry);
             match reader.standing(stream) {
                 // It stays pending: whoever has the partition takes it over.
                 Standing::Foreign => {}

@@ -19,7 +19,8 @@ use core::time::Duration;
 use self::catch_up::CatchUp;
 use super::claim::Job;
 use super::credit::{Appetite, Watch};
-use super::reader::{Reader, is_retry_stream, partition_of, retry_stream_of};
+use super::reader::Reader;
+use super::streams::{is_retry_stream, partition_of, retry_stream_of};
 use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command};
 use crate::config::{LEAST_LEASE, LONGEST_LEASE};
@@ -538,7 +539,7 @@ impl Consumer {
             owned.partitions.iter().filter(|(_, held)| !held.going && !held.doubted).flat_map(|(partition, held)| {
                 let retry = retry_stream_of(*partition).unwrap_or(u16::MAX);
                 let streams = [(retry - 1, held.taken[0]), (retry, held.taken[1])];
-                let left = streams.into_iter().filter(|(stream, taken)| !taken && reader.is_there(*stream));
+                let left = streams.into_iter().filter(|(stream, taken)| !taken && reader.streams.exists(*stream));
                 left.map(|(stream, _)| (stream, held.reads))
             });
         let free = |stream: u16| {

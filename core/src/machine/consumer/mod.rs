@@ -28,6 +28,7 @@ mod reading;
 mod register;
 mod settle;
 mod stop;
+mod streams;
 mod trim;
 
 use alloc::collections::BTreeSet;

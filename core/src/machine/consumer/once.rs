@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use super::reader::partition_of;
+use super::streams::partition_of;
 use super::{Consumer, Held};
 use crate::command::{Arg, By, Command, Eval};
 use crate::diagnostic::Diagnostic;

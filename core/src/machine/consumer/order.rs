@@ -11,7 +11,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use super::exclusive::Standing;
-use super::reader::partition_of;
+use super::streams::partition_of;
 use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
@@ -315,7 +315,7 @@ impl Consumer {
             return;
         }
         let Some(reader) = self.readers.get(at as usize) else { return };
-        let Some(key) = reader.key(stream).cloned() else { return };
+        let Some(key) = reader.streams.key(stream).cloned() else { return };
         let (group, me) = (Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone()));
         let partition = partition_of(stream).into();
         let args = alloc::vec![group, me, partition, reader.token(stream), entry.into(), count.into()];

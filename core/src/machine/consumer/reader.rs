@@ -10,30 +10,14 @@ use super::credit::{Appetite, Watch};
 use super::exclusive::Owned;
 use super::memory::Memory;
 use super::register::Registration;
+use super::streams::Streams;
 use super::trim::Trim;
 use crate::effect::TopicTag;
 use crate::id::{BrokerId, DeliveryId};
-use crate::key::{self, Key};
+use crate::key::Key;
 use crate::reply::StreamId;
 use crate::session::{Contact, Session};
 use crate::time::Mono;
-
-pub(super) const NOTHING_SEEN: StreamId = StreamId { ms: 0, seq: 0 };
-
-/// Of which partition a stream is.
-pub(super) fn partition_of(stream: u16) -> u32 {
-    u32::from(stream / 2)
-}
-
-/// Whether a stream is the group's retry stream of its partition.
-pub(super) fn is_retry_stream(stream: u16) -> bool {
-    stream % 2 == 1
-}
-
-/// The number of a partition's retry stream; none for what is no partition.
-pub(super) fn retry_stream_of(partition: u32) -> Option<u16> {
-    u16::try_from(partition.checked_mul(2)?.checked_add(1)?).ok()
-}
 
 /// One subscription on one broker, or rather on one data set: it outlives the connection, and the broker's address.
 #[derive(Debug)]
@@ -46,10 +30,7 @@ pub(super) struct Reader {
     /// Its leases there; none as long as another reader of the same data has them.
     pub(super) owned: Option<Owned>,
     pub(super) registration: Registration,
-    /// The streams, by their numbers: each partition's, and after it the group's retry stream of that partition.
-    pub(super) keys: Vec<Key>,
-    /// The highest entry seen of each stream.
-    pub(super) seen: Vec<StreamId>,
+    pub(super) streams: Streams,
     pub(super) read: Option<Outstanding>,
     /// How many reads there have been.
     pub(super) reads: u64,
@@ -62,10 +43,6 @@ pub(super) struct Reader {
     pub(super) lost_again: bool,
     /// The most entries of one read or claim. A reply that never arrived lowers it: it may have been too large.
     pub(super) most: u32,
-    /// Streams of another type: left out until they are looked at again.
-    pub(super) bad: Vec<bool>,
-    /// Retry streams that are not known to exist: a read that named one would fail as a whole.
-    pub(super) absent: Vec<bool>,
     pub(super) buckets: Buckets,
     /// Pending entries of each stream that the last survey could not explain, and how many had been delivered by then.
     pub(super) unexplained: Vec<(u64, u64)>,
@@ -127,8 +104,7 @@ impl Reader {
             exclusive,
             owned: None,
             registration: Registration::default(),
-            keys: Vec::new(),
-            seen: Vec::new(),
+            streams: Streams::default(),
             read: None,
             reads: 0,
             appetite: Appetite::Hungry,
@@ -136,8 +112,6 @@ impl Reader {
             lost: false,
             lost_again: false,
             most: super::credit::MOST,
-            bad: Vec::new(),
-            absent: Vec::new(),
             buckets: Buckets::default(),
             unexplained: Vec::new(),
             delivered: 0,
@@ -202,32 +176,14 @@ impl Reader {
         self.held == 0 && self.is_settled() && nothing_claimed && nothing_elsewhere && nothing_found && nothing_waits
     }
 
-    /// The streams that there are, with their numbers.
-    pub(super) fn existing(&self) -> impl Iterator<Item = (&Key, u16)> {
-        let left_out = self.bad.iter().zip(&self.absent);
-        let streams = self.keys.iter().zip(0u16..).zip(left_out);
-        streams.filter(|(_, (bad, absent))| !**bad && !**absent).map(|(stream, _)| stream)
-    }
-
-    /// Those of them that this consumer reads.
+    /// The streams that this consumer may read now, with their numbers.
     pub(super) fn readable(&self) -> impl Iterator<Item = (&Key, u16)> {
-        self.existing().filter(|(_, stream)| self.may_read(*stream))
-    }
-
-    /// Whether it is known that there is such a stream.
-    pub(super) fn is_there(&self, stream: u16) -> bool {
-        let at = stream as usize;
-        self.bad.get(at) == Some(&false) && self.absent.get(at) == Some(&false)
+        self.streams.existing().filter(|(_, stream)| self.may_read(*stream))
     }
 
     /// Whether no read is out that was sent when there had been so many.
     pub(super) fn has_read_past(&self, reads: u64) -> bool {
         self.read.is_none_or(|read| read.number > reads)
-    }
-
-    /// How many partitions are known.
-    pub(super) fn partitions(&self) -> usize {
-        self.keys.len() / 2
     }
 
     /// Whether its data set cannot be reached: gone, or known under another name now.
@@ -270,51 +226,19 @@ impl Reader {
             && self.releases.is_empty()
     }
 
+    /// Adds streams until there are `partitions` partitions. Returns whether any were added.
+    pub(super) fn grow(&mut self, topic: &str, group: &str, partitions: usize) -> bool {
+        let grown = self.streams.grow(topic, group, partitions);
+        let streams = self.streams.len();
+        self.acks.resize(streams);
+        self.releases.resize(streams);
+        self.elsewhere.resize(streams, 0);
+        self.unexplained.resize(streams, (0, 0));
+        self.buckets.resize(streams);
+        grown
+    }
+
     pub(super) fn is_live(&self) -> bool {
         self.session.is_ready() && self.registration.is_complete()
-    }
-
-    /// Which of the streams each of a batch's streams is. Replies keep the order of the request, so the search goes on
-    /// from the last one found.
-    pub(super) fn streams_of(&self, batch: &crate::reply::Entries) -> Vec<Option<u16>> {
-        let count = self.keys.len();
-        let mut next = 0;
-        let mut find = |name: &[u8]| {
-            let is_it = |at: &usize| self.keys.get(*at).is_some_and(|key| key.as_str().as_bytes() == name);
-            let found = (0..count).map(|n| (next + n) % count).find(is_it)?;
-            next = found + 1;
-            u16::try_from(found).ok()
-        };
-        (0..batch.streams()).map(|stream| find(batch.stream_key(stream))).collect()
-    }
-
-    pub(super) fn note_seen(&mut self, stream: u16, entry: StreamId) {
-        if let Some(seen) = self.seen.get_mut(stream as usize) {
-            *seen = entry.max(*seen);
-        }
-    }
-
-    pub(super) fn key(&self, stream: u16) -> Option<&Key> {
-        self.keys.get(stream as usize)
-    }
-
-    /// Makes room for this many partitions. Whether that was news.
-    pub(super) fn grow(&mut self, topic: &str, group: &str, partitions: usize) -> bool {
-        let want = partitions.min(crate::topic::MAX_PARTITIONS as usize);
-        let news = want > self.partitions();
-        for i in self.partitions()..want {
-            let i = u32::try_from(i).unwrap_or(0);
-            self.keys.push(key::partition(topic, i));
-            self.keys.push(key::retry_stream(topic, i, group));
-            self.absent.extend([false, true]);
-        }
-        self.seen.resize(self.keys.len(), NOTHING_SEEN);
-        self.acks.resize(self.keys.len());
-        self.releases.resize(self.keys.len());
-        self.bad.resize(self.keys.len(), false);
-        self.elsewhere.resize(self.keys.len(), 0);
-        self.unexplained.resize(self.keys.len(), (0, 0));
-        self.buckets.resize(self.keys.len());
-        news
     }
 }

@@ -48,8 +48,7 @@ impl Consumer {
         reader.left = false;
         reader.appetite = Appetite::Hungry;
         reader.watch = Watch::default();
-        // What was no stream may be one by now.
-        reader.bad.fill(false);
+        reader.streams.on_broker_ready();
         reader.registration.on_broker_ready();
         if self.stop.is_none() {
             let name = reader_name(&self.name, self.spec.topic.name(), &self.spec.group).into();
@@ -76,7 +75,7 @@ impl Consumer {
         for from in 0..self.readers.len() {
             let is_left = |reader: &&Reader| reader.has_moved(now) && (reader.held > 0 || !reader.is_settled());
             let Some(left) = self.readers.get(from).filter(is_left) else { continue };
-            let has_room = |reader: &Reader| reader.is_live() && reader.keys.len() >= left.keys.len();
+            let has_room = |reader: &Reader| reader.is_live() && reader.streams.len() >= left.streams.len();
             let Some(to) = self.readers.iter().position(|reader| has_room(reader) && reader.shares_data(left)) else {
                 continue;
             };

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::credit::{Appetite, Watch};
-use super::reader::{NOTHING_SEEN, is_retry_stream};
+use super::streams::is_retry_stream;
 use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
@@ -107,7 +107,7 @@ impl Consumer {
         reader.registration.stage = Stage::ExpectEnsure;
         reader.registration.refreshed_at = cx.now.mono;
         reader.grow(topic.name(), &group, topic.partitions().len().max(self.count.used() as usize));
-        let partitions = reader.existing().filter(|(_, stream)| !is_retry_stream(*stream));
+        let partitions = reader.streams.existing().filter(|(_, stream)| !is_retry_stream(*stream));
         let keys: Vec<Key> = partitions.map(|(key, _)| key.clone()).collect();
         reader.registration.ensures = u32::try_from(keys.chunks(ENSURE_STREAMS).count()).unwrap_or(u32::MAX);
         let start = match self.spec.start {
@@ -194,7 +194,7 @@ impl Consumer {
         // What is wrong with the key is said by the registration.
         let Some(count) = Count::read(reply) else { return };
         let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.is_live()) else { return };
-        let from = u32::try_from(reader.partitions()).unwrap_or(u32::MAX);
+        let from = u32::try_from(reader.streams.partitions()).unwrap_or(u32::MAX);
         let lags =
             self.count.learn(count) || (count.version, count.partitions) < (self.count.version, self.count.partitions);
         if count.used() > from {
@@ -230,8 +230,8 @@ impl Consumer {
             return;
         }
         reader.registration.stage = Stage::ExpectTypes;
-        let named = reader.keys.iter().zip(0u16..).zip(&reader.absent).filter(|(_, absent)| !**absent);
-        let named: Vec<(Key, u16)> = named.map(|((key, stream), _)| (key.clone(), stream)).collect();
+        let named: Vec<(Key, u16)> =
+            reader.streams.to_type_check().map(|(key, stream)| (key.clone(), stream)).collect();
         reader.registration.type_checks = named.len();
         for (key, stream) in named {
             let words = ["TYPE", key.as_str()].map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
@@ -245,11 +245,10 @@ impl Consumer {
             reader.registration.type_checks = 0;
             return self.rest(at, "asking for the type of a key (TYPE)", error, cx);
         }
-        let bad = !matches!(reply.view().as_str(), Some("stream" | "none"));
-        let was = reader.bad.get_mut(stream as usize).map(|was| core::mem::replace(was, bad));
-        if bad && was == Some(false) {
+        let wrong = !matches!(reply.view().as_str(), Some("stream" | "none"));
+        if reader.streams.on_type_checked(stream, wrong) {
             let (prefix, key) =
-                reader.key(stream).map_or(("", "a key"), |key| (reader.session.key_prefix(), key.as_str()));
+                reader.streams.key(stream).map_or(("", "a key"), |key| (reader.session.key_prefix(), key.as_str()));
             let error = alloc::format!("{prefix}{key} is not a stream; it is left out. Delete or rename it");
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what: "reading (XREADGROUP)", error };
@@ -259,11 +258,11 @@ impl Consumer {
         if reader.registration.type_checks > 0 || reader.registration.stage != Stage::ExpectTypes {
             return;
         }
-        let none_is_good = reader.existing().all(|(_, stream)| is_retry_stream(stream));
+        let none_is_good = reader.streams.existing().all(|(_, stream)| is_retry_stream(stream));
         if none_is_good {
             reader.registration.stage = Stage::BackingOff;
         }
-        if reader.bad.contains(&true) {
+        if reader.streams.has_wrong_type() {
             self.plan(cx.now.mono + RECHECK, Task::Recheck(at), cx);
         }
         if !none_is_good {
@@ -314,8 +313,7 @@ impl Consumer {
     /// new stream is read from its start.
     pub(super) fn register(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at as usize) else { return };
-        let read = reader.keys.iter().zip(&reader.seen).zip(0u16..).filter(|((_, seen), _)| **seen > NOTHING_SEEN);
-        for ((key, seen), stream) in read {
+        for (key, stream, seen) in reader.streams.positions() {
             let unsettled = hand
                 .iter()
                 .filter(|(_, held)| held.sub == self.id && held.reader == at && held.stream == stream)
@@ -325,7 +323,7 @@ impl Consumer {
                 .map(before)
                 .min();
             let group = Arg::Text(self.spec.group.clone());
-            let args = alloc::vec![group, (*seen).into(), unsettled.unwrap_or(*seen).into()];
+            let args = alloc::vec![group, seen.into(), unsettled.unwrap_or(seen).into()];
             let eval = Eval { script: Script::Rejoin, keys: alloc::vec![key.clone()], args };
             self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Rejoin, cx);
         }

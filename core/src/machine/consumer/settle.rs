@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::memory::Memory;
-use super::reader::{is_retry_stream, partition_of};
+use super::streams::{is_retry_stream, partition_of};
 use super::{Consumer, Held, Place, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
@@ -336,7 +336,7 @@ impl Consumer {
             return;
         }
         reader.retrying = take_of(&mut reader.retries, |again| (again.stream == stream).then_some(again.bytes));
-        let Some(source) = reader.key(stream).cloned() else { return };
+        let Some(source) = reader.streams.key(stream).cloned() else { return };
         let partition = partition_of(stream);
         let bucket = key::retry_bucket(topic.name(), partition, &group);
         let owners = key::owners(topic.name(), &group);
@@ -440,7 +440,7 @@ impl Consumer {
             return;
         }
         reader.dying = take_of(&mut reader.deaths, |death| (death.stream == stream).then_some(death.bytes));
-        let Some(source) = reader.key(stream).cloned() else { return };
+        let Some(source) = reader.streams.key(stream).cloned() else { return };
         let keys = alloc::vec![source, key::dead_letters(topic.name()), key::owners(topic.name(), &self.spec.group)];
         let count = u32::try_from(reader.dying.len()).unwrap_or(0);
         let mut args = alloc::vec![
@@ -535,7 +535,7 @@ impl Consumer {
         let rest = entries.split_off(entries.len().min(ENTRIES));
         let entries = core::mem::replace(entries, rest);
         reader.releases.waiting = reader.releases.waiting.saturating_sub(entries.len());
-        let Some(source) = reader.key(stream).cloned() else { return };
+        let Some(source) = reader.streams.key(stream).cloned() else { return };
         let mut args = alloc::vec![
             Arg::Text(self.spec.group.clone()),
             Arg::Text(self.name.clone()),
@@ -596,7 +596,7 @@ impl Consumer {
                 continue;
             }
             let mut streams = Vec::new();
-            streams.resize_with(reader.keys.len(), Vec::new);
+            streams.resize_with(reader.streams.len(), Vec::new);
             let ours = hand.iter().filter(|(_, held)| held.sub == self.id && held.reader == at);
             let deaths = reader.deaths.iter().map(|death| (death.stream, death.id));
             let waiting = reader.retries.iter().map(|again| (again.stream, again.id)).chain(deaths);
@@ -615,7 +615,7 @@ impl Consumer {
 
     fn send_renewal(&mut self, at: u32, stream: u16, ids: &[StreamId], cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        let Some(key) = reader.key(stream).cloned() else { return };
+        let Some(key) = reader.streams.key(stream).cloned() else { return };
         reader.renewing.push_back(stream);
         let mut args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
         args.extend(ids.iter().map(|id| Arg::Id(*id)));

@@ -10,7 +10,8 @@
 use alloc::collections::BTreeSet;
 use core::time::Duration;
 
-use super::reader::{Reader, is_retry_stream};
+use super::reader::Reader;
+use super::streams::is_retry_stream;
 use super::{Consumer, Task};
 use crate::command::{By, Command};
 use crate::effect::{Cx, Effect, Route, TopicTag};
@@ -70,7 +71,7 @@ impl Consumer {
     /// Entries of this reader are done with: the stream may be trimmed.
     pub(super) fn note_done(&mut self, at: u32, stream: u16, entries: u64, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if entries == 0 || reader.key(stream).is_none() {
+        if entries == 0 || reader.streams.key(stream).is_none() {
             return;
         }
         reader.trim.acked += entries;
@@ -135,7 +136,8 @@ impl Consumer {
         reader.trim.acked = 0;
         // Who leaves has no partitions any more, and trims what it had.
         let is_its = |stream: &u16| self.stop.is_some() || reader.may_read(*stream);
-        let streams: alloc::vec::Vec<u16> = reader.existing().map(|(_, stream)| stream).filter(is_its).collect();
+        let streams: alloc::vec::Vec<u16> =
+            reader.streams.existing().map(|(_, stream)| stream).filter(is_its).collect();
         for stream in streams {
             self.trim_stream(at, stream, cx);
         }
@@ -144,7 +146,7 @@ impl Consumer {
     fn trim_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let ruling = self.ruling(cx);
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        let Some(source) = reader.key(stream).cloned() else { return };
+        let Some(source) = reader.streams.key(stream).cloned() else { return };
         reader.trim.outstanding += 1;
         let eval = if is_retry_stream(stream) {
             Ruling::trim_retry_stream(source)

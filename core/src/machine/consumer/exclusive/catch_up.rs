@@ -20,7 +20,7 @@ impl Reader {
     /// Holds back a partition that was just taken over, if it has a retry stream.
     pub(super) fn begin_catch_up(&mut self, stream: u16) {
         if !is_retry_stream(stream)
-            && self.is_there(stream + 1)
+            && self.streams.exists(stream + 1)
             && let Some(owned) = &mut self.owned
         {
             owned.catch_up.streams.insert(stream + 1);
@@ -29,17 +29,18 @@ impl Reader {
 
     pub(super) fn is_held_back(&self, stream: u16) -> bool {
         let retries = stream.saturating_add(1);
-        self.owned.as_ref().is_some_and(|owned| owned.catch_up.streams.contains(&retries)) && self.is_there(retries)
+        self.owned.as_ref().is_some_and(|owned| owned.catch_up.streams.contains(&retries))
+            && self.streams.exists(retries)
     }
 
     /// The retry stream that the next read must be for, if any. Must be called before every read.
     pub(in crate::machine::consumer) fn next_catch_up(&mut self) -> Option<Key> {
         let mut streams = core::mem::take(&mut self.owned.as_mut()?.catch_up.streams);
         // A deleted stream that reappears must not hold back a partition that is being read by then.
-        streams.retain(|stream| self.is_there(*stream));
+        streams.retain(|stream| self.streams.exists(*stream));
         let reading = streams.iter().copied().find(|stream| self.may_read(*stream));
         self.owned.as_mut()?.catch_up = CatchUp { streams, reading };
-        self.keys.get(usize::from(reading?)).cloned()
+        self.streams.key(reading?).cloned()
     }
 
     /// Releases the partition if the read that found nothing was for its retry stream.

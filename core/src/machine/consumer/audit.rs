@@ -76,7 +76,7 @@ impl Consumer {
             all.held += here.held;
             all.suspects += here.suspects;
             all.waiting += here.waiting;
-            let asked = reader.read.map_or(0, |read| read.reserved);
+            let asked = reader.fetch.reserved();
             reserved += asked as usize + reader.claiming.as_ref().map_or(0, |job| job.reserved() as usize);
             reader.audit_verdicts(id)?;
             if let Some(broker) = reader.broker {

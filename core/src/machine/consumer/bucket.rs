@@ -16,7 +16,6 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::credit::Watch;
 use super::exclusive::Standing;
 use super::streams::{is_retry_stream, partition_of, retry_stream_of};
 use super::{Consumer, Task};
@@ -336,7 +335,7 @@ impl Consumer {
         if cx.mutant(Mutant::RetryStreamUnread) || !reader.streams.open(stream) {
             return;
         }
-        reader.watch = Watch::default();
+        reader.fetch.restart_watch();
         if reader.owned.is_some() {
             // What is pending there is taken over before it is read.
             return reader.stir();

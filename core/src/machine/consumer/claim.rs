@@ -244,8 +244,7 @@ impl Consumer {
             return;
         }
         let excess = pending.saturating_sub(held).saturating_sub(unsettled);
-        let under_way =
-            reader.read.map_or(0, |read| read.reserved) + reader.claiming.as_ref().map_or(0, |job| job.reserved);
+        let under_way = reader.fetch.reserved() + reader.claiming.as_ref().map_or(0, |job| job.reserved);
         let now = (excess, reader.delivered);
         let before = reader.unexplained.get_mut(stream as usize).map(|before| core::mem::replace(before, now));
         let stands = excess > 0 && before == Some(now);
@@ -312,18 +311,23 @@ impl Consumer {
 
     pub(super) fn flush_claims(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !reader.is_live() || reader.room == 0 || reader.claiming.is_some() || self.stop.is_some() || self.paused {
+        if !reader.is_live()
+            || !reader.fetch.has_capacity()
+            || reader.claiming.is_some()
+            || self.stop.is_some()
+            || self.paused
+        {
             return;
         }
         // One's own entries wait for a read that is out: what it brings would be claimed, and run twice.
-        let reading = reader.read.is_some_and(|read| read.what == TopicTag::Read);
+        let reading = reader.fetch.is_taking_entries();
         let own = self.name.clone();
         let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
         let Some(next) = reader.jobs.iter().position(can_go) else { return };
         self.taking_over |= reader.jobs.get(next).is_some_and(|job| !job.is_from(&own));
         let free = self.free();
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        let page = PAGE.min(reader.most).min(reader.room).min(free);
+        let page = PAGE.min(reader.fetch.limit()).min(free);
         if page == 0 {
             // The credit may lie with reads that wait for entries which never come.
             return self.wake_rich(true, cx);
@@ -433,7 +437,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         reader.suspects_left |= own && passed_over;
         reader.suspects_waiting |= !own && passed_over;
-        reader.most = reader.most.saturating_mul(2).min(super::credit::MOST);
+        reader.fetch.grow_batch();
         match cursor.as_str() {
             Some(next) if !next.is_empty() => {
                 // An entry itself, and not what comes after one.
@@ -497,7 +501,7 @@ impl Consumer {
                 // Until it is claimed back; but where it cannot be, somebody else may claim it by then.
                 reader.suspect_lost = Some(now + idle);
             }
-            reader.shrink(job.reserved);
+            reader.fetch.shrink_batch(job.reserved);
         }
     }
 }

@@ -18,7 +18,6 @@ use core::time::Duration;
 
 use self::catch_up::CatchUp;
 use super::claim::Job;
-use super::credit::{Appetite, Watch};
 use super::reader::Reader;
 use super::streams::{is_retry_stream, partition_of, retry_stream_of};
 use super::{Consumer, Held, Task};
@@ -169,7 +168,7 @@ impl Reader {
 
     /// The server refused something because somebody else owns its partition.
     pub(super) fn doubt(&mut self, stream: u16, now: Mono) {
-        let reads = self.reads;
+        let reads = self.fetch.last_read();
         let Some(owned) = &mut self.owned else { return };
         if let Some(partition) = owned.partitions.get_mut(&partition_of(stream)) {
             partition.doubted = true;
@@ -183,7 +182,7 @@ impl Reader {
 
     /// The group was made anew on its retry streams, or will be: what is pending there is looked for again.
     pub(super) fn forget_retries_taken(&mut self) {
-        let reads = self.reads;
+        let reads = self.fetch.last_read();
         for partition in self.owned.iter_mut().flat_map(|owned| owned.partitions.values_mut()) {
             (partition.reads, partition.taken[1]) = (reads, false);
         }
@@ -263,7 +262,7 @@ impl Consumer {
             if let Some(reader) = self.readers.get_mut(at as usize) {
                 for partition in owned.partitions.values_mut() {
                     // The last read elsewhere may have taken something that nobody has heard of.
-                    (partition.reads, partition.taken) = (reader.reads, [false; 2]);
+                    (partition.reads, partition.taken) = (reader.fetch.last_read(), [false; 2]);
                 }
                 reader.owned = Some(owned);
             }
@@ -351,7 +350,7 @@ impl Consumer {
             let Some(reader) = self.readers.get_mut(at as usize) else { return };
             let Some(owned) = &mut reader.owned else { return };
             owned.stirred = false;
-            if reader.read.is_none() && reader.session.is_read_ready() {
+            if reader.fetch.is_idle() && reader.session.is_read_ready() {
                 // It is not deaf: it has asked for nothing.
                 owned.lease.on_read(now);
             }
@@ -451,7 +450,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         // It may have been shared out before anybody here has heard that the topic has grown.
         let grown = reader.grow(topic.name(), &group, partition as usize + 1);
-        let reads = reader.reads;
+        let reads = reader.fetch.last_read();
         if let Some(owned) = &mut reader.owned {
             let taken = [cx.mutant(Mutant::TakeoverSkipped); 2];
             let held = Partition { token, reads, taken, going: false, doubted: false };
@@ -488,7 +487,7 @@ impl Consumer {
     fn drain(&mut self, at: u32, partition: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         reader.drop_jobs(partition, false);
-        let reads = reader.reads;
+        let reads = reader.fetch.last_read();
         if let Some(held) = self.partition_mut(at, partition) {
             held.going = true;
             held.reads = reads;
@@ -500,8 +499,7 @@ impl Consumer {
     /// The read under way names other streams than the next one will.
     pub(super) fn read_anew(&mut self, at: u32, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(at as usize) {
-            reader.appetite = Appetite::Hungry;
-            reader.watch = Watch::default();
+            reader.fetch.restart();
         }
         self.wake(at, cx);
     }
@@ -551,7 +549,7 @@ impl Consumer {
             });
             !fenced && !reader.is_claiming_of(stream) && reader.unsettled(stream).is_empty()
         };
-        let (begun, waiting): (Vec<_>, Vec<_>) = streams.partition(|(_, reads)| reader.has_read_past(*reads));
+        let (begun, waiting): (Vec<_>, Vec<_>) = streams.partition(|(_, reads)| reader.fetch.has_finished(*reads));
         let begun: Vec<u16> = begun.into_iter().map(|(stream, _)| stream).filter(|stream| free(*stream)).collect();
         if !waiting.is_empty() {
             // What the read under way takes comes to its end first.
@@ -588,7 +586,7 @@ impl Consumer {
                 streams.iter().any(|stream| reader.is_claiming_of(*stream) || !reader.unsettled(*stream).is_empty());
             busy || (hand.iter().any(held) && !cx.mutant(Mutant::ReleasedInHand))
         };
-        let going = owned.partitions.iter().filter(|(_, held)| held.going && reader.has_read_past(held.reads));
+        let going = owned.partitions.iter().filter(|(_, held)| held.going && reader.fetch.has_finished(held.reads));
         let released: Vec<u32> = going.map(|(partition, _)| *partition).filter(|of| !is_left(*of)).collect();
         let Some(owned) = self.readers.get_mut(at as usize).and_then(|reader| reader.owned.as_mut()) else {
             return false;

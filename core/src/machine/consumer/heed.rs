@@ -4,7 +4,6 @@
 //! a claim period, and tells those that have not heard of it.
 
 use super::Consumer;
-use super::credit::{Appetite, Watch};
 use crate::effect::Cx;
 use crate::output::{Event, Warning};
 use crate::topic::registry::Heard;
@@ -43,8 +42,7 @@ impl Consumer {
         for at in 0..self.readers.len() {
             if let Some(reader) = self.readers.get_mut(at) {
                 // What came meanwhile is there to be read.
-                reader.appetite = Appetite::Hungry;
-                reader.watch = Watch::default();
+                reader.fetch.restart();
             }
             if paused {
                 // A read that waits on the server would bring what comes next.

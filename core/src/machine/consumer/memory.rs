@@ -45,7 +45,7 @@ impl Reader {
 
     /// How much more of this broker may be asked for, when so much may be in hand.
     pub(super) fn note_stalled(&mut self, in_flight: u32) {
-        self.room = in_flight.saturating_sub(u32::try_from(self.stalled()).unwrap_or(u32::MAX));
+        self.fetch.throttle(in_flight, self.stalled());
     }
 
     /// What could not be put away yet. It counts until a batch has been stored, or the broker is away: nobody can say then

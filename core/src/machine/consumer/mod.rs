@@ -18,6 +18,7 @@ mod claim;
 mod credit;
 mod deliver;
 mod exclusive;
+mod fetch;
 mod heed;
 mod memory;
 mod once;

@@ -6,13 +6,12 @@ use alloc::vec::Vec;
 use super::ack::{Batch, Settling};
 use super::bucket::Buckets;
 use super::claim::Job;
-use super::credit::{Appetite, Watch};
 use super::exclusive::Owned;
+use super::fetch::Fetch;
 use super::memory::Memory;
 use super::register::Registration;
 use super::streams::Streams;
 use super::trim::Trim;
-use crate::effect::TopicTag;
 use crate::id::{BrokerId, DeliveryId};
 use crate::key::Key;
 use crate::reply::StreamId;
@@ -31,18 +30,12 @@ pub(super) struct Reader {
     pub(super) owned: Option<Owned>,
     pub(super) registration: Registration,
     pub(super) streams: Streams,
-    pub(super) read: Option<Outstanding>,
-    /// How many reads there have been.
-    pub(super) reads: u64,
-    pub(super) appetite: Appetite,
-    pub(super) watch: Watch,
+    pub(super) fetch: Fetch,
     /// A reply was lost: entries may be pending under this consumer's name that nobody holds. Nothing new is read until
     /// they have been claimed back.
     pub(super) lost: bool,
     /// More of that came while they were being claimed back, maybe behind what had been gone through.
     pub(super) lost_again: bool,
-    /// The most entries of one read or claim. A reply that never arrived lowers it: it may have been too large.
-    pub(super) most: u32,
     pub(super) buckets: Buckets,
     /// Pending entries of each stream that the last survey could not explain, and how many had been delivered by then.
     pub(super) unexplained: Vec<(u64, u64)>,
@@ -70,8 +63,6 @@ pub(super) struct Reader {
     pub(super) deaths: Vec<super::settle::Death>,
     pub(super) dying: Vec<super::settle::Death>,
     pub(super) death_memory: Memory,
-    /// How much may be asked for, as far as what could not be put away leaves room.
-    pub(super) room: u32,
     pub(super) releases: super::settle::Releases,
     pub(super) jobs: VecDeque<Job>,
     pub(super) claiming: Option<Job>,
@@ -84,18 +75,6 @@ pub(super) struct Reader {
     pub(super) noted: bool,
 }
 
-/// A command on the reader's own connection, and the credit reserved for its answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Outstanding {
-    pub(super) what: TopicTag,
-    /// Which read it is, counted from the first.
-    pub(super) number: u64,
-    pub(super) reserved: u32,
-    pub(super) blocks: bool,
-    /// It was told to end.
-    pub(super) woken: bool,
-}
-
 impl Reader {
     pub(super) fn new(contact: &Contact, exclusive: bool) -> Self {
         Self {
@@ -105,13 +84,9 @@ impl Reader {
             owned: None,
             registration: Registration::default(),
             streams: Streams::default(),
-            read: None,
-            reads: 0,
-            appetite: Appetite::Hungry,
-            watch: Watch::default(),
+            fetch: Fetch::default(),
             lost: false,
             lost_again: false,
-            most: super::credit::MOST,
             buckets: Buckets::default(),
             unexplained: Vec::new(),
             delivered: 0,
@@ -131,7 +106,6 @@ impl Reader {
             deaths: Vec::new(),
             dying: Vec::new(),
             death_memory: Memory::Enough,
-            room: u32::MAX,
             releases: super::settle::Releases::default(),
             jobs: VecDeque::new(),
             claiming: None,
@@ -166,10 +140,7 @@ impl Reader {
     /// Whether nothing is known to be left there, as of the last contact.
     pub(super) fn is_drained(&self) -> bool {
         // What refuses to be read holds nobody up.
-        let nothing_found = self.appetite == Appetite::Idle
-            || self.watch.found_nothing()
-            || self.registration.is_backing_off()
-            || self.owns_nothing();
+        let nothing_found = self.fetch.found_nothing() || self.registration.is_backing_off() || self.owns_nothing();
         let nothing_claimed = self.jobs.is_empty() && self.claiming.is_none();
         let nothing_elsewhere = self.elsewhere.iter().all(|pending| *pending == 0);
         let nothing_waits = self.buckets.are_empty();
@@ -179,11 +150,6 @@ impl Reader {
     /// The streams that this consumer may read now, with their numbers.
     pub(super) fn readable(&self) -> impl Iterator<Item = (&Key, u16)> {
         self.streams.existing().filter(|(_, stream)| self.may_read(*stream))
-    }
-
-    /// Whether no read is out that was sent when there had been so many.
-    pub(super) fn has_read_past(&self, reads: u64) -> bool {
-        self.read.is_none_or(|read| read.number > reads)
     }
 
     /// Whether its data set cannot be reached: gone, or known under another name now.
@@ -205,13 +171,6 @@ impl Reader {
     /// Whether nothing refers to it any more.
     pub(super) fn is_vacant(&self) -> bool {
         self.broker.is_none() && self.held == 0 && self.is_settled()
-    }
-
-    /// A reply that never came may have been too large to come.
-    pub(super) fn shrink(&mut self, asked: u32) {
-        // This many of the largest bodies still fit into a reply.
-        const FIT: u32 = 16;
-        self.most = (asked / 4).max(FIT).min(self.most);
     }
 
     /// Whether every verdict has reached the broker.

@@ -1,14 +1,11 @@
 //! A subscription and its readers: brokers that come, go and are found again, reads that end, and reads that are lost.
 
-use super::credit::{Appetite, Watch};
-use super::reader::{Outstanding, Reader};
+use super::reader::Reader;
 use super::{Consumer, Held, Task};
 use crate::command::Command;
 use crate::effect::{Cx, Effect, TopicTag};
 use crate::id::{BrokerId, DeliveryId, Slab};
-use crate::mutant::Mutant;
 use crate::name::reader_name;
-use crate::reply::{ErrorClass, ErrorReply, Reply};
 use crate::session::{Contact, Identity, StoreMatch};
 use crate::time::Mono;
 
@@ -46,8 +43,7 @@ impl Consumer {
         reader.broker = Some(broker);
         reader.session.on_ready(contact);
         reader.left = false;
-        reader.appetite = Appetite::Hungry;
-        reader.watch = Watch::default();
+        reader.fetch.restart();
         reader.streams.on_broker_ready();
         reader.registration.on_broker_ready();
         if self.stop.is_none() {
@@ -142,18 +138,6 @@ impl Consumer {
         }
     }
 
-    /// Ends a read that blocks on the server, without losing what it has.
-    pub(super) fn wake(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if let (Some(broker), Some(read)) = (reader.broker, &mut reader.read)
-            && reader.session.is_ready()
-            && read.blocks
-            && !core::mem::replace(&mut read.woken, true)
-        {
-            cx.effect(Effect::Unblock { sub: self.id, broker });
-        }
-    }
-
     /// Nobody is there any more under the old connection's name; or that is not known, and its read may go on blocking
     /// on the server, so there is more to look for when it must be over.
     pub(super) fn on_killed(&mut self, at: u32, certain: bool, cx: &mut Cx<'_>) {
@@ -168,64 +152,6 @@ impl Consumer {
         if let Some(reader) = self.readers.get_mut(at as usize) {
             reader.lost_again = reader.is_claiming_from(&self.name);
             reader.lost = true;
-        }
-    }
-
-    /// A read that has no answer: what it took nobody holds.
-    fn lose_read(&mut self, at: u32, cx: &Cx<'_>) {
-        let Some(read) = self.take_read(at) else { return };
-        let forgets = cx.mutant(Mutant::OrphansForgotten) || cx.mutant(Mutant::ReadLossForgotten);
-        if let Some(reader) = self.readers.get_mut(at as usize) {
-            if read.what == TopicTag::Read {
-                reader.lost |= !forgets;
-                reader.shrink(read.reserved);
-            }
-            reader.watch = Watch::default();
-        }
-    }
-
-    /// The answer to a read of new entries.
-    pub(super) fn on_read(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(outstanding) = self.take_read(at) else { return };
-        if cx.mutant(Mutant::CreditLeaked) {
-            self.reserved = self.reserved.saturating_add(outstanding.reserved);
-        }
-        match reply {
-            Reply::Error(error) => return self.on_read_refused(at, error, hand, cx),
-            Reply::Nil => {}
-            other => match other.entries() {
-                Ok(entries) => {
-                    cx.stats.reads += u64::from(!entries.is_empty());
-                    cx.stats.empty_reads += u64::from(entries.is_empty());
-                    self.after_read(at, u32::try_from(entries.len()).unwrap_or(u32::MAX), outstanding);
-                    return self.deliver(at, entries, None, hand, cx);
-                }
-                Err(_) => cx.stats.misshapen += 1,
-            },
-        }
-        cx.stats.empty_reads += 1;
-        self.after_read(at, 0, outstanding);
-    }
-
-    pub(super) fn take_read(&mut self, at: u32) -> Option<Outstanding> {
-        let reader = self.readers.get_mut(at as usize)?;
-        let outstanding = reader.read.take()?;
-        reader.stir();
-        self.reserved = self.reserved.saturating_sub(outstanding.reserved);
-        Some(outstanding)
-    }
-
-    fn on_read_refused(&mut self, at: u32, error: &ErrorReply, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        match error.class() {
-            ErrorClass::NoGroup => self.rejoin(at, hand, cx),
-            // The stream was deleted under a blocked read: look again, which recreates it.
-            ErrorClass::Unblocked => {
-                self.close_retry_streams(at);
-                self.name_store(at, cx);
-                self.ensure(at, cx);
-            }
-            ErrorClass::WrongType => self.check_types(at, cx),
-            _ => self.rest(at, "reading (XREADGROUP)", error, cx),
         }
     }
 

@@ -4,7 +4,6 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::credit::{Appetite, Watch};
 use super::streams::is_retry_stream;
 use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
@@ -173,8 +172,7 @@ impl Consumer {
             return self.ensure(at, cx);
         }
         reader.registration.stage = Stage::Live;
-        reader.appetite = Appetite::Hungry;
-        reader.watch = Watch::default();
+        reader.fetch.restart();
         self.join_line(at, cx);
         self.survey_one(at, cx);
         self.ask_due(at, cx);

@@ -130,7 +130,7 @@ impl Consumer {
                 continue;
             }
             waiting = true;
-            let quiet = reader.read.is_none() && reader.claiming.is_none() && reader.is_settled();
+            let quiet = reader.fetch.is_idle() && reader.claiming.is_none() && reader.is_settled();
             let at = u32::try_from(at).unwrap_or(u32::MAX);
             if quiet && reader.session.is_ready() && !reader.leaving && self.has_left_line(at, cx.now.mono) {
                 self.leave(at, cx);

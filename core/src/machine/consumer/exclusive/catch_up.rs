@@ -5,7 +5,7 @@
 
 use alloc::collections::BTreeSet;
 
-use super::{Appetite, Reader, Watch, is_retry_stream};
+use super::{Reader, is_retry_stream};
 use crate::key::Key;
 
 /// The retry streams that hold back their partitions.
@@ -49,7 +49,7 @@ impl Reader {
             && let Some(stream) = owned.catch_up.reading.take()
         {
             owned.catch_up.streams.remove(&stream);
-            (self.appetite, self.watch) = (Appetite::Hungry, Watch::default());
+            self.fetch.restart();
         }
     }
 }

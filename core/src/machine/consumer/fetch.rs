@@ -1,0 +1,436 @@
+//! The commands on a reader's read connection, of which one is outstanding at a time.
+//!
+//! [`credit`](super::credit) chooses between two ways to read:
+//!
+//! - With *ample* credit, one `XREADGROUP` names all streams. A reader that has just found entries asks for all the credit
+//!   it may use. This is self-clocking, because credit accumulates while the read is outstanding. A reader that has
+//!   caught up blocks with a share of the credit, and then with the minimum, so idle brokers reserve almost none.
+//! - With *scarce* credit, a blocked `XREADGROUP` would reserve credit that another broker could use. The reader
+//!   waits with `XREAD` instead, which takes no entries. To miss no wake-up, it records the last id of each stream,
+//!   then reads until the group has nothing new, and then waits for entries after those ids.
+//!
+//! When `XREAD` times out, the reader compares the last ids again. A stream that was lost and recreated after the server's
+//! clock was set back continues below the awaited id, and would never wake the reader.
+
+use alloc::vec::Vec;
+
+use super::reader::Reader;
+use super::{Consumer, Held};
+use crate::command::{By, Command, Eval, Read, ReadGroup};
+use crate::effect::{Cx, Effect, TopicTag};
+use crate::id::{DeliveryId, Slab};
+use crate::key::Key;
+use crate::mutant::Mutant;
+use crate::reply::{ErrorClass, ErrorReply, Reply, StreamId};
+use crate::script::Script;
+
+/// The most entries in one read. A reply with this many small entries takes a few megabytes.
+const MAX_BATCH: u32 = 16_384;
+/// The floor for the batch limit after lost replies. This many bodies of the largest size still fit into a reply.
+const MIN_BATCH: u32 = 16;
+
+/// One reader's outstanding read, and the estimates that size the next one.
+#[derive(Debug)]
+pub(super) struct Fetch {
+    read: Option<Outstanding>,
+    /// The number of reads sent so far.
+    reads: u64,
+    backlog: Backlog,
+    watch: Watch,
+    /// The most entries in one read or claim.
+    batch: u32,
+    /// `in_flight`, less the retries and dead letters that the broker has not accepted.
+    capacity: u32,
+}
+
+/// A command on the read connection, and the credit reserved for its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Outstanding {
+    tag: TopicTag,
+    /// The sequence number of the read, from 1.
+    number: u64,
+    reserved: u32,
+    blocks: bool,
+    /// `CLIENT UNBLOCK` has been requested.
+    woken: bool,
+}
+
+/// The backlog on the broker, estimated from the last read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Backlog {
+    /// The read found entries, and there are probably more.
+    Likely,
+    /// A non-blocking read returned everything that was available.
+    CaughtUp,
+    /// A blocking read returned nothing.
+    Idle,
+}
+
+/// A reader's progress while credit is scarce. The `tails` are the last ids of the readable streams.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Watch {
+    /// The streams are read in turn, starting at `next`. Since `tails` was recorded, `clean` of them were found empty.
+    Polling { tails: Option<Vec<StreamId>>, next: u16, clean: u16 },
+    /// The group has read everything up to these ids, and `XREAD` waits for later entries.
+    Watching(Vec<StreamId>),
+    /// `XREAD` returned nothing. The reader checks that the streams still end at these ids.
+    Checking(Vec<StreamId>),
+}
+
+impl Default for Watch {
+    fn default() -> Self {
+        Self::Polling { tails: None, next: 0, clean: 0 }
+    }
+}
+
+impl Default for Fetch {
+    fn default() -> Self {
+        let watch = Watch::default();
+        Self { read: None, reads: 0, backlog: Backlog::Likely, watch, batch: MAX_BATCH, capacity: u32::MAX }
+    }
+}
+
+impl Fetch {
+    /// Assumes that any stream may have a backlog.
+    pub(super) fn restart(&mut self) {
+        self.backlog = Backlog::Likely;
+        self.restart_watch();
+    }
+
+    /// Discards the recorded last ids, so that every stream is read before the next `XREAD`.
+    pub(super) fn restart_watch(&mut self) {
+        self.watch = Watch::default();
+    }
+
+    /// Whether the last reads found no entries in any stream.
+    pub(super) fn found_nothing(&self) -> bool {
+        self.backlog == Backlog::Idle || matches!(self.watch, Watch::Watching(_) | Watch::Checking(_))
+    }
+
+    /// Whether no command is outstanding on the read connection.
+    pub(super) fn is_idle(&self) -> bool {
+        self.read.is_none()
+    }
+
+    /// Whether an `XREADGROUP` is outstanding.
+    pub(super) fn is_taking_entries(&self) -> bool {
+        self.read.is_some_and(|read| read.tag == TopicTag::Read)
+    }
+
+    /// The credit reserved for the outstanding read.
+    pub(super) fn reserved(&self) -> u32 {
+        self.read.map_or(0, |read| read.reserved)
+    }
+
+    /// The sequence number of the latest read, for [`has_finished`](Self::has_finished).
+    pub(super) fn last_read(&self) -> u64 {
+        self.reads
+    }
+
+    /// Whether the read with this sequence number and all earlier reads have ended.
+    pub(super) fn has_finished(&self, number: u64) -> bool {
+        self.read.is_none_or(|read| read.number > number)
+    }
+
+    /// The most entries that the next read or claim may request.
+    pub(super) fn limit(&self) -> u32 {
+        self.batch.min(self.capacity)
+    }
+
+    /// Counts `stalled` retries and dead letters against `in_flight`, so that they cannot accumulate without bound.
+    pub(super) fn throttle(&mut self, in_flight: u32, stalled: usize) {
+        self.capacity = in_flight.saturating_sub(u32::try_from(stalled).unwrap_or(u32::MAX));
+    }
+
+    pub(super) fn has_capacity(&self) -> bool {
+        self.capacity > 0
+    }
+
+    /// Doubles the batch limit after a reply has arrived.
+    pub(super) fn grow_batch(&mut self) {
+        self.batch = self.batch.saturating_mul(2).min(MAX_BATCH);
+    }
+
+    /// Lowers the batch limit after the reply to a request for `asked` entries was lost: it may have been too large.
+    pub(super) fn shrink_batch(&mut self, asked: u32) {
+        self.batch = (asked / 4).max(MIN_BATCH).min(self.batch);
+    }
+}
+
+impl Consumer {
+    /// One read over all streams, if there is credit for it. `others` is the least that the other readers without a read
+    /// need.
+    pub(super) fn ask_ample(&mut self, at: u32, own: u32, active: u32, others: u32, cx: &mut Cx<'_>) -> bool {
+        let free = self.free();
+        if free < own {
+            return false;
+        }
+        // Half of the credit is for those who have found something: what waits gets the first entry that comes, and no more.
+        let share = self.credit() / active / 2;
+        let Some(backlog) = self.readers.get(at as usize).map(|reader| reader.fetch.backlog) else { return true };
+        let (most, blocks) = match backlog {
+            Backlog::Likely | Backlog::CaughtUp if active == 1 => (free, true),
+            Backlog::Likely => (free.saturating_sub(others), false),
+            Backlog::CaughtUp => (free.saturating_sub(others).min(share), true),
+            Backlog::Idle => (own, true),
+        };
+        let Some(reader) = self.readers.get_mut(at as usize) else { return true };
+        let count = (most.min(reader.fetch.limit()) / own).max(1);
+        let keys = reader.readable().map(|(key, _)| key.clone()).collect();
+        self.deal_from = at as usize + 1;
+        let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { count * own };
+        self.reserve(at, TopicTag::Read, reserved, blocks);
+        self.read_group(at, keys, count, blocks, cx);
+        true
+    }
+
+    /// A non-blocking read of one retry stream that holds back its partition. Returns false if there is no credit for it.
+    pub(super) fn ask_catch_up(&mut self, at: u32, retries: Key, cx: &mut Cx<'_>) -> bool {
+        let share = self.free().div_ceil(self.news.active);
+        let Some(reader) = self.readers.get(at as usize).filter(|_| share > 0) else { return false };
+        let count = share.min(reader.fetch.limit()).max(1);
+        self.deal_from = at as usize + 1;
+        self.reserve(at, TopicTag::Read, count, false);
+        self.read_group(at, [retries].into(), count, false, cx);
+        true
+    }
+
+    /// One step of asking, noting or waiting.
+    pub(super) fn ask_scarce(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let free = self.free();
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let keys: Vec<Key> = reader.readable().map(|(key, _)| key.clone()).collect();
+        let streams = u16::try_from(keys.len()).unwrap_or(u16::MAX);
+        match &mut reader.fetch.watch {
+            Watch::Watching(tails) | Watch::Checking(tails) | Watch::Polling { tails: Some(tails), .. }
+                if tails.len() != keys.len() =>
+            {
+                // Streams have come or gone since.
+                reader.fetch.watch = Watch::default();
+                self.ask_scarce(at, cx);
+            }
+            Watch::Watching(tails) => {
+                let from = keys.into_iter().zip(tails.iter().copied()).collect();
+                let block_ms = reader.block_ms(cx);
+                self.reserve(at, TopicTag::Watch, 0, true);
+                self.read_command(at, Command::Read(Read { count: 1, block_ms, from }.into()), TopicTag::Watch, cx);
+            }
+            Watch::Polling { tails: None, .. } | Watch::Checking(_) => {
+                let eval = Eval { script: Script::Tail, keys, args: Vec::new() };
+                self.reserve(at, TopicTag::Tail, 0, false);
+                self.read_command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Tail, cx);
+            }
+            Watch::Polling { tails: tails @ Some(_), clean, .. } if *clean >= streams => {
+                let tails = tails.take().unwrap_or_default();
+                reader.fetch.watch = Watch::Watching(tails);
+                self.ask_scarce(at, cx);
+            }
+            Watch::Polling { next, .. } if free > 0 => {
+                // Streams may have gone since `next` was set.
+                if *next >= streams {
+                    *next = 0;
+                }
+                // One entry of each, of as many as there is credit for.
+                let many = u16::try_from(free).unwrap_or(u16::MAX).min(streams.saturating_sub(*next)).max(1);
+                let asked = keys.into_iter().skip(*next as usize).take(many as usize).collect();
+                *next = if *next + many >= streams { 0 } else { *next + many };
+                self.deal_from = at as usize + 1;
+                let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { u32::from(many) };
+                self.reserve(at, TopicTag::Read, reserved, false);
+                self.read_group(at, asked, 1, false, cx);
+            }
+            Watch::Polling { .. } => {}
+        }
+    }
+
+    fn reserve(&mut self, at: u32, tag: TopicTag, reserved: u32, blocks: bool) {
+        if let Some(reader) = self.readers.get_mut(at as usize) {
+            reader.fetch.reads += 1;
+            let number = reader.fetch.reads;
+            reader.fetch.read = Some(Outstanding { tag, number, reserved, blocks, woken: false });
+            self.reserved += reserved;
+        }
+    }
+
+    fn read_group(&self, at: u32, keys: Vec<Key>, count: u32, blocks: bool, cx: &mut Cx<'_>) {
+        let read = ReadGroup {
+            group: self.spec.group.clone(),
+            consumer: self.name.clone(),
+            count,
+            block_ms: self.readers.get(at as usize).filter(|_| blocks).map(|reader| reader.block_ms(cx)),
+            keys,
+        };
+        self.read_command(at, Command::ReadGroup(read.into()), TopicTag::Read, cx);
+    }
+
+    /// Ends a read that blocks on the server, without losing what it has.
+    pub(super) fn wake(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        if let (Some(broker), Some(read)) = (reader.broker, &mut reader.fetch.read)
+            && reader.session.is_ready()
+            && read.blocks
+            && !core::mem::replace(&mut read.woken, true)
+        {
+            cx.effect(Effect::Unblock { sub: self.id, broker });
+        }
+    }
+
+    // ---- replies ----
+
+    /// The answer to a read of new entries.
+    pub(super) fn on_read(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+        let Some(outstanding) = self.take_read(at) else { return };
+        if cx.mutant(Mutant::CreditLeaked) {
+            self.reserved = self.reserved.saturating_add(outstanding.reserved);
+        }
+        match reply {
+            Reply::Error(error) => return self.on_read_refused(at, error, hand, cx),
+            Reply::Nil => {}
+            other => match other.entries() {
+                Ok(entries) => {
+                    cx.stats.reads += u64::from(!entries.is_empty());
+                    cx.stats.empty_reads += u64::from(entries.is_empty());
+                    self.after_read(at, u32::try_from(entries.len()).unwrap_or(u32::MAX), outstanding);
+                    return self.deliver(at, entries, None, hand, cx);
+                }
+                Err(_) => cx.stats.misshapen += 1,
+            },
+        }
+        cx.stats.empty_reads += 1;
+        self.after_read(at, 0, outstanding);
+    }
+
+    fn on_read_refused(&mut self, at: u32, error: &ErrorReply, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+        match error.class() {
+            ErrorClass::NoGroup => self.rejoin(at, hand, cx),
+            // The stream was deleted under a blocked read: look again, which recreates it.
+            ErrorClass::Unblocked => {
+                self.close_retry_streams(at);
+                self.name_store(at, cx);
+                self.ensure(at, cx);
+            }
+            ErrorClass::WrongType => self.check_types(at, cx),
+            _ => self.rest(at, "reading (XREADGROUP)", error, cx),
+        }
+    }
+
+    /// What an answered read says about the next one.
+    fn after_read(&mut self, at: u32, found: u32, read: Outstanding) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        // There may be more of one stream.
+        let all = found >= read.reserved / reader.read_width();
+        let (found, blocked) = (found > 0, read.blocks);
+        if found {
+            reader.fetch.grow_batch();
+        }
+        reader.fetch.backlog = match (found, blocked) {
+            // A read that waited ends with the first entry.
+            (true, true) => Backlog::Likely,
+            (true, false) if all => Backlog::Likely,
+            (_, false) => Backlog::CaughtUp,
+            (false, true) => Backlog::Idle,
+        };
+        if let Watch::Polling { tails, clean, .. } = &mut reader.fetch.watch {
+            if found {
+                *clean = 0;
+                *tails = None;
+            } else {
+                *clean = clean.saturating_add(u16::try_from(read.reserved).unwrap_or(u16::MAX).max(1));
+            }
+        } else if found {
+            // Left from a time of scarce credit.
+            reader.fetch.watch = Watch::default();
+        }
+        if !found {
+            reader.end_catch_up();
+        }
+    }
+
+    pub(super) fn on_tail(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        self.take_read(at);
+        if let Reply::Error(error) = reply {
+            return self.rest(at, "looking for the end of the streams (EVAL)", error, cx);
+        }
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let ids: Option<Vec<StreamId>> =
+            reply.view().items().map(|items| items.filter_map(|id| id.as_bytes().and_then(StreamId::parse)).collect());
+        let Some(ids) = ids else { return };
+        reader.fetch.watch = match &reader.fetch.watch {
+            Watch::Checking(tails) if *tails == ids => Watch::Watching(ids),
+            Watch::Polling { next, .. } => Watch::Polling { tails: Some(ids), next: *next, clean: 0 },
+            Watch::Watching(_) | Watch::Checking(_) => Watch::Polling { tails: Some(ids), next: 0, clean: 0 },
+        };
+    }
+
+    /// Something is new, or the wait is over.
+    pub(super) fn on_watched(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        self.take_read(at);
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        match reply {
+            Reply::Nil => {
+                if let Watch::Watching(tails) = &mut reader.fetch.watch {
+                    reader.fetch.watch = Watch::Checking(core::mem::take(tails));
+                }
+            }
+            Reply::Error(error) => {
+                let error = error.clone();
+                self.rest(at, "waiting for entries (XREAD)", &error, cx);
+            }
+            _ => {
+                // Begins with the stream that has the new entry: each one before it could cost a round trip.
+                let woken = reply.entries().ok().and_then(|batch| *reader.streams.numbers_in(&batch).first()?);
+                let next = reader.readable().position(|(_, stream)| Some(stream) == woken);
+                let next = next.and_then(|next| u16::try_from(next).ok()).unwrap_or(0);
+                reader.fetch.watch = Watch::Polling { tails: None, next, clean: 0 };
+            }
+        }
+    }
+
+    /// A read that has no answer: what it took nobody holds.
+    pub(super) fn lose_read(&mut self, at: u32, cx: &Cx<'_>) {
+        let Some(read) = self.take_read(at) else { return };
+        let forgets = cx.mutant(Mutant::OrphansForgotten) || cx.mutant(Mutant::ReadLossForgotten);
+        if let Some(reader) = self.readers.get_mut(at as usize) {
+            if read.tag == TopicTag::Read {
+                reader.lost |= !forgets;
+                reader.fetch.shrink_batch(read.reserved);
+            }
+            reader.fetch.watch = Watch::default();
+        }
+    }
+
+    fn take_read(&mut self, at: u32) -> Option<Outstanding> {
+        let reader = self.readers.get_mut(at as usize)?;
+        let outstanding = reader.fetch.read.take()?;
+        reader.stir();
+        self.reserved = self.reserved.saturating_sub(outstanding.reserved);
+        Some(outstanding)
+    }
+}
+
+impl Reader {
+    /// How many streams a read names.
+    pub(super) fn read_width(&self) -> u32 {
+        u32::try_from(self.readable().count()).unwrap_or(u32::MAX).max(1)
+    }
+
+    /// Whether there is anything to read, and a connection for it.
+    pub(super) fn reads_there(&self) -> bool {
+        self.is_live()
+            && self.session.is_read_ready()
+            && self.fetch.capacity > 0
+            && (!self.exclusive || self.readable().next().is_some())
+    }
+
+    /// Whether a read can be sent.
+    pub(super) fn could_read(&self) -> bool {
+        self.fetch.read.is_none() && self.reads_there()
+    }
+
+    /// How long a read waits. Never for longer than its partitions are believed to be this member's.
+    fn block_ms(&self, cx: &Cx<'_>) -> u32 {
+        let block = cx.config.timing.block;
+        let block = self.belief_left(cx.now.mono).map_or(block, |left| block.min(left));
+        u32::try_from(block.as_millis()).unwrap_or(u32::MAX).max(1)
+    }
+}

@@ -77,7 +77,7 @@ impl Consumer {
             all.suspects += here.suspects;
             all.waiting += here.waiting;
             let asked = reader.fetch.reserved();
-            reserved += asked as usize + reader.claiming.as_ref().map_or(0, |job| job.reserved() as usize);
+            reserved += asked as usize + reader.claims.reserved() as usize;
             reader.audit_verdicts(id)?;
             if let Some(broker) = reader.broker {
                 let known = self.by_broker.get(broker).copied();

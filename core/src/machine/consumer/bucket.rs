@@ -341,7 +341,9 @@ impl Consumer {
             return reader.stir();
         }
         // It was read before: what is pending there under this name may be in nobody's hand.
-        reader.lost |= reader.streams.was_read(stream);
+        if reader.streams.was_read(stream) {
+            reader.claims.start_recovery();
+        }
         // Others may have left something pending there, and this consumer may be gone before the next survey.
         self.survey_stream(at, stream, cx);
         // The read under way does not name it.

@@ -4,6 +4,7 @@
 //! from becomes a job. A job runs page by page, within the free credit, one at a time per reader. The script decides
 //! by the server's own idle times and delivery counts, and sends poison to the dead letters before any handler sees it.
 
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -19,7 +20,7 @@ use crate::mutant::Mutant;
 use crate::op::Order;
 use crate::output::{Event, Warning};
 use crate::reply::{EntriesBuilder, ErrorClass, Reply, StreamId, View};
-use crate::script::{FREE, Script};
+use crate::script::Script;
 use crate::time::Mono;
 
 /// An entry that has been delivered this often without being settled runs alone among such: when a consumer dies,
@@ -29,8 +30,6 @@ pub(super) const SUSPECT_FROM: u32 = 2;
 const SUSPECTS: u32 = 1;
 /// Entries claimed at once, credit permitting.
 const PAGE: u32 = 100;
-/// A consumer with nothing pending loses its name after this long.
-const REAP_AFTER_MS: i64 = 3_600_000;
 
 /// Claim from one consumer of one stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +54,8 @@ pub(super) struct Job {
 const EVERYBODY: &str = "";
 
 impl Job {
-    fn new(stream: u16, from: Arc<str>, min_idle_ms: u64) -> Self {
+    /// Claims the entries of consumer `from` that have been idle for at least `min_idle_ms`.
+    pub(super) fn new(stream: u16, from: Arc<str>, min_idle_ms: u64) -> Self {
         Self {
             stream,
             from,
@@ -78,12 +78,7 @@ impl Job {
         self.stream
     }
 
-    #[cfg(any(test, feature = "mutants"))]
-    pub(super) fn reserved(&self) -> u32 {
-        self.reserved
-    }
-
-    pub(super) fn is_from(&self, name: &str) -> bool {
+    fn is_from(&self, name: &str) -> bool {
         &*self.from == name
     }
 
@@ -93,167 +88,120 @@ impl Job {
     }
 }
 
-impl Reader {
-    /// Whether entries that nobody holds must still be claimed back before anything new is read.
-    pub(super) fn is_recovering(&self) -> bool {
-        self.lost
-    }
+/// One reader's queued and running claims.
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    queued: VecDeque<Job>,
+    /// The job whose claim script awaits a reply.
+    running: Option<Job>,
+    /// Entries may be orphaned: pending under this consumer's name without being in flight, usually because a reply was
+    /// lost. No new entries are read until they have been claimed back.
+    orphans: bool,
+    /// More entries were orphaned during recovery, possibly before the claim cursor, so another pass is needed.
+    more_orphans: bool,
+    /// A claim of this consumer's own entries may have skipped suspects.
+    skipped_own_suspects: bool,
+    /// A claim of another consumer's entries may have skipped suspects.
+    skipped_other_suspects: bool,
+    /// The reply to a claim that could return a suspect was lost. Until this time, no other suspect is claimed.
+    orphaned_suspect_until: Option<Mono>,
+}
 
-    /// Whether a suspect may come of what was asked there, or be pending under one's own name because the answer was lost.
-    fn may_bring_suspect(&self, now: Mono) -> bool {
-        self.claiming.as_ref().is_some_and(|job| job.suspects > 0) || self.suspect_lost.is_some_and(|until| now < until)
-    }
-
-    /// Whether something waits to be claimed.
-    pub(super) fn wants_claims(&self) -> bool {
-        !self.jobs.is_empty()
-    }
-
+impl Claims {
+    /// Queues a job, unless one for the same stream and consumer is queued. A running job does not count, because it
+    /// misses entries that became claimable after its script ran.
     pub(super) fn enqueue(&mut self, job: Job) {
-        // A claim under way does not count: what has become due since it ran would be missed.
-        if !self.jobs.iter().any(|other| other.stream == job.stream && other.from == job.from) {
-            self.jobs.push_back(job);
+        if !self.queued.iter().any(|other| other.stream == job.stream && other.from == job.from) {
+            self.queued.push_back(job);
         }
     }
 
-    /// Whether anything is being claimed, or is to be, of a stream.
-    pub(super) fn is_claiming_of(&self, stream: u16) -> bool {
-        self.jobs.iter().chain(&self.claiming).any(|job| job.stream == stream)
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
     }
 
-    /// Claims that had to wait may go on.
-    fn resume_claims(&mut self, which: impl Fn(&Job) -> bool) {
-        self.jobs.iter_mut().filter(|job| which(job)).for_each(|job| job.halted = false);
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
     }
 
-    /// Nothing more is claimed of a partition; what is under way of one that is lost has no effect.
-    pub(super) fn drop_jobs(&mut self, partition: u32, lost: bool) {
-        self.jobs.retain(|job| partition_of(job.stream) != partition);
-        if let Some(job) = self.claiming.as_mut().filter(|job| partition_of(job.stream) == partition) {
+    pub(super) fn is_idle(&self) -> bool {
+        !self.has_queued() && !self.is_running()
+    }
+
+    /// The credit reserved for the running job.
+    pub(super) fn reserved(&self) -> u32 {
+        self.running.as_ref().map_or(0, |job| job.reserved)
+    }
+
+    /// Whether a job for `stream` is queued or running.
+    pub(super) fn covers_stream(&self, stream: u16) -> bool {
+        self.queued.iter().chain(&self.running).any(|job| job.stream == stream)
+    }
+
+    /// Whether a job for the entries of consumer `name` is queued or running.
+    fn covers_consumer(&self, name: &str) -> bool {
+        self.queued.iter().chain(&self.running).any(|job| job.is_from(name))
+    }
+
+    pub(super) fn cancel_queued(&mut self) {
+        self.queued.clear();
+    }
+
+    /// Cancels the queued jobs of a partition. If its lease is `lost`, the reply to its running job is ignored too.
+    pub(super) fn cancel_partition(&mut self, partition: u32, lost: bool) {
+        self.queued.retain(|job| partition_of(job.stream) != partition);
+        if let Some(job) = self.running.as_mut().filter(|job| partition_of(job.stream) == partition) {
             job.void |= lost;
         }
     }
 
-    /// Whether what is pending under a name is being claimed.
-    pub(super) fn is_claiming_from(&self, name: &str) -> bool {
-        self.jobs.iter().chain(&self.claiming).any(|job| job.is_from(name))
+    /// Lets all halted jobs try again.
+    pub(super) fn resume_all(&mut self) {
+        self.resume(|_| true);
+    }
+
+    fn resume(&mut self, which: impl Fn(&Job) -> bool) {
+        self.queued.iter_mut().filter(|job| which(job)).for_each(|job| job.halted = false);
+    }
+
+    /// Suspends reading until this consumer's orphaned entries have been claimed back.
+    pub(super) fn start_recovery(&mut self) {
+        self.orphans = true;
+    }
+
+    pub(super) fn is_recovering(&self) -> bool {
+        self.orphans
+    }
+
+    /// Takes over the recovery of another reader of the same store.
+    pub(super) fn absorb(&mut self, other: &Self) {
+        self.orphans |= other.orphans;
+    }
+
+    /// Whether suspects may have been left pending under this consumer's name on purpose.
+    pub(super) fn has_skipped_own_suspects(&self) -> bool {
+        self.skipped_own_suspects
+    }
+
+    /// Whether the running claim may return a suspect, or a lost reply may have orphaned one.
+    fn may_bring_suspect(&self, now: Mono) -> bool {
+        self.running.as_ref().is_some_and(|job| job.suspects > 0)
+            || self.orphaned_suspect_until.is_some_and(|until| now < until)
     }
 }
 
 impl Consumer {
-    /// Asks every broker who holds what.
-    pub(super) fn survey(&mut self, cx: &mut Cx<'_>) {
-        // The time of one that was lost may be over.
-        self.next_suspect(cx);
-        // There may be memory for a dead letter again.
-        self.readers.iter_mut().for_each(|reader| reader.resume_claims(|_| true));
-        for at in 0..self.readers.len() {
-            let at = u32::try_from(at).unwrap_or(u32::MAX);
-            self.survey_one(at, cx);
-            self.ask_due(at, cx);
+    /// Starts recovery, or requests another pass if recovery has already started.
+    pub(super) fn lose_track(&mut self, at: u32) {
+        if let Some(reader) = self.readers.get_mut(at as usize) {
+            reader.claims.more_orphans = reader.claims.covers_consumer(&self.name);
+            reader.claims.start_recovery();
         }
-    }
-
-    pub(super) fn survey_one(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !reader.is_live() || reader.surveys > 0 || self.stop.is_some() {
-            return;
-        }
-        let streams: Vec<_> = reader.readable().map(|(key, stream)| (key.clone(), stream)).collect();
-        reader.surveys = u32::try_from(streams.len()).unwrap_or(u32::MAX);
-        for (key, stream) in streams {
-            self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
-        }
-        self.recount(at, cx);
-    }
-
-    /// Asks who holds what of one stream, besides what is asked already.
-    pub(super) fn survey_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !reader.is_live() || self.stop.is_some() {
-            return;
-        }
-        let Some(key) = reader.streams.key(stream).cloned() else { return };
-        reader.surveys = reader.surveys.saturating_add(1);
-        self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
-    }
-
-    pub(super) fn on_survey(
-        &mut self,
-        at: u32,
-        stream: u16,
-        reply: &Reply,
-        hand: &Slab<DeliveryId, Held>,
-        cx: &mut Cx<'_>,
-    ) {
-        let claim_idle_ms = u64::try_from(self.spec.claim_idle.as_millis()).unwrap_or(u64::MAX);
-        let own = self.name.clone();
-        let exclusive = self.is_exclusive();
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        reader.surveys = reader.surveys.saturating_sub(1);
-        if let Reply::Error(error) = reply {
-            if error.class() == ErrorClass::NoGroup {
-                self.rejoin(at, hand, cx);
-            }
-            return;
-        }
-        let mut reap = false;
-        let (mut elsewhere, mut own_pending) = (0, 0);
-        for consumer in reply.view().items().into_iter().flatten() {
-            let Some((name, pending, idle_ms)) = read_consumer(consumer) else { continue };
-            let count = u64::try_from(pending).unwrap_or(0);
-            let sum = if name == &*own { &mut own_pending } else { &mut elsewhere };
-            // Saturating: these are numbers that a peer says.
-            *sum = count.saturating_add(*sum);
-            reap |= pending == 0 && name != FREE && name != &*own && idle_ms >= REAP_AFTER_MS;
-            if pending == 0 || name == &*own {
-                continue;
-            }
-            let min_idle_ms = match name {
-                FREE => 0,
-                _ if cx.mutant(Mutant::ClaimAlive) => 0,
-                // Its read was on the way for longer than its lease has lived.
-                _ if exclusive => 0,
-                // It answered or renewed lately: alive.
-                _ if u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => continue,
-                _ => claim_idle_ms,
-            };
-            if !cx.mutant(Mutant::ClaimNever) {
-                reader.enqueue(Job::new(stream, name.into(), min_idle_ms));
-            }
-        }
-        if let Some(known) = reader.elsewhere.get_mut(stream as usize) {
-            *known = elsewhere;
-        }
-        if reap {
-            self.reap(at, stream, cx);
-        }
-        if !cx.mutant(Mutant::OrphansForgotten) {
-            self.explain(at, stream, own_pending, hand);
-        }
-    }
-
-    /// Compares what is pending under this name with what is known of. A difference that nothing under way explains, or
-    /// that stands still over two surveys, is entries that nobody holds: they are claimed back.
-    fn explain(&mut self, at: u32, stream: u16, pending: u64, hand: &Slab<DeliveryId, Held>) {
-        let held = self.held_of(at, stream, false, hand).count() as u64;
-        let unsettled = self.unsettled(at, stream).len() as u64;
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if reader.suspects_left {
-            // Left on purpose.
-            return;
-        }
-        let excess = pending.saturating_sub(held).saturating_sub(unsettled);
-        let under_way = reader.fetch.reserved() + reader.claiming.as_ref().map_or(0, |job| job.reserved);
-        let now = (excess, reader.delivered);
-        let before = reader.unexplained.get_mut(stream as usize).map(|before| core::mem::replace(before, now));
-        let stands = excess > 0 && before == Some(now);
-        reader.lost |= excess > u64::from(under_way) || stands;
     }
 
     /// What is in hand of a stream, whichever reader of its data set brought it; with those that have lost theirs, if
     /// asked for.
-    fn held_of(
+    pub(super) fn held_of(
         &self,
         at: u32,
         stream: u16,
@@ -266,7 +214,7 @@ impl Consumer {
     }
 
     /// Entries of a stream whose verdicts have not been confirmed, whichever reader of its data set has them.
-    fn unsettled(&self, at: u32, stream: u16) -> Vec<StreamId> {
+    pub(super) fn unsettled(&self, at: u32, stream: u16) -> Vec<StreamId> {
         let readers = self.readers.iter().zip(0u32..).filter(|(_, of)| *of == at || self.shares_data(at, *of));
         readers.flat_map(|(reader, _)| reader.unsettled(stream)).collect()
     }
@@ -280,31 +228,16 @@ impl Consumer {
         self.readers.get(of as usize).is_some_and(Reader::is_detached)
     }
 
-    fn reap(&self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let Some(key) = self.readers.get(at as usize).and_then(|reader| reader.streams.key(stream)).cloned() else {
-            return;
-        };
-        let args = alloc::vec![
-            Arg::Text(self.spec.group.clone()),
-            Arg::Int(REAP_AFTER_MS),
-            PAGE.into(),
-            Arg::Text(self.name.clone()),
-            FREE.into()
-        ];
-        let eval = Eval { script: Script::Reap, keys: alloc::vec![key], args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Reap, cx);
-    }
-
     /// Claims back what is pending under one's own name and in nobody's hand. Whether that was not under way already.
     pub(super) fn claim_own(&mut self, at: u32) -> bool {
         let name = self.name.clone();
         let Some(reader) = self.readers.get_mut(at as usize) else { return false };
-        if reader.is_claiming_from(&name) {
+        if reader.claims.covers_consumer(&name) {
             return false;
         }
         let streams: Vec<u16> = reader.readable().map(|(_, stream)| stream).collect();
         for stream in streams {
-            reader.enqueue(Job::new(stream, name.clone(), 0));
+            reader.claims.enqueue(Job::new(stream, name.clone(), 0));
         }
         true
     }
@@ -313,7 +246,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         if !reader.is_live()
             || !reader.fetch.has_capacity()
-            || reader.claiming.is_some()
+            || reader.claims.running.is_some()
             || self.stop.is_some()
             || self.paused
         {
@@ -323,8 +256,8 @@ impl Consumer {
         let reading = reader.fetch.is_taking_entries();
         let own = self.name.clone();
         let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
-        let Some(next) = reader.jobs.iter().position(can_go) else { return };
-        self.taking_over |= reader.jobs.get(next).is_some_and(|job| !job.is_from(&own));
+        let Some(next) = reader.claims.queued.iter().position(can_go) else { return };
+        self.taking_over |= reader.claims.queued.get(next).is_some_and(|job| !job.is_from(&own));
         let free = self.free();
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let page = PAGE.min(reader.fetch.limit()).min(free);
@@ -332,7 +265,7 @@ impl Consumer {
             // The credit may lie with reads that wait for entries which never come.
             return self.wake_rich(true, cx);
         }
-        let Some(mut job) = reader.jobs.remove(next) else { return };
+        let Some(mut job) = reader.claims.queued.remove(next) else { return };
         let Some(source) = reader.streams.key(job.stream).cloned() else { return };
         let token = reader.token(job.stream);
         job.reserved = page;
@@ -366,7 +299,7 @@ impl Consumer {
             args.extend(held.chain(unsettled).filter(ahead).map(Arg::Id));
         }
         if let Some(reader) = self.readers.get_mut(at as usize) {
-            reader.claiming = Some(job);
+            reader.claims.running = Some(job);
         }
         let eval = Eval { script: Script::Claim, keys, args };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Claim, cx);
@@ -376,7 +309,7 @@ impl Consumer {
     /// and then of all the others, too, as far as brokers can tell.
     fn suspects_allowed(&self, at: u32, own: bool, now: Mono) -> u32 {
         let others = self.readers.iter().zip(0u32..).filter(|(_, of)| !(own && *of == at));
-        let asked = others.filter(|(reader, _)| reader.may_bring_suspect(now)).map(|_| 1).sum();
+        let asked = others.filter(|(reader, _)| reader.claims.may_bring_suspect(now)).map(|_| 1).sum();
         SUSPECTS.saturating_sub(self.suspects).saturating_sub(asked)
     }
 
@@ -390,12 +323,12 @@ impl Consumer {
             let of_others = self.suspects_allowed(at, false, cx.now.mono) > 0;
             let Some(reader) = self.readers.get_mut(at as usize) else { continue };
             // One that would bring none would come back at once, for ever.
-            reader.resume_claims(|job| !job.refused && (of_others || job.concerns(&self.name)));
+            reader.claims.resume(|job| !job.refused && (of_others || job.concerns(&self.name)));
             // What is pending is being gone through, and that may be past them: its end comes here, too.
-            if !reader.is_claiming_from(&self.name) {
-                reader.lost |= core::mem::take(&mut reader.suspects_left);
+            if !reader.claims.covers_consumer(&self.name) {
+                reader.claims.orphans |= core::mem::take(&mut reader.claims.skipped_own_suspects);
             }
-            if core::mem::take(&mut reader.suspects_waiting) {
+            if core::mem::take(&mut reader.claims.skipped_other_suspects) {
                 self.survey_one(at, cx);
             }
         }
@@ -435,8 +368,8 @@ impl Consumer {
         // Where there was no room for a suspect, some may have been passed over.
         let passed_over = job.suspects == 0 || self.suspects > 0;
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        reader.suspects_left |= own && passed_over;
-        reader.suspects_waiting |= !own && passed_over;
+        reader.claims.skipped_own_suspects |= own && passed_over;
+        reader.claims.skipped_other_suspects |= !own && passed_over;
         reader.fetch.grow_batch();
         match cursor.as_str() {
             Some(next) if !next.is_empty() => {
@@ -444,7 +377,7 @@ impl Consumer {
                 let halted = !next.starts_with('(');
                 let refused = halted && job.suspects > 0 && self.suspects == 0;
                 if reader.standing(job.stream) == Standing::Ours {
-                    reader.jobs.push_front(Job {
+                    reader.claims.queued.push_front(Job {
                         cursor: next.into(),
                         reserved: 0,
                         suspects: 0,
@@ -456,11 +389,11 @@ impl Consumer {
             }
             _ => {
                 let (taken_over, stream) = (job.is_from(EVERYBODY), job.stream);
-                if own && !reader.is_claiming_from(&self.name) {
-                    reader.lost = core::mem::take(&mut reader.lost_again);
+                if own && !reader.claims.covers_consumer(&self.name) {
+                    reader.claims.orphans = core::mem::take(&mut reader.claims.more_orphans);
                 }
-                if !reader.lost {
-                    reader.suspect_lost = None;
+                if !reader.claims.orphans {
+                    reader.claims.orphaned_suspect_until = None;
                 }
                 if taken_over {
                     self.on_taken_over(at, stream, cx);
@@ -486,7 +419,7 @@ impl Consumer {
     }
 
     fn take_claim(&mut self, at: u32) -> Option<Job> {
-        let job = self.readers.get_mut(at as usize)?.claiming.take()?;
+        let job = self.readers.get_mut(at as usize)?.claims.running.take()?;
         self.reserved = self.reserved.saturating_sub(job.reserved);
         Some(job)
     }
@@ -499,25 +432,9 @@ impl Consumer {
         if let Some(reader) = self.readers.get_mut(at as usize) {
             if job.suspects > 0 {
                 // Until it is claimed back; but where it cannot be, somebody else may claim it by then.
-                reader.suspect_lost = Some(now + idle);
+                reader.claims.orphaned_suspect_until = Some(now + idle);
             }
             reader.fetch.shrink_batch(job.reserved);
         }
     }
-}
-
-/// Name, pending entries and idle time of one consumer, whichever protocol and version reported it.
-fn read_consumer(view: View<'_>) -> Option<(&str, i64, i64)> {
-    let mut name = None;
-    let mut pending = None;
-    let mut idle = None;
-    for (key, value) in view.pairs()? {
-        match key.as_str()? {
-            "name" => name = value.as_str(),
-            "pending" => pending = value.as_int(),
-            "idle" => idle = value.as_int(),
-            _ => {}
-        }
-    }
-    Some((name?, pending?, idle?))
 }

@@ -98,7 +98,11 @@ impl Consumer {
         self.recover(at, cx);
         self.flush_claims(at, hand, cx);
         // A claim may wait for credit, which comes from anywhere.
-        if self.readers.get(at as usize).is_some_and(|reader| reader.is_recovering() || reader.wants_claims()) {
+        if self
+            .readers
+            .get(at as usize)
+            .is_some_and(|reader| reader.claims.is_recovering() || reader.claims.has_queued())
+        {
             self.note(at);
         }
     }
@@ -127,7 +131,8 @@ impl Consumer {
         let mut waiting: u32 = idle.iter().map(streams).sum();
         let mut starving = false;
         for at in &idle {
-            let Some(reader) = self.readers.get_mut(*at as usize).filter(|reader| !reader.is_recovering()) else {
+            let Some(reader) = self.readers.get_mut(*at as usize).filter(|reader| !reader.claims.is_recovering())
+            else {
                 continue;
             };
             if reader.exclusive

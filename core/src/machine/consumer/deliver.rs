@@ -26,7 +26,7 @@ impl Consumer {
         let batch = Arc::new(batch);
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let streams = reader.streams.numbers_in(&batch);
-        reader.delivered += batch.len() as u64;
+        reader.scan.on_fetched(batch.len());
         let server_ms = reader.session.server_ms(cx.now.mono);
         let mut expired = 0;
         for index in 0..batch.len() {

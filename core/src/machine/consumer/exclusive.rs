@@ -468,7 +468,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         let Some(owned) = &mut reader.owned else { return };
         owned.partitions.remove(&partition);
-        reader.drop_jobs(partition, true);
+        reader.claims.cancel_partition(partition, true);
         if cx.mutant(Mutant::OldVerdictSent) {
             return;
         }
@@ -486,7 +486,7 @@ impl Consumer {
 
     fn drain(&mut self, at: u32, partition: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        reader.drop_jobs(partition, false);
+        reader.claims.cancel_partition(partition, false);
         let reads = reader.fetch.last_read();
         if let Some(held) = self.partition_mut(at, partition) {
             held.going = true;
@@ -547,7 +547,7 @@ impl Consumer {
                     && held.reader == at
                     && partition_of(held.stream) == partition_of(stream)
             });
-            !fenced && !reader.is_claiming_of(stream) && reader.unsettled(stream).is_empty()
+            !fenced && !reader.claims.covers_stream(stream) && reader.unsettled(stream).is_empty()
         };
         let (begun, waiting): (Vec<_>, Vec<_>) = streams.partition(|(_, reads)| reader.fetch.has_finished(*reads));
         let begun: Vec<u16> = begun.into_iter().map(|(stream, _)| stream).filter(|stream| free(*stream)).collect();
@@ -556,7 +556,7 @@ impl Consumer {
             self.wake(at, cx);
         }
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        begun.into_iter().for_each(|stream| reader.enqueue(Job::takeover(stream)));
+        begun.into_iter().for_each(|stream| reader.claims.enqueue(Job::takeover(stream)));
     }
 
     /// Everything that was pending in a stream has been taken over: new entries are read.
@@ -582,8 +582,9 @@ impl Consumer {
                 held.sub == self.id && held.reader == at && !held.fenced && partition_of(held.stream) == partition
             };
             let streams = retry_stream_of(partition).map_or([0, 0], |retry| [retry - 1, retry]);
-            let busy =
-                streams.iter().any(|stream| reader.is_claiming_of(*stream) || !reader.unsettled(*stream).is_empty());
+            let busy = streams
+                .iter()
+                .any(|stream| reader.claims.covers_stream(*stream) || !reader.unsettled(*stream).is_empty());
             busy || (hand.iter().any(held) && !cx.mutant(Mutant::ReleasedInHand))
         };
         let going = owned.partitions.iter().filter(|(_, held)| held.going && reader.fetch.has_finished(held.reads));

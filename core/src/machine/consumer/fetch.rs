@@ -392,7 +392,9 @@ impl Consumer {
         let forgets = cx.mutant(Mutant::OrphansForgotten) || cx.mutant(Mutant::ReadLossForgotten);
         if let Some(reader) = self.readers.get_mut(at as usize) {
             if read.tag == TopicTag::Read {
-                reader.lost |= !forgets;
+                if !forgets {
+                    reader.claims.start_recovery();
+                }
                 reader.fetch.shrink_batch(read.reserved);
             }
             reader.fetch.watch = Watch::default();

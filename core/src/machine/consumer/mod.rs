@@ -27,6 +27,7 @@ mod prefetch;
 mod reader;
 mod reading;
 mod register;
+mod scan;
 mod settle;
 mod stop;
 mod streams;

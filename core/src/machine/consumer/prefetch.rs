@@ -19,7 +19,7 @@ impl Consumer {
     pub(super) fn update_window(&mut self, now: Mono) {
         if let Some(window) = &mut self.window {
             window.update(now);
-            self.taking_over = self.taking_over && self.readers.iter().any(|reader| reader.claiming.is_some());
+            self.taking_over = self.taking_over && self.readers.iter().any(|reader| reader.claims.is_running());
         }
     }
 

@@ -5,11 +5,12 @@ use alloc::vec::Vec;
 
 use super::ack::{Batch, Settling};
 use super::bucket::Buckets;
-use super::claim::Job;
+use super::claim::Claims;
 use super::exclusive::Owned;
 use super::fetch::Fetch;
 use super::memory::Memory;
 use super::register::Registration;
+use super::scan::Scan;
 use super::streams::Streams;
 use super::trim::Trim;
 use crate::id::{BrokerId, DeliveryId};
@@ -31,24 +32,9 @@ pub(super) struct Reader {
     pub(super) registration: Registration,
     pub(super) streams: Streams,
     pub(super) fetch: Fetch,
-    /// A reply was lost: entries may be pending under this consumer's name that nobody holds. Nothing new is read until
-    /// they have been claimed back.
-    pub(super) lost: bool,
-    /// More of that came while they were being claimed back, maybe behind what had been gone through.
-    pub(super) lost_again: bool,
+    pub(super) claims: Claims,
     pub(super) buckets: Buckets,
-    /// Pending entries of each stream that the last survey could not explain, and how many had been delivered by then.
-    pub(super) unexplained: Vec<(u64, u64)>,
-    pub(super) delivered: u64,
-    /// What the last survey found pending with other consumers, by stream.
-    pub(super) elsewhere: Vec<u64>,
-    /// Suspects may have been left pending under this consumer's name because there was no room for one.
-    pub(super) suspects_left: bool,
-    /// … or under other names.
-    pub(super) suspects_waiting: bool,
-    /// A claim that might bring a suspect has no answer: one may be pending under this consumer's name. Until when that
-    /// keeps others from being asked for.
-    pub(super) suspect_lost: Option<Mono>,
+    pub(super) scan: Scan,
     pub(super) held: u32,
     /// Verdicts that came too late, for whoever waits to be told.
     pub(super) fenced: Vec<DeliveryId>,
@@ -64,10 +50,7 @@ pub(super) struct Reader {
     pub(super) dying: Vec<super::settle::Death>,
     pub(super) death_memory: Memory,
     pub(super) releases: super::settle::Releases,
-    pub(super) jobs: VecDeque<Job>,
-    pub(super) claiming: Option<Job>,
     pub(super) renewing: VecDeque<u16>,
-    pub(super) surveys: u32,
     pub(super) trim: Trim,
     pub(super) left: bool,
     pub(super) leaving: bool,
@@ -85,15 +68,9 @@ impl Reader {
             registration: Registration::default(),
             streams: Streams::default(),
             fetch: Fetch::default(),
-            lost: false,
-            lost_again: false,
+            claims: Claims::default(),
             buckets: Buckets::default(),
-            unexplained: Vec::new(),
-            delivered: 0,
-            elsewhere: Vec::new(),
-            suspects_left: false,
-            suspects_waiting: false,
-            suspect_lost: None,
+            scan: Scan::default(),
             held: 0,
             fenced: Vec::new(),
             acks: Batch::default(),
@@ -107,10 +84,7 @@ impl Reader {
             dying: Vec::new(),
             death_memory: Memory::Enough,
             releases: super::settle::Releases::default(),
-            jobs: VecDeque::new(),
-            claiming: None,
             renewing: VecDeque::new(),
-            surveys: 0,
             trim: Trim::default(),
             left: false,
             leaving: false,
@@ -121,7 +95,7 @@ impl Reader {
     pub(super) fn on_broker_unready(&mut self, now: Mono) {
         self.session.on_unready(now);
         self.registration.on_broker_unready();
-        self.jobs.clear();
+        self.claims.cancel_queued();
         self.part(now);
     }
 
@@ -132,7 +106,7 @@ impl Reader {
         self.session.on_detach(now);
         self.registration.on_detach();
         self.trim.on_detach();
-        self.surveys = 0;
+        self.scan.on_detach();
         self.renewing.clear();
         self.buckets.forget_asked();
     }
@@ -141,10 +115,9 @@ impl Reader {
     pub(super) fn is_drained(&self) -> bool {
         // What refuses to be read holds nobody up.
         let nothing_found = self.fetch.found_nothing() || self.registration.is_backing_off() || self.owns_nothing();
-        let nothing_claimed = self.jobs.is_empty() && self.claiming.is_none();
-        let nothing_elsewhere = self.elsewhere.iter().all(|pending| *pending == 0);
+        let nothing_pending = self.claims.is_idle() && !self.scan.found_pending_elsewhere();
         let nothing_waits = self.buckets.are_empty();
-        self.held == 0 && self.is_settled() && nothing_claimed && nothing_elsewhere && nothing_found && nothing_waits
+        self.held == 0 && self.is_settled() && nothing_pending && nothing_found && nothing_waits
     }
 
     /// The streams that this consumer may read now, with their numbers.
@@ -191,8 +164,7 @@ impl Reader {
         let streams = self.streams.len();
         self.acks.resize(streams);
         self.releases.resize(streams);
-        self.elsewhere.resize(streams, 0);
-        self.unexplained.resize(streams, (0, 0));
+        self.scan.resize(streams);
         self.buckets.resize(streams);
         grown
     }

@@ -84,7 +84,7 @@ impl Consumer {
             let Ok([left, reader]) = self.readers.get_disjoint_mut([from, to]) else { continue };
             reader.held += core::mem::take(&mut left.held);
             reader.trim.absorb(&mut left.trim);
-            reader.lost |= left.lost;
+            reader.claims.absorb(&left.claims);
             reader.take_verdicts(left);
         }
     }
@@ -121,7 +121,7 @@ impl Consumer {
     /// and claims them back before anything new is read. However often that is refused or lost, it comes round again.
     pub(super) fn recover(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        if !reader.lost || !reader.is_live() || self.stop.is_some() {
+        if !reader.claims.is_recovering() || !reader.is_live() || self.stop.is_some() {
             return;
         }
         // A process that has ended took its connections with it, and the next one gives their numbers to others.
@@ -147,14 +147,6 @@ impl Consumer {
         }
     }
 
-    /// Something may be pending under this name that nobody holds.
-    pub(super) fn lose_track(&mut self, at: u32) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
-            reader.lost_again = reader.is_claiming_from(&self.name);
-            reader.lost = true;
-        }
-    }
-
     /// A command of this reader has no answer.
     pub(super) fn on_orphan(&mut self, at: u32, answer: TopicTag, cx: &mut Cx<'_>) {
         match answer {
@@ -169,7 +161,7 @@ impl Consumer {
             TopicTag::Claim => self.on_claim_orphan(at, cx.now.mono),
             TopicTag::Survey(_) => {
                 if let Some(reader) = self.readers.get_mut(at as usize) {
-                    reader.surveys = reader.surveys.saturating_sub(1);
+                    reader.scan.on_command_ended();
                 }
             }
             TopicTag::Retry => self.on_retry_orphan(at, cx),

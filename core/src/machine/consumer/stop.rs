@@ -98,7 +98,7 @@ impl Consumer {
         self.leave_line(cx.now.mono);
         for at in 0..self.readers.len() {
             if let Some(reader) = self.readers.get_mut(at) {
-                reader.jobs.clear();
+                reader.claims.cancel_queued();
             }
             self.wake(u32::try_from(at).unwrap_or(u32::MAX), cx);
         }
@@ -130,7 +130,7 @@ impl Consumer {
                 continue;
             }
             waiting = true;
-            let quiet = reader.fetch.is_idle() && reader.claiming.is_none() && reader.is_settled();
+            let quiet = reader.fetch.is_idle() && !reader.claims.is_running() && reader.is_settled();
             let at = u32::try_from(at).unwrap_or(u32::MAX);
             if quiet && reader.session.is_ready() && !reader.leaving && self.has_left_line(at, cx.now.mono) {
                 self.leave(at, cx);

@@ -1,0 +1,208 @@
+//! The claim scan: a periodic `XINFO CONSUMERS` on each stream, which finds pending entries to [claim](super::claim).
+//!
+//! The reply lists the group's consumers with their pending counts and idle times. The scan queues a claim for each consumer
+//! that seems dead, notices entries that are orphaned under this consumer's own name, and deletes long unused names.
+
+use alloc::vec::Vec;
+
+use super::claim::Job;
+use super::{Consumer, Held};
+use crate::command::{Arg, By, Command, Eval};
+use crate::effect::{Cx, TopicTag};
+use crate::id::{DeliveryId, Slab};
+use crate::mutant::Mutant;
+use crate::reply::{ErrorClass, Reply, View};
+use crate::script::{FREE, Script};
+
+/// A consumer with no pending entries is deleted from the group after this idle time.
+const REAP_AFTER_MS: i64 = 3_600_000;
+/// The most consumers that one script deletes.
+const REAP_BATCH: u32 = 100;
+
+/// The progress and the latest results of one reader's claim scans.
+#[derive(Debug, Default)]
+pub(super) struct Scan {
+    /// `XINFO CONSUMERS` commands that await a reply.
+    outstanding: u32,
+    /// The number of entries read or claimed so far.
+    fetched: u64,
+    streams: Vec<Findings>,
+}
+
+/// The result of the last scan of one stream.
+#[derive(Clone, Copy, Debug, Default)]
+struct Findings {
+    /// Entries pending with other consumers.
+    elsewhere: u64,
+    /// Entries pending with this consumer that it did not know of, and [`Scan::fetched`] at that time.
+    unexplained: (u64, u64),
+}
+
+impl Scan {
+    pub(super) fn resize(&mut self, streams: usize) {
+        self.streams.resize(streams, Findings::default());
+    }
+
+    pub(super) fn on_fetched(&mut self, entries: usize) {
+        self.fetched += entries as u64;
+    }
+
+    /// Records that a command was answered, or that its reply was lost.
+    pub(super) fn on_command_ended(&mut self) {
+        self.outstanding = self.outstanding.saturating_sub(1);
+    }
+
+    pub(super) fn on_detach(&mut self) {
+        self.outstanding = 0;
+    }
+
+    pub(super) fn found_pending_elsewhere(&self) -> bool {
+        self.streams.iter().any(|found| found.elsewhere > 0)
+    }
+}
+
+impl Consumer {
+    /// Asks every broker who holds what.
+    pub(super) fn survey(&mut self, cx: &mut Cx<'_>) {
+        // The time of one that was lost may be over.
+        self.next_suspect(cx);
+        // There may be memory for a dead letter again.
+        self.readers.iter_mut().for_each(|reader| reader.claims.resume_all());
+        for at in 0..self.readers.len() {
+            let at = u32::try_from(at).unwrap_or(u32::MAX);
+            self.survey_one(at, cx);
+            self.ask_due(at, cx);
+        }
+    }
+
+    pub(super) fn survey_one(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        if !reader.is_live() || reader.scan.outstanding > 0 || self.stop.is_some() {
+            return;
+        }
+        let streams: Vec<_> = reader.readable().map(|(key, stream)| (key.clone(), stream)).collect();
+        reader.scan.outstanding = u32::try_from(streams.len()).unwrap_or(u32::MAX);
+        for (key, stream) in streams {
+            self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
+        }
+        self.recount(at, cx);
+    }
+
+    /// Asks who holds what of one stream, besides what is asked already.
+    pub(super) fn survey_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        if !reader.is_live() || self.stop.is_some() {
+            return;
+        }
+        let Some(key) = reader.streams.key(stream).cloned() else { return };
+        reader.scan.outstanding = reader.scan.outstanding.saturating_add(1);
+        self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
+    }
+
+    pub(super) fn on_survey(
+        &mut self,
+        at: u32,
+        stream: u16,
+        reply: &Reply,
+        hand: &Slab<DeliveryId, Held>,
+        cx: &mut Cx<'_>,
+    ) {
+        let claim_idle_ms = u64::try_from(self.spec.claim_idle.as_millis()).unwrap_or(u64::MAX);
+        let own = self.name.clone();
+        let exclusive = self.is_exclusive();
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        reader.scan.on_command_ended();
+        if let Reply::Error(error) = reply {
+            if error.class() == ErrorClass::NoGroup {
+                self.rejoin(at, hand, cx);
+            }
+            return;
+        }
+        let mut reap = false;
+        let (mut elsewhere, mut own_pending) = (0, 0);
+        for consumer in reply.view().items().into_iter().flatten() {
+            let Some((name, pending, idle_ms)) = read_consumer(consumer) else { continue };
+            let count = u64::try_from(pending).unwrap_or(0);
+            let sum = if name == &*own { &mut own_pending } else { &mut elsewhere };
+            // Saturating: these are numbers that a peer says.
+            *sum = count.saturating_add(*sum);
+            reap |= pending == 0 && name != FREE && name != &*own && idle_ms >= REAP_AFTER_MS;
+            if pending == 0 || name == &*own {
+                continue;
+            }
+            let min_idle_ms = match name {
+                FREE => 0,
+                _ if cx.mutant(Mutant::ClaimAlive) => 0,
+                // Its read was on the way for longer than its lease has lived.
+                _ if exclusive => 0,
+                // It answered or renewed lately: alive.
+                _ if u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => continue,
+                _ => claim_idle_ms,
+            };
+            if !cx.mutant(Mutant::ClaimNever) {
+                reader.claims.enqueue(Job::new(stream, name.into(), min_idle_ms));
+            }
+        }
+        if let Some(found) = reader.scan.streams.get_mut(stream as usize) {
+            found.elsewhere = elsewhere;
+        }
+        if reap {
+            self.reap(at, stream, cx);
+        }
+        if !cx.mutant(Mutant::OrphansForgotten) {
+            self.explain(at, stream, own_pending, hand);
+        }
+    }
+
+    /// Compares what is pending under this name with what is known of. A difference that nothing under way explains, or
+    /// that stands still over two surveys, is entries that nobody holds: they are claimed back.
+    fn explain(&mut self, at: u32, stream: u16, pending: u64, hand: &Slab<DeliveryId, Held>) {
+        let held = self.held_of(at, stream, false, hand).count() as u64;
+        let unsettled = self.unsettled(at, stream).len() as u64;
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        if reader.claims.has_skipped_own_suspects() {
+            // Left on purpose.
+            return;
+        }
+        let excess = pending.saturating_sub(held).saturating_sub(unsettled);
+        let under_way = reader.fetch.reserved() + reader.claims.reserved();
+        let now = (excess, reader.scan.fetched);
+        let found = reader.scan.streams.get_mut(stream as usize);
+        let before = found.map(|found| core::mem::replace(&mut found.unexplained, now));
+        let stands = excess > 0 && before == Some(now);
+        if excess > u64::from(under_way) || stands {
+            reader.claims.start_recovery();
+        }
+    }
+
+    fn reap(&self, at: u32, stream: u16, cx: &mut Cx<'_>) {
+        let Some(key) = self.readers.get(at as usize).and_then(|reader| reader.streams.key(stream)).cloned() else {
+            return;
+        };
+        let args = alloc::vec![
+            Arg::Text(self.spec.group.clone()),
+            Arg::Int(REAP_AFTER_MS),
+            REAP_BATCH.into(),
+            Arg::Text(self.name.clone()),
+            FREE.into()
+        ];
+        let eval = Eval { script: Script::Reap, keys: alloc::vec![key], args };
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Reap, cx);
+    }
+}
+
+/// Name, pending entries and idle time of one consumer, whichever protocol and version reported it.
+fn read_consumer(view: View<'_>) -> Option<(&str, i64, i64)> {
+    let mut name = None;
+    let mut pending = None;
+    let mut idle = None;
+    for (key, value) in view.pairs()? {
+        match key.as_str()? {
+            "name" => name = value.as_str(),
+            "pending" => pending = value.as_int(),
+            "idle" => idle = value.as_int(),
+            _ => {}
+        }
+    }
+    Some((name?, pending?, idle?))
+}

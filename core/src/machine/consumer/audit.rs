@@ -78,7 +78,7 @@ impl Consumer {
             all.waiting += here.waiting;
             let asked = reader.fetch.reserved();
             reserved += asked as usize + reader.claims.reserved() as usize;
-            reader.audit_verdicts(id)?;
+            reader.outbox.audit(id)?;
             if let Some(broker) = reader.broker {
                 let known = self.by_broker.get(broker).copied();
                 holds("credit", known == Some(at), || format!("{id:?} reads {broker:?} by {at}, and knows {known:?}"))?;

@@ -216,7 +216,7 @@ impl Consumer {
     /// Entries of a stream whose verdicts have not been confirmed, whichever reader of its data set has them.
     pub(super) fn unsettled(&self, at: u32, stream: u16) -> Vec<StreamId> {
         let readers = self.readers.iter().zip(0u32..).filter(|(_, of)| *of == at || self.shares_data(at, *of));
-        readers.flat_map(|(reader, _)| reader.unsettled(stream)).collect()
+        readers.flat_map(|(reader, _)| reader.outbox.unsettled(stream)).collect()
     }
 
     fn shares_data(&self, at: u32, of: u32) -> bool {

@@ -77,7 +77,7 @@ impl Consumer {
     fn look_at_all(&mut self, hand: &Slab<DeliveryId, super::Held>, cx: &mut Cx<'_>) {
         self.news.some.clear();
         self.readers.iter_mut().for_each(|reader| reader.noted = false);
-        self.readers.iter_mut().for_each(|reader| reader.note_stalled(self.spec.in_flight));
+        self.readers.iter_mut().for_each(|reader| reader.throttle(self.spec.in_flight));
         for at in 0..self.readers.len() {
             self.flush_one(u32::try_from(at).unwrap_or(u32::MAX), hand, cx);
         }

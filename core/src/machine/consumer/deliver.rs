@@ -45,11 +45,11 @@ impl Consumer {
                         && has_expired(&batch, index, is_retry_stream(stream), server_ms)
                         && !cx.mutant(Mutant::ExpiredDelivered) =>
                 {
-                    reader.acks.push(stream, entry);
+                    reader.outbox.ack(stream, entry);
                     expired += 1;
                 }
                 Standing::Ours if self.stop.is_none() => self.take_in(at, stream, &batch, index, hand, cx),
-                Standing::Ours | Standing::Going => reader.releases.push(stream, entry, false),
+                Standing::Ours | Standing::Going => reader.outbox.release_undelivered(stream, entry),
             }
         }
         if expired > 0 {
@@ -88,7 +88,7 @@ impl Consumer {
         let attempt = deliveries.saturating_add(before);
         let entry = batch.id(index);
         if cx.mutant(Mutant::AckAtDelivery) {
-            reader.acks.push(stream, entry);
+            reader.outbox.ack(stream, entry);
         }
         let line = if self.has_lines() { self.line_of(at, partition, batch.field(index, b"key")) } else { None };
         let bytes = batch.size(index);

@@ -472,7 +472,7 @@ impl Consumer {
         if cx.mutant(Mutant::OldVerdictSent) {
             return;
         }
-        reader.void_verdicts(partition);
+        reader.outbox.void_partition(partition);
         self.give_back_waiting(Some((at, partition)), true, hand, cx);
         let sub = self.id;
         let ours = |held: &Held| held.sub == sub && held.reader == at && partition_of(held.stream) == partition;
@@ -547,7 +547,7 @@ impl Consumer {
                     && held.reader == at
                     && partition_of(held.stream) == partition_of(stream)
             });
-            !fenced && !reader.claims.covers_stream(stream) && reader.unsettled(stream).is_empty()
+            !fenced && !reader.claims.covers_stream(stream) && reader.outbox.unsettled(stream).is_empty()
         };
         let (begun, waiting): (Vec<_>, Vec<_>) = streams.partition(|(_, reads)| reader.fetch.has_finished(*reads));
         let begun: Vec<u16> = begun.into_iter().map(|(stream, _)| stream).filter(|stream| free(*stream)).collect();
@@ -584,7 +584,7 @@ impl Consumer {
             let streams = retry_stream_of(partition).map_or([0, 0], |retry| [retry - 1, retry]);
             let busy = streams
                 .iter()
-                .any(|stream| reader.claims.covers_stream(*stream) || !reader.unsettled(*stream).is_empty());
+                .any(|stream| reader.claims.covers_stream(*stream) || !reader.outbox.unsettled(*stream).is_empty());
             busy || (hand.iter().any(held) && !cx.mutant(Mutant::ReleasedInHand))
         };
         let going = owned.partitions.iter().filter(|(_, held)| held.going && reader.fetch.has_finished(held.reads));

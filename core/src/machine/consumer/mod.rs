@@ -3,14 +3,13 @@
 //! This file is the face towards the engine. The parts:
 //! [`reader`] is one subscription's work on one broker, from registration to reading; [`credit`] deals the free credit
 //! to readers; [`exclusive`] is what leases of partitions mean for that; [`order`] hands messages out one after the
-//! other; [`ack`] and [`settle`] carry verdicts to brokers, and [`memory`] says what
-//! happens where that is full; [`bucket`] moves what waited for its time; [`claim`] takes
+//! other; [`outbox`] carries verdicts to brokers;
+//! [`bucket`] moves what waited for its time; [`claim`] takes
 //! over what others left pending; [`trim`] removes what all have done with; [`heed`] does what an operator says of
 //! the group; [`stop`] ends a subscription without leaving anything behind.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
-mod ack;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod bucket;
@@ -20,15 +19,14 @@ mod deliver;
 mod exclusive;
 mod fetch;
 mod heed;
-mod memory;
 mod once;
 mod order;
+mod outbox;
 mod prefetch;
 mod reader;
 mod reading;
 mod register;
 mod scan;
-mod settle;
 mod stop;
 mod streams;
 mod trim;
@@ -129,11 +127,11 @@ enum Task {
     /// What is due in any bucket is asked for.
     Due(u32),
     /// Retries that were refused are tried again.
-    Again(u32),
+    ResumeRetries(u32),
     /// A reader tries again after a refusal.
     Resume(u32),
     /// Dead letters that were refused are tried again.
-    Bury(u32),
+    ResumeDeadLetters(u32),
     /// A lost reader connection may have taken entries until now.
     Recover(u32),
     /// Keys of another type are looked at again.

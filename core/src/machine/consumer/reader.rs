@@ -1,21 +1,16 @@
 //! One subscription's work on one broker: its own connection, reading, recovery, and what is in flight there.
 
-use alloc::collections::VecDeque;
-use alloc::vec::Vec;
-
-use super::ack::{Batch, Settling};
 use super::bucket::Buckets;
 use super::claim::Claims;
 use super::exclusive::Owned;
 use super::fetch::Fetch;
-use super::memory::Memory;
+use super::outbox::Outbox;
 use super::register::Registration;
 use super::scan::Scan;
 use super::streams::Streams;
 use super::trim::Trim;
-use crate::id::{BrokerId, DeliveryId};
+use crate::id::BrokerId;
 use crate::key::Key;
-use crate::reply::StreamId;
 use crate::session::{Contact, Session};
 use crate::time::Mono;
 
@@ -36,21 +31,7 @@ pub(super) struct Reader {
     pub(super) buckets: Buckets,
     pub(super) scan: Scan,
     pub(super) held: u32,
-    /// Verdicts that came too late, for whoever waits to be told.
-    pub(super) fenced: Vec<DeliveryId>,
-    pub(super) acks: Batch,
-    pub(super) told: Vec<(u16, StreamId, DeliveryId)>,
-    pub(super) acking: VecDeque<Settling>,
-    pub(super) retries: Vec<super::settle::Again>,
-    pub(super) retrying: Vec<super::settle::Again>,
-    pub(super) retry_memory: Memory,
-    /// The last batch of retries exceeded the broker's overdraft.
-    pub(super) overdrawn: bool,
-    pub(super) deaths: Vec<super::settle::Death>,
-    pub(super) dying: Vec<super::settle::Death>,
-    pub(super) death_memory: Memory,
-    pub(super) releases: super::settle::Releases,
-    pub(super) renewing: VecDeque<u16>,
+    pub(super) outbox: Outbox,
     pub(super) trim: Trim,
     pub(super) left: bool,
     pub(super) leaving: bool,
@@ -72,19 +53,7 @@ impl Reader {
             buckets: Buckets::default(),
             scan: Scan::default(),
             held: 0,
-            fenced: Vec::new(),
-            acks: Batch::default(),
-            told: Vec::new(),
-            acking: VecDeque::new(),
-            retries: Vec::new(),
-            retrying: Vec::new(),
-            retry_memory: Memory::Enough,
-            overdrawn: false,
-            deaths: Vec::new(),
-            dying: Vec::new(),
-            death_memory: Memory::Enough,
-            releases: super::settle::Releases::default(),
-            renewing: VecDeque::new(),
+            outbox: Outbox::default(),
             trim: Trim::default(),
             left: false,
             leaving: false,
@@ -107,7 +76,7 @@ impl Reader {
         self.registration.on_detach();
         self.trim.on_detach();
         self.scan.on_detach();
-        self.renewing.clear();
+        self.outbox.on_detach();
         self.buckets.forget_asked();
     }
 
@@ -117,7 +86,7 @@ impl Reader {
         let nothing_found = self.fetch.found_nothing() || self.registration.is_backing_off() || self.owns_nothing();
         let nothing_pending = self.claims.is_idle() && !self.scan.found_pending_elsewhere();
         let nothing_waits = self.buckets.are_empty();
-        self.held == 0 && self.is_settled() && nothing_pending && nothing_found && nothing_waits
+        self.held == 0 && self.outbox.is_empty() && nothing_pending && nothing_found && nothing_waits
     }
 
     /// The streams that this consumer may read now, with their numbers.
@@ -143,30 +112,23 @@ impl Reader {
 
     /// Whether nothing refers to it any more.
     pub(super) fn is_vacant(&self) -> bool {
-        self.broker.is_none() && self.held == 0 && self.is_settled()
-    }
-
-    /// Whether every verdict has reached the broker.
-    pub(super) fn is_settled(&self) -> bool {
-        self.acks.is_empty()
-            && self.told.is_empty()
-            && self.acking.is_empty()
-            && self.retries.is_empty()
-            && self.retrying.is_empty()
-            && self.deaths.is_empty()
-            && self.dying.is_empty()
-            && self.releases.is_empty()
+        self.broker.is_none() && self.held == 0 && self.outbox.is_empty()
     }
 
     /// Adds streams until there are `partitions` partitions. Returns whether any were added.
     pub(super) fn grow(&mut self, topic: &str, group: &str, partitions: usize) -> bool {
         let grown = self.streams.grow(topic, group, partitions);
         let streams = self.streams.len();
-        self.acks.resize(streams);
-        self.releases.resize(streams);
+        self.outbox.resize(streams);
         self.scan.resize(streams);
         self.buckets.resize(streams);
         grown
+    }
+
+    /// Limits reads while the broker does not accept retries or dead letters. The limit is lifted while the broker is
+    /// unavailable, because its memory may be free again when it returns.
+    pub(super) fn throttle(&mut self, in_flight: u32) {
+        self.fetch.throttle(in_flight, if self.session.is_ready() { self.outbox.stalled() } else { 0 });
     }
 
     pub(super) fn is_live(&self) -> bool {

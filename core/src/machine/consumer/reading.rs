@@ -61,7 +61,6 @@ impl Consumer {
         self.on_claim_orphan(at, cx.now.mono);
         if let Some(reader) = self.readers.get_mut(at as usize) {
             reader.detach(cx.now.mono);
-            reader.recall();
         }
         self.stop_telling(at, cx);
     }
@@ -69,7 +68,7 @@ impl Consumer {
     /// What is left with readers whose data set has moved goes to those that read it elsewhere.
     pub(super) fn unite(&mut self, hand: &mut Slab<DeliveryId, Held>, now: Mono) {
         for from in 0..self.readers.len() {
-            let is_left = |reader: &&Reader| reader.has_moved(now) && (reader.held > 0 || !reader.is_settled());
+            let is_left = |reader: &&Reader| reader.has_moved(now) && (reader.held > 0 || !reader.outbox.is_empty());
             let Some(left) = self.readers.get(from).filter(is_left) else { continue };
             let has_room = |reader: &Reader| reader.is_live() && reader.streams.len() >= left.streams.len();
             let Some(to) = self.readers.iter().position(|reader| has_room(reader) && reader.shares_data(left)) else {
@@ -85,7 +84,7 @@ impl Consumer {
             reader.held += core::mem::take(&mut left.held);
             reader.trim.absorb(&mut left.trim);
             reader.claims.absorb(&left.claims);
-            reader.take_verdicts(left);
+            reader.outbox.absorb(&mut left.outbox);
         }
     }
 
@@ -172,7 +171,7 @@ impl Consumer {
             TopicTag::Release => self.on_release_orphan(at),
             TopicTag::Renew => {
                 if let Some(reader) = self.readers.get_mut(at as usize) {
-                    reader.renewing.pop_front();
+                    reader.outbox.on_renewal_ended();
                 }
             }
             TopicTag::Leave => self.on_left(at, cx),
@@ -215,17 +214,17 @@ impl Consumer {
                 // Done with the next flush.
                 Task::Lease(reader) => self.readers.get_mut(reader as usize).into_iter().for_each(Reader::stir),
                 Task::Due(reader) => self.on_due_time(reader, cx),
-                Task::Again(reader) => {
+                Task::ResumeRetries(reader) => {
                     if let Some(reader) = self.readers.get_mut(reader as usize) {
-                        reader.retry_memory.probe();
+                        reader.outbox.resume_retries();
                     }
                 }
                 Task::Recover(reader) => self.lose_track(reader),
                 Task::Trim(at) => self.on_trim_time(at, cx),
                 Task::Recheck(reader) => self.on_recheck_time(reader, cx),
-                Task::Bury(reader) => {
+                Task::ResumeDeadLetters(reader) => {
                     if let Some(reader) = self.readers.get_mut(reader as usize) {
-                        reader.death_memory.probe();
+                        reader.outbox.resume_dead_letters();
                     }
                 }
                 Task::Resume(reader) => self.on_resume_time(reader, cx),

@@ -317,7 +317,7 @@ impl Consumer {
                 .filter(|(_, held)| held.sub == self.id && held.reader == at && held.stream == stream)
                 .map(|(_, held)| held.entry)
                 // Verdicts other than "done" that are on their way are lost with the group.
-                .chain(reader.unfinished(stream))
+                .chain(reader.outbox.unfinished(stream))
                 .map(before)
                 .min();
             let group = Arg::Text(self.spec.group.clone());

@@ -74,7 +74,12 @@ impl Consumers {
             consumer.stop_telling(u32::try_from(at).unwrap_or(u32::MAX), cx);
         }
         for reader in &consumer.readers {
-            self.subs.note_unconfirmed(reader.unconfirmed(), consumer.spec.topic.name(), reader.session.endpoint(), cx);
+            self.subs.note_unconfirmed(
+                reader.outbox.unconfirmed(),
+                consumer.spec.topic.name(),
+                reader.session.endpoint(),
+                cx,
+            );
         }
         let left: Vec<DeliveryId> = self.hand.iter().filter(|(_, held)| held.sub == sub).map(|(id, _)| id).collect();
         for delivery in left {
@@ -126,11 +131,11 @@ impl Consumer {
         let mut waiting = false;
         for at in 0..self.readers.len() {
             let Some(reader) = self.readers.get(at) else { continue };
-            if reader.left || reader.broker.is_none() || (!reader.session.is_ready() && reader.is_settled()) {
+            if reader.left || reader.broker.is_none() || (!reader.session.is_ready() && reader.outbox.is_empty()) {
                 continue;
             }
             waiting = true;
-            let quiet = reader.fetch.is_idle() && !reader.claims.is_running() && reader.is_settled();
+            let quiet = reader.fetch.is_idle() && !reader.claims.is_running() && reader.outbox.is_empty();
             let at = u32::try_from(at).unwrap_or(u32::MAX);
             if quiet && reader.session.is_ready() && !reader.leaving && self.has_left_line(at, cx.now.mono) {
                 self.leave(at, cx);

@@ -1,0 +1,279 @@
+//! Settlements on their way to a broker: acknowledgements, retries, dead letters and releases.
+//!
+//! Each reader has one batch of each kind outstanding, and verdicts that arrive meanwhile form the next batch. If a reply is
+//! lost, the batch is queued again, so each of these commands must be safe to run twice.
+
+mod ack;
+mod copy_queue;
+mod dead_letter;
+mod release;
+mod renew;
+mod retry;
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use self::ack::Acks;
+use self::copy_queue::{CopyQueue, Queued};
+use self::dead_letter::DeadLetter;
+use self::release::Releases;
+use self::retry::Retry;
+use super::{Consumer, Held};
+use crate::effect::Cx;
+use crate::id::DeliveryId;
+use crate::mutant::Mutant;
+use crate::op::{Settled, Verdict};
+use crate::output::Event;
+use crate::reply::{Reply, StreamId};
+
+/// This many retries may wait in place on one broker before they reduce its credit. The client keeps only their ids.
+const RETRIES_IN_PLACE: usize = 1_000;
+
+/// One reader's settlements that the broker has not confirmed.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    acks: Acks,
+    retries: CopyQueue<Retry>,
+    /// The last batch of retries exceeded the broker's overdraft.
+    overdrawn: bool,
+    dead_letters: CopyQueue<DeadLetter>,
+    releases: Releases,
+    /// Renewal scripts that await a reply.
+    renewals: usize,
+    /// Deliveries whose verdicts were dropped with a lost partition, and which await [`Settled::Fenced`].
+    fenced: Vec<DeliveryId>,
+}
+
+impl Outbox {
+    pub(super) fn resize(&mut self, streams: usize) {
+        self.acks.resize(streams);
+        self.releases.resize(streams);
+    }
+
+    /// Queues an acknowledgement that the application does not wait for.
+    pub(super) fn ack(&mut self, stream: u16, id: StreamId) {
+        self.acks.push(stream, id);
+    }
+
+    /// Queues the release of an entry that was fetched but never reached the application.
+    pub(super) fn release_undelivered(&mut self, stream: u16, id: StreamId) {
+        self.releases.push(stream, id, false);
+    }
+
+    /// Whether the broker has confirmed every settlement.
+    pub(super) fn is_empty(&self) -> bool {
+        self.acks.is_empty() && self.retries.is_empty() && self.dead_letters.is_empty() && self.releases.is_empty()
+    }
+
+    /// The number of acknowledgements, retries and dead letters that the broker has not confirmed.
+    pub(super) fn unconfirmed(&self) -> usize {
+        self.acks.len() + self.retries.len() + self.dead_letters.len()
+    }
+
+    /// The entries of a stream whose settlements the broker has not confirmed.
+    pub(super) fn unsettled(&self, stream: u16) -> Vec<StreamId> {
+        self.unfinished(stream).chain(self.acks.ids(stream)).collect()
+    }
+
+    /// The [unsettled](Self::unsettled) entries of a stream that were not handled successfully.
+    pub(super) fn unfinished(&self, stream: u16) -> impl Iterator<Item = StreamId> {
+        self.retries.ids(stream).chain(self.dead_letters.ids(stream)).chain(self.releases.ids(stream))
+    }
+
+    /// The number of retries and dead letters that count against the reader's credit because the broker refuses them.
+    pub(super) fn stalled(&self) -> usize {
+        let exempt = if self.overdrawn { RETRIES_IN_PLACE } else { 0 };
+        self.retries.stalled().saturating_sub(exempt) + self.dead_letters.stalled()
+    }
+
+    pub(super) fn resume_retries(&mut self) {
+        self.retries.resume();
+    }
+
+    pub(super) fn resume_dead_letters(&mut self) {
+        self.dead_letters.resume();
+    }
+
+    /// Records that a renewal was answered, or that its reply was lost.
+    pub(super) fn on_renewal_ended(&mut self) {
+        self.renewals = self.renewals.saturating_sub(1);
+    }
+
+    /// Gives up on all outstanding replies. The settlements wait for the store to return.
+    pub(super) fn on_detach(&mut self) {
+        self.renewals = 0;
+        self.requeue_sent();
+    }
+
+    /// Moves the settlements of `other` to this reader, first requeueing any that were sent but not confirmed.
+    pub(super) fn absorb(&mut self, other: &mut Self) {
+        other.requeue_sent();
+        self.acks.append(&mut other.acks);
+        self.retries.append(&mut other.retries);
+        self.dead_letters.append(&mut other.dead_letters);
+        self.releases.append(&mut other.releases);
+    }
+
+    /// Drops the queued settlements of a lost partition, and makes sure that those already sent are not sent again.
+    pub(super) fn void_partition(&mut self, partition: u32) {
+        self.acks.void_partition(partition, &mut self.fenced);
+        self.retries.void_partition(partition, &mut self.fenced);
+        self.dead_letters.void_partition(partition, &mut self.fenced);
+        self.releases.void_partition(partition);
+    }
+
+    /// Compares the counters with the queues.
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn audit(&self, sub: crate::id::SubId) -> Result<(), alloc::string::String> {
+        self.acks.audit(sub)?;
+        self.releases.audit(sub)
+    }
+
+    fn requeue_sent(&mut self) {
+        self.acks.requeue_sent(&mut self.fenced);
+        self.retries.requeue_sent(&mut self.fenced);
+        self.dead_letters.requeue_sent(&mut self.fenced);
+        self.releases.requeue_sent();
+    }
+}
+
+impl Consumer {
+    /// Frees a message's credit and queues its settlement. If `confirm` is set, [`Event::Settled`] follows.
+    pub(super) fn settle(&mut self, id: DeliveryId, held: &Held, verdict: Verdict, confirm: bool, cx: &mut Cx<'_>) {
+        let limit = self.spec.max_deliveries.saturating_add(u32::from(cx.mutant(Mutant::LimitOffByOne)));
+        self.settle_within(limit, id, held, verdict, confirm, cx);
+    }
+
+    /// Schedules a retry for a duplicate whose other copy is in flight. The delivery limit does not apply.
+    pub(super) fn put_off(&mut self, id: DeliveryId, held: &Held, after: Duration, cx: &mut Cx<'_>) {
+        let verdict = Verdict::Retry { reason: "".into(), after: Some(after) };
+        self.settle_within(u32::MAX, id, held, verdict, false, cx);
+    }
+
+    /// Settles a message. A retry becomes a dead letter once the message has had `limit` attempts.
+    fn settle_within(
+        &mut self,
+        limit: u32,
+        id: DeliveryId,
+        held: &Held,
+        verdict: Verdict,
+        confirm: bool,
+        cx: &mut Cx<'_>,
+    ) {
+        self.held = self.held.saturating_sub(1 + u32::from(cx.mutant(Mutant::CreditFreedTwice)));
+        if let Some(window) = &mut self.window {
+            window.on_settled(held.bytes.into(), cx.now.mono);
+        }
+        if held.suspect {
+            self.suspects = self.suspects.saturating_sub(1);
+        }
+        let confirm = confirm.then_some(id);
+        let Some(reader) = self.readers.get_mut(held.reader as usize) else { return };
+        reader.held = reader.held.saturating_sub(1);
+        if cx.mutant(Mutant::OutageKeepsCredit) && !reader.session.is_ready() {
+            self.held = self.held.saturating_add(self.spec.in_flight);
+        }
+        reader.stir();
+        if held.fenced {
+            cx.stats.fenced += 1;
+            if let Some(delivery) = confirm {
+                let result = if cx.mutant(Mutant::FencedIsTold) { Settled::Ok } else { Settled::Fenced };
+                cx.event(Event::Settled { delivery, result });
+            }
+            return if held.suspect {
+                self.next_suspect(cx)
+            };
+        }
+        let (stream, entry, attempt) = (held.stream, held.entry, held.attempt);
+        let verdict = match verdict {
+            Verdict::Reject { .. } if cx.mutant(Mutant::DeadLetterSkipped) => Verdict::Done,
+            Verdict::Retry { .. } if attempt >= limit && cx.mutant(Mutant::DeadLetterSkipped) => Verdict::Done,
+            Verdict::Release { .. } if cx.mutant(Mutant::ReleaseAcks) => Verdict::Done,
+            Verdict::Retry { .. } if cx.mutant(Mutant::RetryAsRelease) => Verdict::Release { started: false },
+            verdict => verdict,
+        };
+        let outbox = &mut reader.outbox;
+        match verdict {
+            Verdict::Done | Verdict::Answer(_) => match confirm {
+                Some(delivery) => outbox.acks.push_awaited(stream, entry, delivery),
+                None => outbox.acks.push(stream, entry),
+            },
+            Verdict::Retry { after, .. } if attempt < limit => {
+                let retry = Retry::new(held, after.unwrap_or(self.spec.retry_base), cx);
+                outbox.retries.push(Queued::new(held, confirm, retry));
+            }
+            Verdict::Retry { reason, .. } | Verdict::Reject { reason } => {
+                outbox.dead_letters.push(Queued::new(held, confirm, DeadLetter::new(held, reason)));
+            }
+            Verdict::Release { started } => {
+                outbox.releases.push(stream, entry, started);
+                if let Some(delivery) = confirm {
+                    cx.event(Event::Settled { delivery, result: Settled::Ok });
+                }
+            }
+        }
+        if reader.broker.is_none() {
+            self.stop_telling(held.reader, cx);
+        }
+        if held.suspect {
+            self.next_suspect(cx);
+        }
+    }
+
+    /// Sends the next batch of each kind of settlement, where the previous one has been answered.
+    pub(super) fn flush_verdicts(&mut self, at: u32, cx: &mut Cx<'_>) {
+        self.report_fenced(at, cx);
+        let Some(reader) = self.readers.get(at as usize) else { return };
+        if !reader.session.is_ready()
+            || reader.left
+            || reader.leaving
+            || (self.is_exclusive() && reader.owned.is_none())
+        {
+            return;
+        }
+        if !reader.outbox.acks.awaits_reply() {
+            self.send_acks(at, cx);
+        }
+        self.send_retries(at, cx);
+        self.send_dead_letters(at, cx);
+        self.send_releases(at, cx);
+    }
+
+    /// Reports [`Settled::Lost`] for every settlement that the application waits for. The settlements stay queued.
+    pub(super) fn stop_telling(&mut self, at: u32, cx: &mut Cx<'_>) {
+        self.report_fenced(at, cx);
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let mut awaited = reader.outbox.acks.take_confirmations();
+        awaited.extend(reader.outbox.retries.take_confirmations());
+        awaited.extend(reader.outbox.dead_letters.take_confirmations());
+        for delivery in awaited {
+            let result = Settled::Lost("its broker, or the data that was there, is gone".into());
+            cx.event(Event::Settled { delivery, result });
+        }
+    }
+
+    fn report_fenced(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        for delivery in reader.outbox.fenced.drain(..) {
+            cx.event(Event::Settled { delivery, result: Settled::Fenced });
+        }
+    }
+
+    /// Passes the reply to a batch of retries or dead letters on to the lease, which may be waiting to release the
+    /// partition. Returns whether the broker refused the batch because another member owns the partition.
+    fn check_fenced(&mut self, at: u32, stream: Option<u16>, reply: &Reply, cx: &Cx<'_>) -> bool {
+        let fenced = has_status(reply, "fenced");
+        if let Some(reader) = self.readers.get_mut(at as usize) {
+            reader.stir();
+            if let Some(stream) = stream.filter(|_| fenced) {
+                reader.doubt(stream, cx.now.mono);
+            }
+        }
+        fenced
+    }
+}
+
+/// Whether a script refused the whole batch with this status, such as `oom`.
+fn has_status(reply: &Reply, status: &str) -> bool {
+    reply.view().items().and_then(|mut items| items.next()).and_then(|first| first.as_str()) == Some(status)
+}

@@ -1,0 +1,115 @@
+//! Dead-letters messages: one script copies each entry to the topic's dead-letter stream, and acknowledges it.
+
+use alloc::sync::Arc;
+
+use super::copy_queue::BACKOFF;
+use super::has_status;
+use crate::command::{Arg, By, Command, Eval};
+use crate::effect::{Cx, TopicTag};
+use crate::key;
+use crate::machine::consumer::streams::partition_of;
+use crate::machine::consumer::{Consumer, Held, Task};
+use crate::op::Settled;
+use crate::output::{Event, Warning};
+use crate::reply::{ErrorClass, Reply};
+use crate::script::Script;
+
+/// The fields that a dead letter has in addition to the message.
+#[derive(Debug)]
+pub(super) struct DeadLetter {
+    reason: Arc<str>,
+    attempts: u32,
+    deliveries: u32,
+}
+
+impl DeadLetter {
+    pub(super) fn new(held: &Held, reason: Arc<str>) -> Self {
+        Self { reason, attempts: held.attempt, deliveries: held.deliveries }
+    }
+}
+
+impl Consumer {
+    pub(super) fn send_dead_letters(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(stream) = reader.outbox.dead_letters.next_batch() else { return };
+        let Some(source) = reader.streams.key(stream).cloned() else { return };
+        let topic = self.spec.topic.name();
+        let keys = alloc::vec![source, key::dead_letters(topic), key::owners(topic, &self.spec.group)];
+        let batch = reader.outbox.dead_letters.sent();
+        let mut args = alloc::vec![
+            Arg::Text(self.spec.group.clone()),
+            Arg::Text(self.name.clone()),
+            partition_of(stream).into(),
+            reader.token(stream),
+            u32::try_from(batch.len()).unwrap_or(0).into()
+        ];
+        for entry in batch {
+            args.push(entry.id.into());
+            args.push(Arg::Text(entry.detail.reason.clone()));
+            args.push(entry.detail.attempts.into());
+            args.push(entry.detail.deliveries.into());
+            args.push(0u32.into());
+        }
+        let eval = Eval { script: Script::Dead, keys, args };
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Dead, cx);
+    }
+
+    /// Handles the reply: for each entry its new id, `gone` or `lost`; or `{oom}` or `{fenced}` for the whole batch.
+    pub(in crate::machine::consumer) fn on_dead(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let outbox = &mut reader.outbox;
+        if let Reply::Error(error) = reply
+            && !error.class().is_transient_or_oom()
+        {
+            let warning = Warning::Refused {
+                broker: reader.session.endpoint().clone(),
+                what: "moving entries to the dead letters (EVAL)",
+                error: error.text().into(),
+            };
+            cx.event(Event::Warning(warning.into()));
+            if error.class() == ErrorClass::NoGroup {
+                // The group was deleted, and its pending entries with it.
+                for delivery in outbox.dead_letters.take_sent().into_iter().filter_map(|entry| entry.confirm) {
+                    cx.event(Event::Settled { delivery, result: Settled::Fenced });
+                }
+                return;
+            }
+        }
+        if has_status(reply, "oom") || matches!(reply, Reply::Error(_)) {
+            outbox.dead_letters.back_off(&mut outbox.fenced);
+            return self.plan(cx.now.mono + BACKOFF, Task::ResumeDeadLetters(at), cx);
+        }
+        let sent = outbox.dead_letters.finish_batch();
+        let fenced = self.check_fenced(at, sent.first().map(|entry| entry.stream), reply, cx);
+        let mut results = reply.view().items().into_iter().flatten();
+        let mut dead = 0u32;
+        let mut source = 0;
+        for entry in sent {
+            source = entry.stream;
+            let result = match results.next().and_then(|one| one.as_str()) {
+                _ if fenced => Settled::Fenced,
+                Some("gone") => Settled::Fenced,
+                Some("lost") => {
+                    cx.stats.bodies_lost += 1;
+                    Settled::Lost("its body had been trimmed".into())
+                }
+                _ => {
+                    dead += 1;
+                    Settled::Ok
+                }
+            };
+            cx.stats.fenced += u64::from(result == Settled::Fenced);
+            if let Some(delivery) = entry.confirm {
+                cx.event(Event::Settled { delivery, result });
+            }
+        }
+        cx.stats.dead += u64::from(dead);
+        self.note_done(at, source, u64::from(dead), cx);
+    }
+
+    pub(in crate::machine::consumer) fn on_dead_orphan(&mut self, at: u32) {
+        if let Some(reader) = self.readers.get_mut(at as usize) {
+            reader.outbox.dead_letters.requeue_sent(&mut reader.outbox.fenced);
+        }
+    }
+}

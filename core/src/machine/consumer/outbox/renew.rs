@@ -1,0 +1,64 @@
+//! Resets the idle time of this consumer's pending entries, so that other consumers do not claim them.
+
+use alloc::vec::Vec;
+
+use crate::command::{Arg, By, Command, Eval};
+use crate::effect::{Cx, TopicTag};
+use crate::id::{DeliveryId, Slab};
+use crate::machine::consumer::{Consumer, Held};
+use crate::reply::{Reply, StreamId};
+use crate::script::Script;
+
+/// The most ids in one script.
+const BATCH_IDS: usize = 500;
+
+impl Consumer {
+    /// Renews every message in flight, whether or not its handler has started, and every unsent retry and dead letter.
+    pub(in crate::machine::consumer) fn renew(&mut self, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+        if self.is_exclusive() {
+            // The lease protects the entries: only the partition's owner can claim.
+            return;
+        }
+        for at in 0..self.readers.len() {
+            let at = u32::try_from(at).unwrap_or(u32::MAX);
+            let Some(reader) = self.readers.get(at as usize) else { continue };
+            if !reader.session.is_ready() || reader.outbox.renewals > 0 {
+                continue;
+            }
+            let mut streams = Vec::new();
+            streams.resize_with(reader.streams.len(), Vec::new);
+            let ours = hand.iter().filter(|(_, held)| held.sub == self.id && held.reader == at);
+            let unsent = reader.outbox.retries.unsent().chain(reader.outbox.dead_letters.unsent());
+            for (stream, id) in ours.map(|(_, held)| (held.stream, held.entry)).chain(unsent) {
+                if let Some(ids) = streams.get_mut(stream as usize) {
+                    ids.push(id);
+                }
+            }
+            for (ids, stream) in streams.iter().zip(0u16..) {
+                for chunk in ids.chunks(BATCH_IDS) {
+                    self.send_renewal(at, stream, chunk, cx);
+                }
+            }
+        }
+    }
+
+    fn send_renewal(&mut self, at: u32, stream: u16, ids: &[StreamId], cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(key) = reader.streams.key(stream).cloned() else { return };
+        reader.outbox.renewals += 1;
+        let mut args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
+        args.extend(ids.iter().map(|id| Arg::Id(*id)));
+        let eval = Eval { script: Script::Renew, keys: alloc::vec![key], args };
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Renew, cx);
+    }
+
+    pub(in crate::machine::consumer) fn on_renewed(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        reader.outbox.on_renewal_ended();
+        if !matches!(reply, Reply::Error(_)) {
+            // The reply lists entries that were settled meanwhile or claimed by another consumer. Their handlers keep
+            // running, because in competing mode an acknowledgement counts regardless of which consumer holds the entry.
+            cx.stats.fenced += reply.view().items().map_or(0, |lost| lost.count() as u64);
+        }
+    }
+}

@@ -18,6 +18,7 @@ use self::copy_queue::{CopyQueue, Queued};
 use self::dead_letter::DeadLetter;
 use self::release::Releases;
 use self::retry::Retry;
+use super::stop::Membership;
 use super::{Consumer, Held};
 use crate::effect::Cx;
 use crate::id::DeliveryId;
@@ -225,8 +226,7 @@ impl Consumer {
         self.report_fenced(at, cx);
         let Some(reader) = self.readers.get(at as usize) else { return };
         if !reader.session.is_ready()
-            || reader.left
-            || reader.leaving
+            || reader.membership != Membership::Member
             || (self.is_exclusive() && reader.owned.is_none())
         {
             return;

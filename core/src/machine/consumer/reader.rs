@@ -7,6 +7,7 @@ use super::fetch::Fetch;
 use super::outbox::Outbox;
 use super::register::Registration;
 use super::scan::Scan;
+use super::stop::Membership;
 use super::streams::Streams;
 use super::trim::Trim;
 use crate::id::BrokerId;
@@ -33,8 +34,7 @@ pub(super) struct Reader {
     pub(super) held: u32,
     pub(super) outbox: Outbox,
     pub(super) trim: Trim,
-    pub(super) left: bool,
-    pub(super) leaving: bool,
+    pub(super) membership: Membership,
     /// It stands in the list of those that something has happened to.
     pub(super) noted: bool,
 }
@@ -55,8 +55,7 @@ impl Reader {
             held: 0,
             outbox: Outbox::default(),
             trim: Trim::default(),
-            left: false,
-            leaving: false,
+            membership: Membership::Member,
             noted: false,
         }
     }

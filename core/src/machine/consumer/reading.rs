@@ -42,7 +42,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
         reader.broker = Some(broker);
         reader.session.on_ready(contact);
-        reader.left = false;
+        reader.membership.on_broker_ready();
         reader.fetch.restart();
         reader.streams.on_broker_ready();
         reader.registration.on_broker_ready();

@@ -24,6 +24,24 @@ pub(super) enum Stop {
     Closing,
 }
 
+/// Whether a stopping consumer has removed its name from the group on one broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Membership {
+    Member,
+    /// The `leave` script awaits its reply.
+    Leaving,
+    Left,
+}
+
+impl Membership {
+    /// After a reconnect the consumer leaves again, because the reply to the first attempt may have been lost.
+    pub(super) fn on_broker_ready(&mut self) {
+        if *self == Self::Left {
+            *self = Self::Member;
+        }
+    }
+}
+
 impl Consumers {
     /// Ends a subscription. Handlers that run have the grace; then their messages are given back.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
@@ -131,13 +149,17 @@ impl Consumer {
         let mut waiting = false;
         for at in 0..self.readers.len() {
             let Some(reader) = self.readers.get(at) else { continue };
-            if reader.left || reader.broker.is_none() || (!reader.session.is_ready() && reader.outbox.is_empty()) {
+            if reader.membership == Membership::Left
+                || reader.broker.is_none()
+                || (!reader.session.is_ready() && reader.outbox.is_empty())
+            {
                 continue;
             }
             waiting = true;
             let quiet = reader.fetch.is_idle() && !reader.claims.is_running() && reader.outbox.is_empty();
             let at = u32::try_from(at).unwrap_or(u32::MAX);
-            if quiet && reader.session.is_ready() && !reader.leaving && self.has_left_line(at, cx.now.mono) {
+            let is_member = reader.membership == Membership::Member;
+            if quiet && reader.session.is_ready() && is_member && self.has_left_line(at, cx.now.mono) {
                 self.leave(at, cx);
             }
         }
@@ -152,7 +174,7 @@ impl Consumer {
             self.trim(at, cx);
         }
         let Some(reader) = self.readers.get_mut(at as usize) else { return };
-        reader.leaving = true;
+        reader.membership = Membership::Leaving;
         let keys = reader.streams.joined().cloned().collect();
         let args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
         let eval = Eval { script: Script::Leave, keys, args };
@@ -161,8 +183,7 @@ impl Consumer {
 
     pub(super) fn on_left(&mut self, at: u32, _: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(at as usize) {
-            reader.left = true;
-            reader.leaving = false;
+            reader.membership = Membership::Left;
         }
     }
 

@@ -43,7 +43,7 @@ impl Consumers {
 
     /// The brokers that any of it is about.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        let read = self.subs.iter().flat_map(|(_, consumer)| consumer.by_broker.iter().map(|(broker, _)| broker));
+        let read = self.subs.iter().flat_map(|(_, consumer)| consumer.readers.attached().map(|(broker, _)| broker));
         self.brokers.iter().map(|(broker, _)| broker).chain(read)
     }
 
@@ -70,7 +70,7 @@ impl Consumer {
     fn audit(&self, in_hand: &BTreeMap<(SubId, u32), InHand>) -> Result<(), String> {
         let id = self.id;
         let (mut all, mut reserved) = (InHand::default(), 0);
-        for (reader, at) in self.readers.iter().zip(0u32..) {
+        for (reader, at) in self.readers.indexed() {
             let here = in_hand.get(&(id, at)).copied().unwrap_or_default();
             same("credit", format_args!("{id:?} in hand from reader {at}"), reader.held as usize, here.held)?;
             all.held += here.held;
@@ -80,12 +80,12 @@ impl Consumer {
             reserved += asked as usize + reader.claims.reserved() as usize;
             reader.outbox.audit(id)?;
             if let Some(broker) = reader.broker {
-                let known = self.by_broker.get(broker).copied();
+                let known = self.readers.index_of(broker);
                 holds("credit", known == Some(at), || format!("{id:?} reads {broker:?} by {at}, and knows {known:?}"))?;
             }
         }
-        for (broker, at) in self.by_broker.iter() {
-            let reads = self.readers.get(*at as usize).and_then(|reader| reader.broker);
+        for (broker, at) in self.readers.attached() {
+            let reads = self.readers.get(at).and_then(|reader| reader.broker);
             holds("credit", reads == Some(broker), || format!("{id:?} knows reader {at} of {broker:?}, {reads:?}"))?;
         }
         self.audit_news()?;
@@ -104,7 +104,7 @@ impl Consumer {
         if news.all || self.stop.is_some() {
             return Ok(());
         }
-        for (reader, at) in self.readers.iter().zip(0u32..).filter(|(reader, _)| reader.could_read()) {
+        for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.could_read()) {
             let known = news.idle.contains(&at) || news.some.contains(&at);
             holds("credit", known, || format!("{id:?} could read by {at}, and nothing will bring it about"))?;
             holds("credit", reader.noted == news.some.contains(&at), || format!("{id:?} has not noted reader {at}"))?;

@@ -100,7 +100,7 @@ impl Consumer {
 
     fn ask(&mut self, at: u32, streams_too: bool, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || !reader.buckets.asked.is_empty() || self.stop.is_some() {
             return;
         }
@@ -126,7 +126,7 @@ impl Consumer {
     /// `{{ms to the next retry, {partitions…}}, {the same of scheduled messages}, {places of streams that exist…}, the
     /// group's entry in the registry, the server's clock, 1 if its memory is full}`
     pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(asked) = reader.buckets.asked.pop_front() else { return };
         if let Reply::Error(error) = reply {
             return self.bucket_refused(at, "looking for what is due (EVAL)", error, cx);
@@ -155,7 +155,7 @@ impl Consumer {
             let Some(stream) = retry_stream_of(partition) else { continue };
             self.move_due(at, if retries { stream } else { stream - 1 }, cx);
         }
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.buckets.waits[usize::from(retries)] = next_ms.is_some();
         if !retries {
             return self.plan_scheduled(at, next_ms.map(Duration::from_millis), cx);
@@ -170,7 +170,7 @@ impl Consumer {
     /// Nobody here has put scheduled messages away, so nobody knows of new ones: while there are some that are due soon,
     /// or have been, they are asked for each second.
     fn plan_scheduled(&mut self, at: u32, next: Option<Duration>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if next.is_some_and(|next| next < SOON) {
             reader.buckets.busy_until = cx.now.mono + SOON;
         }
@@ -183,21 +183,21 @@ impl Consumer {
     }
 
     pub(super) fn on_due_orphan(&mut self, at: u32) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             // The next contact asks again.
             reader.buckets.asked.pop_front();
         }
     }
 
     pub(super) fn on_due_time(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.buckets.again = None;
             self.ask(at, false, cx);
         }
     }
 
     fn plan_due(&mut self, at: u32, when: Mono, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.buckets.again.is_some_and(|again| again <= when) {
             return;
         }
@@ -212,7 +212,7 @@ impl Consumer {
     /// Something of this consumer's waits in the bucket of a partition.
     pub(super) fn note_waiting(&mut self, at: u32, partition: u32, due: Mono, cx: &mut Cx<'_>) {
         let Some(stream) = retry_stream_of(partition) else { return };
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(bucket) = reader.buckets.all.get_mut(stream as usize) else { return };
         bucket.own_until = bucket.own_until.max(due);
         if cx.mutant(Mutant::RetryNever) {
@@ -224,7 +224,7 @@ impl Consumer {
 
     fn plan_move(&mut self, at: u32, stream: u16, when: Mono, cx: &mut Cx<'_>) {
         let when = Mono(when.0.checked_next_multiple_of(GRID_US).unwrap_or(when.0));
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(bucket) = reader.buckets.all.get_mut(stream as usize) else { return };
         if bucket.next.is_some_and(|next| next <= when) {
             return;
@@ -236,7 +236,7 @@ impl Consumer {
     }
 
     pub(super) fn on_move_time(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(bucket) = reader.buckets.all.get_mut(stream as usize) else { return };
         if bucket.next.is_some_and(|next| next <= cx.now.mono) {
             // Where the broker is away, the next contact asks what is due.
@@ -247,7 +247,7 @@ impl Consumer {
 
     fn move_due(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || self.stop.is_some() || !reader.streams.is_writable(stream) {
             return;
         }
@@ -298,7 +298,7 @@ impl Consumer {
         if retries && moved > 0 {
             self.open_retry_stream(at, stream, cx);
         }
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.buckets.waits[usize::from(retries)] = waits > 0;
         let own_until = reader.buckets.all.get(stream as usize).map_or(Mono(0), |bucket| bucket.own_until);
         let Ok(next_ms) = u64::try_from(next_ms) else { return };
@@ -312,14 +312,14 @@ impl Consumer {
     }
 
     pub(super) fn on_move_orphan(&mut self, at: u32, stream: u16) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if let Some(bucket) = reader.buckets.all.get_mut(stream as usize) {
             bucket.moving = false;
         }
     }
 
     fn bucket_refused(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !error.class().is_transient_or_oom() && !core::mem::replace(&mut reader.buckets.refused, true) {
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what, error: error.text().into() };
@@ -331,7 +331,7 @@ impl Consumer {
 
     /// A retry stream exists: it is read from now on.
     fn open_retry_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if cx.mutant(Mutant::RetryStreamUnread) || !reader.streams.open(stream) {
             return;
         }
@@ -352,7 +352,7 @@ impl Consumer {
 
     /// Some streams are gone, and any of these may be among them: they are looked for again.
     pub(super) fn close_retry_streams(&mut self, at: u32) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.streams.close_retry_streams();
         reader.forget_retries_taken();
     }

@@ -193,7 +193,7 @@ impl Claims {
 impl Consumer {
     /// Starts recovery, or requests another pass if recovery has already started.
     pub(super) fn lose_track(&mut self, at: u32) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.more_orphans = reader.claims.covers_consumer(&self.name);
             reader.claims.start_recovery();
         }
@@ -215,23 +215,23 @@ impl Consumer {
 
     /// Entries of a stream whose verdicts have not been confirmed, whichever reader of its data set has them.
     pub(super) fn unsettled(&self, at: u32, stream: u16) -> Vec<StreamId> {
-        let readers = self.readers.iter().zip(0u32..).filter(|(_, of)| *of == at || self.shares_data(at, *of));
+        let readers = self.readers.indexed().filter(|(_, of)| *of == at || self.shares_data(at, *of));
         readers.flat_map(|(reader, _)| reader.outbox.unsettled(stream)).collect()
     }
 
     fn shares_data(&self, at: u32, of: u32) -> bool {
-        let both = (self.readers.get(at as usize), self.readers.get(of as usize));
+        let both = (self.readers.get(at), self.readers.get(of));
         matches!(both, (Some(at), Some(of)) if at.shares_data(of))
     }
 
     fn is_detached(&self, of: u32) -> bool {
-        self.readers.get(of as usize).is_some_and(Reader::is_detached)
+        self.readers.get(of).is_some_and(Reader::is_detached)
     }
 
     /// Claims back what is pending under one's own name and in nobody's hand. Whether that was not under way already.
     pub(super) fn claim_own(&mut self, at: u32) -> bool {
         let name = self.name.clone();
-        let Some(reader) = self.readers.get_mut(at as usize) else { return false };
+        let Some(reader) = self.readers.get_mut(at) else { return false };
         if reader.claims.covers_consumer(&name) {
             return false;
         }
@@ -243,7 +243,7 @@ impl Consumer {
     }
 
     pub(super) fn flush_claims(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live()
             || !reader.fetch.has_capacity()
             || reader.claims.running.is_some()
@@ -259,7 +259,7 @@ impl Consumer {
         let Some(next) = reader.claims.queued.iter().position(can_go) else { return };
         self.taking_over |= reader.claims.queued.get(next).is_some_and(|job| !job.is_from(&own));
         let free = self.free();
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let page = PAGE.min(reader.fetch.limit()).min(free);
         if page == 0 {
             // The credit may lie with reads that wait for entries which never come.
@@ -298,7 +298,7 @@ impl Consumer {
             let ahead = |id: &StreamId| passed.is_none_or(|passed| *id > passed);
             args.extend(held.chain(unsettled).filter(ahead).map(Arg::Id));
         }
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.running = Some(job);
         }
         let eval = Eval { script: Script::Claim, keys, args };
@@ -308,20 +308,19 @@ impl Consumer {
     /// How many suspects a claim may bring: none while one is in hand, or asked of any broker. Its holder may die of each,
     /// and then of all the others, too, as far as brokers can tell.
     fn suspects_allowed(&self, at: u32, own: bool, now: Mono) -> u32 {
-        let others = self.readers.iter().zip(0u32..).filter(|(_, of)| !(own && *of == at));
+        let others = self.readers.indexed().filter(|(_, of)| !(own && *of == at));
         let asked = others.filter(|(reader, _)| reader.claims.may_bring_suspect(now)).map(|_| 1).sum();
         SUSPECTS.saturating_sub(self.suspects).saturating_sub(asked)
     }
 
     /// Suspects that had to wait may run now, if none is in hand or asked for.
     pub(super) fn next_suspect(&mut self, cx: &mut Cx<'_>) {
-        for at in 0..self.readers.len() {
-            let at = u32::try_from(at).unwrap_or(u32::MAX);
+        for at in self.readers.indices() {
             if self.suspects_allowed(at, true, cx.now.mono) == 0 {
                 continue;
             }
             let of_others = self.suspects_allowed(at, false, cx.now.mono) > 0;
-            let Some(reader) = self.readers.get_mut(at as usize) else { continue };
+            let Some(reader) = self.readers.get_mut(at) else { continue };
             // One that would bring none would come back at once, for ever.
             reader.claims.resume(|job| !job.refused && (of_others || job.concerns(&self.name)));
             // What is pending is being gone through, and that may be past them: its end comes here, too.
@@ -337,7 +336,7 @@ impl Consumer {
     /// `{cursor, {{id, deliveries, fields}…}, {dead…}, {bodies gone…}}`
     pub(super) fn on_claimed(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(job) = self.take_claim(at) else { return };
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.stir();
         }
         if job.void {
@@ -367,7 +366,7 @@ impl Consumer {
         }
         // Where there was no room for a suspect, some may have been passed over.
         let passed_over = job.suspects == 0 || self.suspects > 0;
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.claims.skipped_own_suspects |= own && passed_over;
         reader.claims.skipped_other_suspects |= !own && passed_over;
         reader.fetch.grow_batch();
@@ -419,7 +418,7 @@ impl Consumer {
     }
 
     fn take_claim(&mut self, at: u32) -> Option<Job> {
-        let job = self.readers.get_mut(at as usize)?.claims.running.take()?;
+        let job = self.readers.get_mut(at)?.claims.running.take()?;
         self.reserved = self.reserved.saturating_sub(job.reserved);
         Some(job)
     }
@@ -429,7 +428,7 @@ impl Consumer {
         let Some(job) = self.take_claim(at) else { return };
         let idle = self.spec.claim_idle;
         self.lose_track(at);
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             if job.suspects > 0 {
                 // Until it is claimed back; but where it cannot be, somebody else may claim it by then.
                 reader.claims.orphaned_suspect_until = Some(now + idle);

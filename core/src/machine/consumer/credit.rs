@@ -63,9 +63,9 @@ impl Consumer {
     fn look_at_some(&mut self, hand: &Slab<DeliveryId, super::Held>, cx: &mut Cx<'_>) {
         let mut some = core::mem::take(&mut self.news.some);
         for at in some.drain(..) {
-            self.readers.get_mut(at as usize).into_iter().for_each(|reader| reader.noted = false);
+            self.readers.get_mut(at).into_iter().for_each(|reader| reader.noted = false);
             self.flush_one(at, hand, cx);
-            if self.readers.get(at as usize).is_some_and(Reader::could_read) && !self.news.idle.contains(&at) {
+            if self.readers.get(at).is_some_and(Reader::could_read) && !self.news.idle.contains(&at) {
                 self.news.idle.push(at);
             }
         }
@@ -78,12 +78,12 @@ impl Consumer {
         self.news.some.clear();
         self.readers.iter_mut().for_each(|reader| reader.noted = false);
         self.readers.iter_mut().for_each(|reader| reader.throttle(self.spec.in_flight));
-        for at in 0..self.readers.len() {
-            self.flush_one(u32::try_from(at).unwrap_or(u32::MAX), hand, cx);
+        for at in self.readers.indices() {
+            self.flush_one(at, hand, cx);
         }
         let (mut active, mut streams) = (0, 0);
         self.news.idle.clear();
-        for (reader, at) in self.readers.iter().zip(0u32..).filter(|(reader, _)| reader.reads_there()) {
+        for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.reads_there()) {
             active += 1;
             streams += reader.read_width();
             if reader.fetch.is_idle() {
@@ -98,18 +98,14 @@ impl Consumer {
         self.recover(at, cx);
         self.flush_claims(at, hand, cx);
         // A claim may wait for credit, which comes from anywhere.
-        if self
-            .readers
-            .get(at as usize)
-            .is_some_and(|reader| reader.claims.is_recovering() || reader.claims.has_queued())
-        {
+        if self.readers.get(at).is_some_and(|reader| reader.claims.is_recovering() || reader.claims.has_queued()) {
             self.note(at);
         }
     }
 
     /// Something has happened to one reader that concerns no other. In doubt it concerns all of them.
     pub(super) fn note(&mut self, at: u32) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !core::mem::replace(&mut reader.noted, true) {
             self.news.some.push(at);
         }
@@ -127,12 +123,11 @@ impl Consumer {
         let first = self.deal_from % count;
         let mut idle = core::mem::take(&mut self.news.idle);
         idle.sort_unstable_by_key(|at| (*at as usize + count - first) % count);
-        let streams = |at: &u32| self.readers.get(*at as usize).map_or(0, Reader::read_width);
+        let streams = |at: &u32| self.readers.get(*at).map_or(0, Reader::read_width);
         let mut waiting: u32 = idle.iter().map(streams).sum();
         let mut starving = false;
         for at in &idle {
-            let Some(reader) = self.readers.get_mut(*at as usize).filter(|reader| !reader.claims.is_recovering())
-            else {
+            let Some(reader) = self.readers.get_mut(*at).filter(|reader| !reader.claims.is_recovering()) else {
                 continue;
             };
             if reader.exclusive
@@ -147,7 +142,7 @@ impl Consumer {
                 starving |= !self.ask_ample(*at, own, active, waiting, cx);
             }
         }
-        idle.retain(|at| self.readers.get(*at as usize).is_some_and(|reader| reader.fetch.is_idle()));
+        idle.retain(|at| self.readers.get(*at).is_some_and(|reader| reader.fetch.is_idle()));
         self.news.idle = idle;
         if scarce || starving {
             self.wake_rich(scarce, cx);
@@ -156,11 +151,11 @@ impl Consumer {
 
     /// Ends reads that wait with more credit than they need while others have none, so that it is dealt anew.
     pub(super) fn wake_rich(&mut self, scarce: bool, cx: &mut Cx<'_>) {
-        for at in 0..self.readers.len() {
+        for at in self.readers.indices() {
             let Some(reader) = self.readers.get(at) else { continue };
             let least = if scarce { 0 } else { reader.read_width() };
             if reader.fetch.reserved() > least {
-                self.wake(u32::try_from(at).unwrap_or(u32::MAX), cx);
+                self.wake(at, cx);
             }
         }
     }

@@ -24,7 +24,7 @@ impl Consumer {
         cx: &mut Cx<'_>,
     ) {
         let batch = Arc::new(batch);
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let streams = reader.streams.numbers_in(&batch);
         reader.scan.on_fetched(batch.len());
         let server_ms = reader.session.server_ms(cx.now.mono);
@@ -32,7 +32,7 @@ impl Consumer {
         for index in 0..batch.len() {
             let named = || streams.get(batch.stream(index)).copied().flatten();
             let Some(stream) = claimed.map(claim::Job::stream).or_else(named) else { continue };
-            let Some(reader) = self.readers.get_mut(at as usize) else { return };
+            let Some(reader) = self.readers.get_mut(at) else { return };
             let entry = batch.id(index);
             reader.streams.note_seen(stream, entry);
             match reader.standing(stream) {
@@ -74,7 +74,7 @@ impl Consumer {
         hand: &mut Slab<DeliveryId, Held>,
         cx: &mut Cx<'_>,
     ) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(broker) = reader.broker else { return };
         // A first read does not say; the claim script does.
         let deliveries = batch.deliveries(index).max(1);

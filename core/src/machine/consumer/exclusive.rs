@@ -241,7 +241,7 @@ impl Consumer {
         if !self.is_exclusive() {
             return;
         }
-        let Some(reader) = self.readers.get(at as usize) else { return };
+        let Some(reader) = self.readers.get(at) else { return };
         if reader.owned.is_none() {
             if self.stop.is_some() {
                 // Nobody would say goodbye for it, and the others would leave it a share that nobody reads.
@@ -250,16 +250,16 @@ impl Consumer {
             if self.readers.iter().any(|old| old.delays_joining(reader, cx.now.mono)) {
                 return;
             }
-            let before = (0..self.readers.len()).find(|of| {
+            let before = self.readers.indices().find(|of| {
                 let other = self.readers.get(*of).filter(|other| other.owned.is_some());
-                *of != at as usize && other.is_some_and(|other| other.shares_data(reader))
+                *of != at && other.is_some_and(|other| other.shares_data(reader))
             });
             if before.and_then(|of| self.readers.get(of)).is_some_and(|other| other.session.is_ready()) {
                 return;
             }
             let owned = before.and_then(|of| self.readers.get_mut(of)?.give_up_leases(cx.now.mono));
             let mut owned = owned.unwrap_or_else(|| self.new_lease(at, cx));
-            if let Some(reader) = self.readers.get_mut(at as usize) {
+            if let Some(reader) = self.readers.get_mut(at) {
                 for partition in owned.partitions.values_mut() {
                     // The last read elsewhere may have taken something that nobody has heard of.
                     (partition.reads, partition.taken) = (reader.fetch.last_read(), [false; 2]);
@@ -267,17 +267,13 @@ impl Consumer {
                 reader.owned = Some(owned);
             }
         }
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.meet(cx.now.mono);
         }
     }
 
     fn new_lease(&self, at: u32, cx: &Cx<'_>) -> Owned {
-        let store = self
-            .readers
-            .get(at as usize)
-            .map(|reader| reader.session.identity().store_id().clone())
-            .unwrap_or_default();
+        let store = self.readers.get(at).map(|reader| reader.session.identity().store_id().clone()).unwrap_or_default();
         let scope = Arc::new(Scope { store, topic: self.spec.topic.name().into(), group: self.spec.group.clone() });
         let timing = &cx.config.timing;
         let terms = Terms {
@@ -311,7 +307,7 @@ impl Consumer {
         if !self.is_exclusive() {
             return;
         }
-        for at in 0..self.readers.len() {
+        for at in self.readers.indices() {
             if self.stop.is_some() {
                 // Who leaves registers nothing any more after a reconnect. It has to be heard of all the same: for as long as its
                 // handlers run, and to say goodbye.
@@ -322,11 +318,11 @@ impl Consumer {
                     .for_each(|of| of.meet(cx.now.mono));
             }
             if self.readers.get(at).is_some_and(|reader| reader.is_live() && reader.owned.is_none()) {
-                self.join_line(u32::try_from(at).unwrap_or(u32::MAX), cx);
+                self.join_line(at, cx);
             }
             let owned = self.readers.get_mut(at).and_then(|reader| reader.owned.as_mut());
             if owned.is_some_and(|owned| owned.stirred || owned.next.is_some_and(|next| next <= cx.now.mono)) {
-                self.drive_lease(u32::try_from(at).unwrap_or(u32::MAX), hand, cx);
+                self.drive_lease(at, hand, cx);
             }
         }
     }
@@ -334,7 +330,7 @@ impl Consumer {
     /// Gives up what is not believed any more, before anything is handed out that rests on it: the process may have stood
     /// still, and what has arrived meanwhile is heard before any timer.
     pub(super) fn lapse(&mut self, at: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let owned = self.readers.get(at as usize).and_then(|reader| reader.owned.as_ref());
+        let owned = self.readers.get(at).and_then(|reader| reader.owned.as_ref());
         let has_lapsed = |owned: &Owned| {
             owned.lease.has_changes() || owned.lease.belief_ends().is_some_and(|ends| ends <= cx.now.mono)
         };
@@ -347,7 +343,7 @@ impl Consumer {
         let now = cx.now.mono;
         // Each turn but the last sends a tick, applies changes, or releases something: there is an end to each of these.
         loop {
-            let Some(reader) = self.readers.get_mut(at as usize) else { return };
+            let Some(reader) = self.readers.get_mut(at) else { return };
             let Some(owned) = &mut reader.owned else { return };
             owned.stirred = false;
             if reader.fetch.is_idle() && reader.session.is_read_ready() {
@@ -377,7 +373,7 @@ impl Consumer {
     }
 
     fn plan_lease(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(owned) = self.readers.get_mut(at as usize).and_then(|reader| reader.owned.as_mut()) else { return };
+        let Some(owned) = self.readers.get_mut(at).and_then(|reader| reader.owned.as_mut()) else { return };
         let next = owned.lease.next_at();
         let before = core::mem::replace(&mut owned.next, next);
         if before == next {
@@ -393,7 +389,7 @@ impl Consumer {
 
     /// The answer to a tick.
     pub(super) fn on_tick(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(owned) = &mut reader.owned else { return };
         owned.stir();
         owned.unanswered = owned.unanswered.saturating_sub(1);
@@ -419,7 +415,7 @@ impl Consumer {
     }
 
     pub(super) fn on_tick_orphan(&mut self, at: u32, now: Mono) {
-        let Some(owned) = self.readers.get_mut(at as usize).and_then(|reader| reader.owned.as_mut()) else { return };
+        let Some(owned) = self.readers.get_mut(at).and_then(|reader| reader.owned.as_mut()) else { return };
         owned.stir();
         owned.unanswered = owned.unanswered.saturating_sub(1);
         if owned.unanswered == 0 {
@@ -447,7 +443,7 @@ impl Consumer {
 
     fn acquire(&mut self, at: u32, partition: u32, token: Token, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         // It may have been shared out before anybody here has heard that the topic has grown.
         let grown = reader.grow(topic.name(), &group, partition as usize + 1);
         let reads = reader.fetch.last_read();
@@ -465,7 +461,7 @@ impl Consumer {
     }
 
     fn lose(&mut self, at: u32, partition: u32, token: Token, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(owned) = &mut reader.owned else { return };
         owned.partitions.remove(&partition);
         reader.claims.cancel_partition(partition, true);
@@ -485,7 +481,7 @@ impl Consumer {
     }
 
     fn drain(&mut self, at: u32, partition: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.claims.cancel_partition(partition, false);
         let reads = reader.fetch.last_read();
         if let Some(held) = self.partition_mut(at, partition) {
@@ -498,14 +494,14 @@ impl Consumer {
 
     /// The read under way names other streams than the next one will.
     pub(super) fn read_anew(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.fetch.restart();
         }
         self.wake(at, cx);
     }
 
     fn tell_partition(&self, at: u32, partition: u32, change: PartitionChange, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at as usize) else { return };
+        let Some(reader) = self.readers.get(at) else { return };
         let (topic, group) = (self.spec.topic.name().into(), self.spec.group.clone());
         let event =
             PartitionEvent { sub: self.id, topic, group, broker: reader.session.endpoint().clone(), partition, change };
@@ -514,13 +510,13 @@ impl Consumer {
 
     /// The server refused something because the partition is not this member's.
     pub(super) fn doubt(&mut self, at: u32, stream: u16, now: Mono) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.doubt(stream, now);
         }
     }
 
     fn partition_mut(&mut self, at: u32, partition: u32) -> Option<&mut Partition> {
-        self.readers.get_mut(at as usize)?.owned.as_mut()?.partitions.get_mut(&partition)
+        self.readers.get_mut(at)?.owned.as_mut()?.partitions.get_mut(&partition)
     }
 
     // ---- taking over, and giving up ----
@@ -528,7 +524,7 @@ impl Consumer {
     /// Begins to take over what is pending in partitions that were acquired, whoever left it, if nobody here is busy with
     /// what came from there before.
     fn take_over(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at as usize) else { return };
+        let Some(reader) = self.readers.get(at) else { return };
         if !reader.is_live() || self.stop.is_some() {
             return;
         }
@@ -555,7 +551,7 @@ impl Consumer {
             // What the read under way takes comes to its end first.
             self.wake(at, cx);
         }
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         begun.into_iter().for_each(|stream| reader.claims.enqueue(Job::takeover(stream)));
     }
 
@@ -565,7 +561,7 @@ impl Consumer {
             let was_taken = core::mem::replace(&mut held.taken[usize::from(is_retry_stream(stream))], true);
             if !was_taken
                 && self.spec.order != Order::None
-                && let Some(reader) = self.readers.get_mut(at as usize)
+                && let Some(reader) = self.readers.get_mut(at)
             {
                 reader.begin_catch_up(stream);
             }
@@ -575,7 +571,7 @@ impl Consumer {
 
     /// Releases what has to go and nothing is left of here. Whether there was anything.
     fn release_drained(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) -> bool {
-        let Some(reader) = self.readers.get(at as usize) else { return false };
+        let Some(reader) = self.readers.get(at) else { return false };
         let Some(owned) = &reader.owned else { return false };
         let is_left = |partition: u32| {
             let held = |(_, held): (DeliveryId, &Held)| {
@@ -589,7 +585,7 @@ impl Consumer {
         };
         let going = owned.partitions.iter().filter(|(_, held)| held.going && reader.fetch.has_finished(held.reads));
         let released: Vec<u32> = going.map(|(partition, _)| *partition).filter(|of| !is_left(*of)).collect();
-        let Some(owned) = self.readers.get_mut(at as usize).and_then(|reader| reader.owned.as_mut()) else {
+        let Some(owned) = self.readers.get_mut(at).and_then(|reader| reader.owned.as_mut()) else {
             return false;
         };
         let mut gone = Vec::new();
@@ -615,7 +611,7 @@ impl Consumer {
 
     /// Says the last word, if that has not been said. Whether the server has heard it.
     pub(super) fn has_left_line(&mut self, at: u32, now: Mono) -> bool {
-        let Some(owned) = self.readers.get_mut(at as usize).and_then(|reader| reader.owned.as_mut()) else {
+        let Some(owned) = self.readers.get_mut(at).and_then(|reader| reader.owned.as_mut()) else {
             return true;
         };
         if owned.lease.is_over() {

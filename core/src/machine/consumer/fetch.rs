@@ -167,14 +167,14 @@ impl Consumer {
         }
         // Half of the credit is for those who have found something: what waits gets the first entry that comes, and no more.
         let share = self.credit() / active / 2;
-        let Some(backlog) = self.readers.get(at as usize).map(|reader| reader.fetch.backlog) else { return true };
+        let Some(backlog) = self.readers.get(at).map(|reader| reader.fetch.backlog) else { return true };
         let (most, blocks) = match backlog {
             Backlog::Likely | Backlog::CaughtUp if active == 1 => (free, true),
             Backlog::Likely => (free.saturating_sub(others), false),
             Backlog::CaughtUp => (free.saturating_sub(others).min(share), true),
             Backlog::Idle => (own, true),
         };
-        let Some(reader) = self.readers.get_mut(at as usize) else { return true };
+        let Some(reader) = self.readers.get_mut(at) else { return true };
         let count = (most.min(reader.fetch.limit()) / own).max(1);
         let keys = reader.readable().map(|(key, _)| key.clone()).collect();
         self.deal_from = at as usize + 1;
@@ -187,7 +187,7 @@ impl Consumer {
     /// A non-blocking read of one retry stream that holds back its partition. Returns false if there is no credit for it.
     pub(super) fn ask_catch_up(&mut self, at: u32, retries: Key, cx: &mut Cx<'_>) -> bool {
         let share = self.free().div_ceil(self.news.active);
-        let Some(reader) = self.readers.get(at as usize).filter(|_| share > 0) else { return false };
+        let Some(reader) = self.readers.get(at).filter(|_| share > 0) else { return false };
         let count = share.min(reader.fetch.limit()).max(1);
         self.deal_from = at as usize + 1;
         self.reserve(at, TopicTag::Read, count, false);
@@ -198,7 +198,7 @@ impl Consumer {
     /// One step of asking, noting or waiting.
     pub(super) fn ask_scarce(&mut self, at: u32, cx: &mut Cx<'_>) {
         let free = self.free();
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let keys: Vec<Key> = reader.readable().map(|(key, _)| key.clone()).collect();
         let streams = u16::try_from(keys.len()).unwrap_or(u16::MAX);
         match &mut reader.fetch.watch {
@@ -244,7 +244,7 @@ impl Consumer {
     }
 
     fn reserve(&mut self, at: u32, tag: TopicTag, reserved: u32, blocks: bool) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.fetch.reads += 1;
             let number = reader.fetch.reads;
             reader.fetch.read = Some(Outstanding { tag, number, reserved, blocks, woken: false });
@@ -257,7 +257,7 @@ impl Consumer {
             group: self.spec.group.clone(),
             consumer: self.name.clone(),
             count,
-            block_ms: self.readers.get(at as usize).filter(|_| blocks).map(|reader| reader.block_ms(cx)),
+            block_ms: self.readers.get(at).filter(|_| blocks).map(|reader| reader.block_ms(cx)),
             keys,
         };
         self.read_command(at, Command::ReadGroup(read.into()), TopicTag::Read, cx);
@@ -265,7 +265,7 @@ impl Consumer {
 
     /// Ends a read that blocks on the server, without losing what it has.
     pub(super) fn wake(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if let (Some(broker), Some(read)) = (reader.broker, &mut reader.fetch.read)
             && reader.session.is_ready()
             && read.blocks
@@ -316,7 +316,7 @@ impl Consumer {
 
     /// What an answered read says about the next one.
     fn after_read(&mut self, at: u32, found: u32, read: Outstanding) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         // There may be more of one stream.
         let all = found >= read.reserved / reader.read_width();
         let (found, blocked) = (found > 0, read.blocks);
@@ -351,7 +351,7 @@ impl Consumer {
         if let Reply::Error(error) = reply {
             return self.rest(at, "looking for the end of the streams (EVAL)", error, cx);
         }
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let ids: Option<Vec<StreamId>> =
             reply.view().items().map(|items| items.filter_map(|id| id.as_bytes().and_then(StreamId::parse)).collect());
         let Some(ids) = ids else { return };
@@ -365,7 +365,7 @@ impl Consumer {
     /// Something is new, or the wait is over.
     pub(super) fn on_watched(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         self.take_read(at);
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         match reply {
             Reply::Nil => {
                 if let Watch::Watching(tails) = &mut reader.fetch.watch {
@@ -390,7 +390,7 @@ impl Consumer {
     pub(super) fn lose_read(&mut self, at: u32, cx: &Cx<'_>) {
         let Some(read) = self.take_read(at) else { return };
         let forgets = cx.mutant(Mutant::OrphansForgotten) || cx.mutant(Mutant::ReadLossForgotten);
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             if read.tag == TopicTag::Read {
                 if !forgets {
                     reader.claims.start_recovery();
@@ -402,7 +402,7 @@ impl Consumer {
     }
 
     fn take_read(&mut self, at: u32) -> Option<Outstanding> {
-        let reader = self.readers.get_mut(at as usize)?;
+        let reader = self.readers.get_mut(at)?;
         let outstanding = reader.fetch.read.take()?;
         reader.stir();
         self.reserved = self.reserved.saturating_sub(outstanding.reserved);

@@ -11,14 +11,14 @@ use crate::topic::registry::Heard;
 impl Consumer {
     /// A broker's entry of the group.
     pub(super) fn on_entry(&mut self, at: u32, entry: Option<&str>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.is_live()) else { return };
+        let Some(reader) = self.readers.get(at).filter(|reader| reader.is_live()) else { return };
         let is_stale = reader.registration.is_stale(cx.now.mono);
         match self.registry.hear(self.spec.topic.name(), &self.spec.group, entry) {
             Heard::Same => {}
             Heard::News => {
                 self.heed(cx);
                 // Here, too: a group that has begun anew is asked for what it has to read.
-                for at in (0..self.readers.len()).filter_map(|at| u32::try_from(at).ok()) {
+                for at in self.readers.indices() {
                     self.tell(at, cx);
                 }
             }
@@ -39,14 +39,14 @@ impl Consumer {
         let warning =
             if paused { Warning::Paused { sub, topic, group } } else { Warning::Resumed { sub, topic, group } };
         cx.event(Event::Warning(warning.into()));
-        for at in 0..self.readers.len() {
+        for at in self.readers.indices() {
             if let Some(reader) = self.readers.get_mut(at) {
                 // What came meanwhile is there to be read.
                 reader.fetch.restart();
             }
             if paused {
                 // A read that waits on the server would bring what comes next.
-                self.wake(u32::try_from(at).unwrap_or(u32::MAX), cx);
+                self.wake(at, cx);
             }
         }
     }

@@ -24,7 +24,7 @@ mod order;
 mod outbox;
 mod prefetch;
 mod reader;
-mod reading;
+mod readers;
 mod register;
 mod scan;
 mod stop;
@@ -37,7 +37,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use order::{Line, Lines, Place, Stays};
-use reader::Reader;
+use readers::Readers;
 
 use crate::command::Command;
 use crate::effect::{Client, Cx, Effect, Route, Timer, TopicTag};
@@ -81,8 +81,7 @@ struct Consumer {
     since: Mono,
     /// Its name in the group: never reused, never shared.
     name: Arc<str>,
-    readers: Vec<Reader>,
-    by_broker: Table<BrokerId, u32>,
+    readers: Readers,
     /// Entries in the application's hands.
     held: u32,
     /// Entries that reads and claims under way may bring.
@@ -280,7 +279,7 @@ impl Consumers {
     #[cfg(feature = "std")]
     pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
         let held = self.hand.get(delivery)?;
-        Some((held.sub, self.subs.get(held.sub)?.readers.get(held.reader as usize)?.broker))
+        Some((held.sub, self.subs.get(held.sub)?.readers.get(held.reader)?.broker))
     }
 
     #[cfg(feature = "std")]
@@ -305,7 +304,7 @@ impl Consumers {
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
         self.brokers.remove(broker);
         for (_, consumer) in self.subs.iter_mut() {
-            if let Some(reader) = consumer.reader_mut(broker) {
+            if let Some(reader) = consumer.readers.on_mut(broker) {
                 reader.on_broker_unready(now);
             }
         }
@@ -318,7 +317,7 @@ impl Consumers {
             contact.set_departed(departed);
         }
         for (_, consumer) in self.subs.iter_mut() {
-            if let Some(reader) = consumer.reader_mut(broker) {
+            if let Some(reader) = consumer.readers.on_mut(broker) {
                 reader.session.set_departed(departed);
             }
         }
@@ -328,7 +327,7 @@ impl Consumers {
     /// Another live server has this broker's store id: its readers no longer follow the id to other brokers.
     pub(crate) fn mark_cloned(&mut self, broker: BrokerId) {
         self.brokers.get_mut(broker).into_iter().for_each(Contact::mark_cloned);
-        let readers = self.subs.iter_mut().filter_map(|(_, consumer)| consumer.reader_mut(broker));
+        let readers = self.subs.iter_mut().filter_map(|(_, consumer)| consumer.readers.on_mut(broker));
         readers.for_each(|reader| reader.session.mark_cloned());
         self.mark_all();
     }
@@ -348,14 +347,14 @@ impl Consumers {
     }
 
     pub(crate) fn on_reader_ready(&mut self, sub: SubId, broker: BrokerId) {
-        if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.reader_mut(broker)) {
+        if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.readers.on_mut(broker)) {
             reader.session.on_read_ready();
             self.mark(sub);
         }
     }
 
     pub(crate) fn on_reader_lost(&mut self, sub: SubId, broker: BrokerId, client: Option<Client>) {
-        if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.reader_mut(broker)) {
+        if let Some(reader) = self.subs.get_mut(sub).and_then(|consumer| consumer.readers.on_mut(broker)) {
             reader.session.on_read_lost(client);
             self.mark(sub);
         }
@@ -367,7 +366,7 @@ impl Consumers {
             consumer.on_once(number, Some(&reply), &mut self.hand, cx);
             return self.mark(sub);
         }
-        let Some(at) = consumer.by_broker.get(broker).copied() else { return };
+        let Some(at) = consumer.readers.index_of(broker) else { return };
         let hand = &mut self.hand;
         consumer.lapse(at, hand, cx);
         let is_simple = matches!(answer, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
@@ -399,7 +398,7 @@ impl Consumers {
         // These say what the server's clock says, which whoever subscribes later has to know, too.
         if matches!(answer, TopicTag::Ensure | TopicTag::Due)
             && !matches!(reply, Reply::Error(_))
-            && let (Some(reader), Some(contact)) = (consumer.reader(broker), self.brokers.get_mut(broker))
+            && let (Some(reader), Some(contact)) = (consumer.readers.on(broker), self.brokers.get_mut(broker))
         {
             contact.sync_clock(&reader.session);
         }
@@ -412,7 +411,7 @@ impl Consumers {
             consumer.on_once(number, None, &mut self.hand, cx);
             return self.mark(sub);
         }
-        let Some(at) = consumer.by_broker.get(broker).copied() else { return };
+        let Some(at) = consumer.readers.index_of(broker) else { return };
         consumer.on_orphan(at, answer, cx);
         self.mark(sub);
     }
@@ -519,8 +518,7 @@ impl Consumer {
             spec,
             since: cx.now.mono,
             name,
-            readers: Vec::new(),
-            by_broker: Table::default(),
+            readers: Readers::default(),
             held: 0,
             reserved: 0,
             window: None,
@@ -538,30 +536,22 @@ impl Consumer {
         }
     }
 
-    fn reader(&self, broker: BrokerId) -> Option<&Reader> {
-        self.readers.get(*self.by_broker.get(broker)? as usize)
-    }
-
-    fn reader_mut(&mut self, broker: BrokerId) -> Option<&mut Reader> {
-        self.readers.get_mut(*self.by_broker.get(broker)? as usize)
-    }
-
     fn is_drained(&self, broker: BrokerId) -> bool {
-        let Some(at) = self.by_broker.get(broker).copied() else { return true };
+        let Some(at) = self.readers.index_of(broker) else { return true };
         // A paused group does not see what comes.
-        self.readers.get(at as usize).is_none_or(|reader| reader.is_drained() && !self.paused)
+        self.readers.get(at).is_none_or(|reader| reader.is_drained() && !self.paused)
     }
 
     /// Sends on the broker's command lane.
     fn command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
-        if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
+        if let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) {
             cx.effect(Effect::Command { broker, command, route: Route::Consumer(self.id, answer) });
         }
     }
 
     /// Sends on this subscription's own connection.
     fn read_command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
-        if let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) {
+        if let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) {
             let route = Route::Consumer(self.id, answer);
             cx.effect(Effect::ReaderCommand { sub: self.id, broker, command, route });
         }

@@ -136,7 +136,7 @@ impl Once {
 impl Consumer {
     /// Whether a message that was just read waits until others have been asked for it.
     pub(super) fn hold_back(&mut self, delivery: &Delivery, at: u32, stream: u16, cx: &Cx<'_>) -> bool {
-        let (Some(once), Some(reader)) = (&mut self.once, self.readers.get(at as usize)) else { return false };
+        let (Some(once), Some(reader)) = (&mut self.once, self.readers.get(at)) else { return false };
         !cx.mutant(Mutant::CopiesUnasked) && once.hold_back(delivery, (at, stream), reader.session.identity().copy_id())
     }
 
@@ -221,7 +221,7 @@ impl Consumer {
     }
 
     fn say_once(&self, at: u32, keep: Duration, copies: &[Copy], route: Route, cx: &mut Cx<'_>) {
-        let Some(broker) = self.readers.get(at as usize).and_then(|reader| reader.broker) else { return };
+        let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) else { return };
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let keys = copies.iter().map(|copy| key::once(topic, group, copy.message)).collect();
         let keep = i64::try_from(keep.as_millis()).unwrap_or(i64::MAX).clamp(1, 1 << 50);
@@ -265,7 +265,7 @@ impl Consumer {
         once.next_warning = cx.now.mono + WARNING_PAUSE;
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let message = format!("no memory to record message ids: group {group} of {topic} may handle duplicates");
-        let broker = self.readers.get(at as usize).map(|reader| reader.session.endpoint().clone());
+        let broker = self.readers.get(at).map(|reader| reader.session.endpoint().clone());
         let remedy = "raise maxmemory or shorten the deduplication window";
         cx.report(Diagnostic::warning("dedupe_degraded", message).with_broker(broker).with_remedy(remedy));
     }
@@ -316,7 +316,7 @@ impl Consumer {
     }
 
     pub(super) fn expired_meanwhile(&self, delivery: &Delivery, hand: &Slab<DeliveryId, Held>, cx: &Cx<'_>) -> bool {
-        let reader = hand.get(delivery.delivery).and_then(|held| self.readers.get(held.reader as usize));
+        let reader = hand.get(delivery.delivery).and_then(|held| self.readers.get(held.reader));
         let expired = |server_ms| has_expired(&delivery.batch, delivery.index as usize, delivery.retry, server_ms);
         reader.is_some_and(|reader| expired(reader.session.server_ms(cx.now.mono)))
             && !cx.mutant(Mutant::ExpiredDelivered)
@@ -326,7 +326,7 @@ impl Consumer {
     fn keepers(&self, message: MessageId) -> [Option<u32>; 2] {
         let hash = fnv1a(&message.0).rotate_left(32);
         let mut best: [Option<(u64, Reverse<i64>, u32)>; 2] = [None, None];
-        for (reader, at) in self.readers.iter().zip(0u32..).filter(|(reader, _)| reader.session.is_ready()) {
+        for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.session.is_ready()) {
             let share = fnv1a(&(fnv1a(reader.session.identity().store_id().as_bytes()) ^ hash).to_le_bytes());
             // A clone has its original's share. The older server has the current claims, and must win in every process.
             let weight = (share, Reverse(reader.session.started_ms()), at);

@@ -258,7 +258,7 @@ impl Consumer {
             self.lines.out.remove(&id);
             return Stays::No;
         }
-        let reader = self.readers.get(held.reader as usize);
+        let reader = self.readers.get(held.reader);
         let ours = reader.is_some_and(|reader| reader.standing(held.stream) == Standing::Ours);
         if self.stop.is_none() && ours {
             return Stays::Here;
@@ -314,7 +314,7 @@ impl Consumer {
         if !counts {
             return;
         }
-        let Some(reader) = self.readers.get(at as usize) else { return };
+        let Some(reader) = self.readers.get(at) else { return };
         let Some(key) = reader.streams.key(stream).cloned() else { return };
         let (group, me) = (Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone()));
         let partition = partition_of(stream).into();

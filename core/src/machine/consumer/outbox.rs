@@ -169,7 +169,7 @@ impl Consumer {
             self.suspects = self.suspects.saturating_sub(1);
         }
         let confirm = confirm.then_some(id);
-        let Some(reader) = self.readers.get_mut(held.reader as usize) else { return };
+        let Some(reader) = self.readers.get_mut(held.reader) else { return };
         reader.held = reader.held.saturating_sub(1);
         if cx.mutant(Mutant::OutageKeepsCredit) && !reader.session.is_ready() {
             self.held = self.held.saturating_add(self.spec.in_flight);
@@ -224,7 +224,7 @@ impl Consumer {
     /// Sends the next batch of each kind of settlement, where the previous one has been answered.
     pub(super) fn flush_verdicts(&mut self, at: u32, cx: &mut Cx<'_>) {
         self.report_fenced(at, cx);
-        let Some(reader) = self.readers.get(at as usize) else { return };
+        let Some(reader) = self.readers.get(at) else { return };
         if !reader.session.is_ready()
             || reader.membership != Membership::Member
             || (self.is_exclusive() && reader.owned.is_none())
@@ -242,7 +242,7 @@ impl Consumer {
     /// Reports [`Settled::Lost`] for every settlement that the application waits for. The settlements stay queued.
     pub(super) fn stop_telling(&mut self, at: u32, cx: &mut Cx<'_>) {
         self.report_fenced(at, cx);
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let mut awaited = reader.outbox.acks.take_confirmations();
         awaited.extend(reader.outbox.retries.take_confirmations());
         awaited.extend(reader.outbox.dead_letters.take_confirmations());
@@ -253,7 +253,7 @@ impl Consumer {
     }
 
     fn report_fenced(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         for delivery in reader.outbox.fenced.drain(..) {
             cx.event(Event::Settled { delivery, result: Settled::Fenced });
         }
@@ -263,7 +263,7 @@ impl Consumer {
     /// partition. Returns whether the broker refused the batch because another member owns the partition.
     fn check_fenced(&mut self, at: u32, stream: Option<u16>, reply: &Reply, cx: &Cx<'_>) -> bool {
         let fenced = has_status(reply, "fenced");
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.stir();
             if let Some(stream) = stream.filter(|_| fenced) {
                 reader.doubt(stream, cx.now.mono);

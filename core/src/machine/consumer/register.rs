@@ -99,7 +99,7 @@ impl Consumer {
     pub(super) fn ensure(&mut self, at: u32, cx: &mut Cx<'_>) {
         let topic = self.spec.topic.clone();
         let group = self.spec.group.clone();
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.session.is_ready() || self.stop.is_some() {
             return;
         }
@@ -130,7 +130,7 @@ impl Consumer {
     }
 
     pub(super) fn on_ensured(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let was_typed = core::mem::take(&mut reader.registration.types_checked);
         if let Reply::Error(error) = reply {
             // If it is none of the streams, their types say nothing new.
@@ -149,7 +149,7 @@ impl Consumer {
             self.heed(cx);
             self.spread(at, cx);
         }
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader
             .session
             .set_clock(reply.view().items().and_then(|mut parts| parts.nth(5)).and_then(View::as_int), cx.now.mono);
@@ -180,7 +180,7 @@ impl Consumer {
 
     /// Asks how many partitions the topic has by now, if that was long ago: others may have let it grow.
     pub(super) fn recount(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.registration.is_stale(cx.now.mono) {
             return;
         }
@@ -191,7 +191,7 @@ impl Consumer {
     pub(super) fn on_meta(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         // What is wrong with the key is said by the registration.
         let Some(count) = Count::read(reply) else { return };
-        let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.is_live()) else { return };
+        let Some(reader) = self.readers.get(at).filter(|reader| reader.is_live()) else { return };
         let from = u32::try_from(reader.streams.partitions()).unwrap_or(u32::MAX);
         let lags =
             self.count.learn(count) || (count.version, count.partitions) < (self.count.version, self.count.partitions);
@@ -206,14 +206,14 @@ impl Consumer {
 
     /// A broker knew of groups, or of what an operator said of one, that the others may not know of.
     fn spread(&mut self, from: u32, cx: &mut Cx<'_>) {
-        for at in (0..self.readers.len()).filter_map(|at| u32::try_from(at).ok()).filter(|at| *at != from) {
+        for at in self.readers.indices().filter(|at| *at != from) {
             self.tell(at, cx);
         }
     }
 
     /// Registers again with what is known by now; where a registration is under way, after it.
     pub(super) fn tell(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.is_live() {
             self.ensure(at, cx);
         } else {
@@ -223,7 +223,7 @@ impl Consumer {
 
     /// A key has another type, and the command that met it does not say which: asks each.
     pub(super) fn check_types(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.registration.type_checks > 0 {
             return;
         }
@@ -238,7 +238,7 @@ impl Consumer {
     }
 
     pub(super) fn on_type(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if let Reply::Error(error) = reply {
             reader.registration.type_checks = 0;
             return self.rest(at, "asking for the type of a key (TYPE)", error, cx);
@@ -270,7 +270,7 @@ impl Consumer {
 
     /// Checks again whether the keys of the wrong type have been deleted or replaced.
     pub(super) fn on_recheck_time(&mut self, at: u32, cx: &mut Cx<'_>) {
-        match self.readers.get(at as usize).map(|reader| reader.registration.stage) {
+        match self.readers.get(at).map(|reader| reader.registration.stage) {
             Some(Stage::Live | Stage::BackingOff) => self.check_types(at, cx),
             Some(Stage::ExpectEnsure) => self.plan(cx.now.mono + RECHECK, Task::Recheck(at), cx),
             // The next registration, or the outstanding `TYPE` commands, will find out.
@@ -280,14 +280,14 @@ impl Consumer {
 
     /// Registers again after a backoff.
     pub(super) fn on_resume_time(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if self.readers.get(at as usize).is_some_and(|reader| reader.registration.is_backing_off()) {
+        if self.readers.get(at).is_some_and(|reader| reader.registration.is_backing_off()) {
             self.ensure(at, cx);
         }
     }
 
     /// The group is gone, on one stream at least.
     pub(super) fn rejoin(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        if self.readers.get(at as usize).is_some_and(|reader| reader.registration.stage == Stage::Live) {
+        if self.readers.get(at).is_some_and(|reader| reader.registration.stage == Stage::Live) {
             self.close_retry_streams(at);
             self.name_store(at, cx);
             self.register(at, hand, cx);
@@ -297,8 +297,7 @@ impl Consumer {
     /// Whatever removed a stream or its group may have removed the data set's name with it. It goes by that name still:
     /// under another one, after the next restart, it would be taken for another data set, and what is in hand for lost.
     pub(super) fn name_store(&self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) =
-            self.readers.get(at as usize).filter(|reader| !reader.session.identity().store_id().is_empty())
+        let Some(reader) = self.readers.get(at).filter(|reader| !reader.session.identity().store_id().is_empty())
         else {
             return;
         };
@@ -310,7 +309,7 @@ impl Consumer {
     /// Registers. Where a stream is still the one that was read and its group is gone, the group goes on where it was; a
     /// new stream is read from its start.
     pub(super) fn register(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at as usize) else { return };
+        let Some(reader) = self.readers.get(at) else { return };
         for (key, stream, seen) in reader.streams.positions() {
             let unsettled = hand
                 .iter()
@@ -330,7 +329,7 @@ impl Consumer {
 
     /// A refusal: say so, and try again from the registration after a while.
     pub(super) fn rest(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.registration.stage = Stage::BackingOff;
         let passing = matches!(
             error.class(),

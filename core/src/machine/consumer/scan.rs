@@ -68,15 +68,14 @@ impl Consumer {
         self.next_suspect(cx);
         // There may be memory for a dead letter again.
         self.readers.iter_mut().for_each(|reader| reader.claims.resume_all());
-        for at in 0..self.readers.len() {
-            let at = u32::try_from(at).unwrap_or(u32::MAX);
+        for at in self.readers.indices() {
             self.survey_one(at, cx);
             self.ask_due(at, cx);
         }
     }
 
     pub(super) fn survey_one(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || reader.scan.outstanding > 0 || self.stop.is_some() {
             return;
         }
@@ -90,7 +89,7 @@ impl Consumer {
 
     /// Asks who holds what of one stream, besides what is asked already.
     pub(super) fn survey_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || self.stop.is_some() {
             return;
         }
@@ -110,7 +109,7 @@ impl Consumer {
         let claim_idle_ms = u64::try_from(self.spec.claim_idle.as_millis()).unwrap_or(u64::MAX);
         let own = self.name.clone();
         let exclusive = self.is_exclusive();
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.scan.on_command_ended();
         if let Reply::Error(error) = reply {
             if error.class() == ErrorClass::NoGroup {
@@ -159,7 +158,7 @@ impl Consumer {
     fn explain(&mut self, at: u32, stream: u16, pending: u64, hand: &Slab<DeliveryId, Held>) {
         let held = self.held_of(at, stream, false, hand).count() as u64;
         let unsettled = self.unsettled(at, stream).len() as u64;
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.claims.has_skipped_own_suspects() {
             // Left on purpose.
             return;
@@ -176,7 +175,7 @@ impl Consumer {
     }
 
     fn reap(&self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let Some(key) = self.readers.get(at as usize).and_then(|reader| reader.streams.key(stream)).cloned() else {
+        let Some(key) = self.readers.get(at).and_then(|reader| reader.streams.key(stream)).cloned() else {
             return;
         };
         let args = alloc::vec![

@@ -88,10 +88,10 @@ impl Consumers {
     /// Removes an ended subscription.
     pub(crate) fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(mut consumer) = self.subs.remove(sub) else { return };
-        for at in 0..consumer.readers.len() {
-            consumer.stop_telling(u32::try_from(at).unwrap_or(u32::MAX), cx);
+        for at in consumer.readers.indices() {
+            consumer.stop_telling(at, cx);
         }
-        for reader in &consumer.readers {
+        for reader in consumer.readers.iter() {
             self.subs.note_unconfirmed(
                 reader.outbox.unconfirmed(),
                 consumer.spec.topic.name(),
@@ -119,11 +119,11 @@ impl Consumer {
         self.stop = Some(Stop::Draining);
         cx.timers.arm(self.timers.stop, cx.now.mono + grace);
         self.leave_line(cx.now.mono);
-        for at in 0..self.readers.len() {
+        for at in self.readers.indices() {
             if let Some(reader) = self.readers.get_mut(at) {
                 reader.claims.cancel_queued();
             }
-            self.wake(u32::try_from(at).unwrap_or(u32::MAX), cx);
+            self.wake(at, cx);
         }
     }
 
@@ -147,7 +147,7 @@ impl Consumer {
             return;
         }
         let mut waiting = false;
-        for at in 0..self.readers.len() {
+        for at in self.readers.indices() {
             let Some(reader) = self.readers.get(at) else { continue };
             if reader.membership == Membership::Left
                 || reader.broker.is_none()
@@ -157,7 +157,6 @@ impl Consumer {
             }
             waiting = true;
             let quiet = reader.fetch.is_idle() && !reader.claims.is_running() && reader.outbox.is_empty();
-            let at = u32::try_from(at).unwrap_or(u32::MAX);
             let is_member = reader.membership == Membership::Member;
             if quiet && reader.session.is_ready() && is_member && self.has_left_line(at, cx.now.mono) {
                 self.leave(at, cx);
@@ -169,11 +168,11 @@ impl Consumer {
     }
 
     fn leave(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if self.readers.get(at as usize).is_some_and(|reader| reader.trim.is_wanted()) {
+        if self.readers.get(at).is_some_and(|reader| reader.trim.is_wanted()) {
             // Nobody may be left to do it later.
             self.trim(at, cx);
         }
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.membership = Membership::Leaving;
         let keys = reader.streams.joined().cloned().collect();
         let args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
@@ -182,7 +181,7 @@ impl Consumer {
     }
 
     pub(super) fn on_left(&mut self, at: u32, _: &mut Cx<'_>) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.membership = Membership::Left;
         }
     }

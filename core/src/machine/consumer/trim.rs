@@ -70,7 +70,7 @@ impl Trim {
 impl Consumer {
     /// Entries of this reader are done with: the stream may be trimmed.
     pub(super) fn note_done(&mut self, at: u32, stream: u16, entries: u64, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if entries == 0 || reader.streams.key(stream).is_none() {
             return;
         }
@@ -90,7 +90,7 @@ impl Consumer {
         if !cx.mutant(Mutant::QuietNeverTrimmed) {
             self.plan_trim(at, cx);
         }
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !core::mem::replace(&mut reader.trim.retention_stored, true)
             && let (Some(broker), Some(eval)) = (reader.broker, self.retention.store(self.spec.topic.name()))
         {
@@ -104,7 +104,7 @@ impl Consumer {
 
     /// Trims the streams with new acknowledgements, once no trim is in flight.
     fn trim_urgent(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.is_live() && reader.trim.outstanding == 0 {
             for stream in core::mem::take(&mut reader.trim.urgent) {
                 self.trim_stream(at, stream, cx);
@@ -113,7 +113,7 @@ impl Consumer {
     }
 
     fn plan_trim(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !core::mem::replace(&mut reader.trim.planned, true) {
             // Half to one and a half periods, by the consumer's name: the consumers of a group take turns.
             let share = u32::try_from(fnv1a(self.name.as_bytes()) % 100).unwrap_or(0);
@@ -122,14 +122,14 @@ impl Consumer {
     }
 
     pub(super) fn on_trim_time(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.trim.planned = false;
             self.trim(at, cx);
         }
     }
 
     pub(super) fn trim(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || reader.trim.outstanding > 0 {
             return;
         }
@@ -145,7 +145,7 @@ impl Consumer {
 
     fn trim_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let ruling = self.ruling(cx);
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(source) = reader.streams.key(stream).cloned() else { return };
         reader.trim.outstanding += 1;
         let eval = if is_retry_stream(stream) {
@@ -170,7 +170,7 @@ impl Consumer {
     pub(super) fn on_trimmed(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
         self.on_trim_orphan(at);
         if let Reply::Error(error) = reply {
-            let Some(reader) = self.readers.get_mut(at as usize) else { return };
+            let Some(reader) = self.readers.get_mut(at) else { return };
             if !core::mem::replace(&mut reader.trim.warned, true) {
                 let warning = Warning::Refused {
                     broker: reader.session.endpoint().clone(),
@@ -183,19 +183,19 @@ impl Consumer {
         }
         let mut own = Ruling::default();
         let trimmed = Trimmed::read(reply.view(), if is_retry_stream(stream) { &mut own } else { &mut self.retention });
-        if let Some(reader) = self.readers.get(at as usize) {
+        if let Some(reader) = self.readers.get(at) {
             report_trim(trimmed, self.spec.topic.name(), reader.session.endpoint(), cx);
         }
         match trimmed {
             Trimmed::Removed { .. } if trimmed.is_unfinished() => self.trim_stream(at, stream, cx),
             // It must be created first.
-            Trimmed::Missing if self.readers.get(at as usize).is_some_and(Reader::is_live) => self.ensure(at, cx),
+            Trimmed::Missing if self.readers.get(at).is_some_and(Reader::is_live) => self.ensure(at, cx),
             Trimmed::Removed { .. } | Trimmed::Missing | Trimmed::Nothing => self.trim_urgent(at, cx),
         }
     }
 
     pub(super) fn on_trim_orphan(&mut self, at: u32) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.trim.outstanding = reader.trim.outstanding.saturating_sub(1);
         }
     }

@@ -163,13 +163,13 @@ impl Acks {
 
 impl Consumer {
     pub(super) fn send_acks(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let batches = reader.outbox.acks.take_batches();
         if self.is_exclusive() && !cx.mutant(Mutant::AckUnasked) {
             return self.send_leased_acks(at, batches, cx);
         }
         for batch in batches {
-            let Some(reader) = self.readers.get_mut(at as usize) else { return };
+            let Some(reader) = self.readers.get_mut(at) else { return };
             let Some(key) = reader.streams.key(batch.stream).cloned() else { continue };
             let ack = Ack { key, group: self.spec.group.clone(), ids: batch.ids.clone() };
             reader.outbox.acks.sent.push_back(batch);
@@ -182,7 +182,7 @@ impl Consumer {
     /// `NOSCRIPT` it is sent again and answered late, so the reply to a second script would be matched to the wrong batches.
     fn send_leased_acks(&mut self, at: u32, batches: Vec<Batch>, cx: &mut Cx<'_>) {
         let mut batches = batches.into_iter().peekable();
-        let Some(reader) = self.readers.get_mut(at as usize).filter(|_| batches.peek().is_some()) else { return };
+        let Some(reader) = self.readers.get_mut(at).filter(|_| batches.peek().is_some()) else { return };
         let mut keys = alloc::vec![key::owners(self.spec.topic.name(), &self.spec.group)];
         let mut args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
         let mut ids = 0;
@@ -222,7 +222,7 @@ impl Consumer {
     }
 
     fn on_confirmed(&mut self, at: u32, count: Option<i64>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(batch) = reader.outbox.acks.sent.pop_front() else { return };
         let sent = batch.ids.len() as u64;
         if count == Some(-1) {
@@ -241,7 +241,7 @@ impl Consumer {
     }
 
     fn on_ack_refused(&mut self, at: u32, error: &ErrorReply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(batch) = reader.outbox.acks.sent.pop_front() else { return };
         if error.class().is_transient_or_oom() {
             return reader.outbox.acks.requeue(batch, &mut reader.outbox.fenced);
@@ -255,7 +255,7 @@ impl Consumer {
     }
 
     pub(in crate::machine::consumer) fn on_ack_orphan(&mut self, at: u32, batches: u16, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         for _ in 0..batches {
             let Some(batch) = reader.outbox.acks.sent.pop_front() else { return };
             if !cx.mutant(Mutant::LostAckIsTold) {

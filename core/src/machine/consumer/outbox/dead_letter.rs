@@ -30,7 +30,7 @@ impl DeadLetter {
 
 impl Consumer {
     pub(super) fn send_dead_letters(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(stream) = reader.outbox.dead_letters.next_batch() else { return };
         let Some(source) = reader.streams.key(stream).cloned() else { return };
         let topic = self.spec.topic.name();
@@ -56,7 +56,7 @@ impl Consumer {
 
     /// Handles the reply: for each entry its new id, `gone` or `lost`; or `{oom}` or `{fenced}` for the whole batch.
     pub(in crate::machine::consumer) fn on_dead(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let outbox = &mut reader.outbox;
         if let Reply::Error(error) = reply
             && !error.class().is_transient_or_oom()
@@ -108,7 +108,7 @@ impl Consumer {
     }
 
     pub(in crate::machine::consumer) fn on_dead_orphan(&mut self, at: u32) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.outbox.dead_letters.requeue_sent(&mut reader.outbox.fenced);
         }
     }

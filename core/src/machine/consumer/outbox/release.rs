@@ -98,7 +98,7 @@ impl Releases {
 
 impl Consumer {
     pub(super) fn send_releases(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some((stream, entries)) = reader.outbox.releases.take_batch() else { return };
         let Some(source) = reader.streams.key(stream).cloned() else { return };
         let mut args = alloc::vec![
@@ -118,7 +118,7 @@ impl Consumer {
     }
 
     pub(in crate::machine::consumer) fn on_released(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some((stream, _)) = reader.outbox.releases.sent else { return };
         reader.stir();
         if matches!(reply, Reply::Error(error) if error.class().is_transient_or_oom()) {
@@ -134,7 +134,7 @@ impl Consumer {
     }
 
     pub(in crate::machine::consumer) fn on_release_orphan(&mut self, at: u32) {
-        if let Some(reader) = self.readers.get_mut(at as usize) {
+        if let Some(reader) = self.readers.get_mut(at) {
             reader.outbox.releases.requeue_sent();
         }
     }

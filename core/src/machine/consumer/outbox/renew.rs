@@ -19,9 +19,8 @@ impl Consumer {
             // The lease protects the entries: only the partition's owner can claim.
             return;
         }
-        for at in 0..self.readers.len() {
-            let at = u32::try_from(at).unwrap_or(u32::MAX);
-            let Some(reader) = self.readers.get(at as usize) else { continue };
+        for at in self.readers.indices() {
+            let Some(reader) = self.readers.get(at) else { continue };
             if !reader.session.is_ready() || reader.outbox.renewals > 0 {
                 continue;
             }
@@ -43,7 +42,7 @@ impl Consumer {
     }
 
     fn send_renewal(&mut self, at: u32, stream: u16, ids: &[StreamId], cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(key) = reader.streams.key(stream).cloned() else { return };
         reader.outbox.renewals += 1;
         let mut args = alloc::vec![Arg::Text(self.spec.group.clone()), Arg::Text(self.name.clone())];
@@ -53,7 +52,7 @@ impl Consumer {
     }
 
     pub(in crate::machine::consumer) fn on_renewed(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         reader.outbox.on_renewal_ended();
         if !matches!(reply, Reply::Error(_)) {
             // The reply lists entries that were settled meanwhile or claimed by another consumer. Their handlers keep

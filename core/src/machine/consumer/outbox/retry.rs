@@ -72,7 +72,7 @@ impl Consumer {
     }
 
     pub(super) fn send_retries(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.outbox.overdrawn && reader.outbox.retries.is_backing_off() {
             return reader.outbox.retry_in_place(cx);
         }
@@ -100,7 +100,7 @@ impl Consumer {
 
     /// Handles the reply: for each entry its due time, `gone` or `lost`; or `{oom}` or `{fenced}` for the whole batch.
     pub(in crate::machine::consumer) fn on_retried(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         let outbox = &mut reader.outbox;
         outbox.overdrawn = has_status(reply, "oom");
         if outbox.overdrawn || matches!(reply, Reply::Error(error) if error.class().is_transient_or_oom()) {
@@ -148,7 +148,7 @@ impl Consumer {
     }
 
     pub(in crate::machine::consumer) fn on_retry_orphan(&mut self, at: u32, cx: &Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at as usize) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         if cx.mutant(Mutant::RetryOrphanDropped) {
             reader.outbox.retries.take_sent();
         }

@@ -257,7 +257,9 @@ impl Consumer {
         let own = self.name.clone();
         let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
         let Some(next) = reader.claims.queued.iter().position(can_go) else { return };
-        self.taking_over |= reader.claims.queued.get(next).is_some_and(|job| !job.is_from(&own));
+        if reader.claims.queued.get(next).is_some_and(|job| !job.is_from(&own)) {
+            self.prefetch.suspend();
+        }
         let free = self.free();
         let Some(reader) = self.readers.get_mut(at) else { return };
         let page = PAGE.min(reader.fetch.limit()).min(free);

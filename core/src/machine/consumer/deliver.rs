@@ -92,9 +92,7 @@ impl Consumer {
         }
         let line = if self.has_lines() { self.line_of(at, partition, batch.field(index, b"key")) } else { None };
         let bytes = batch.size(index);
-        if let Some(window) = &mut self.window {
-            window.on_fetched(bytes.into(), cx.now.mono);
-        }
+        self.prefetch.on_fetched(bytes, cx.now.mono);
         let delivery = hand.insert(Held {
             sub: self.id,
             reader: at,

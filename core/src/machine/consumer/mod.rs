@@ -37,6 +37,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use order::{Line, Lines, Place, Stays};
+use prefetch::Prefetcher;
 use readers::Readers;
 
 use crate::command::Command;
@@ -47,7 +48,7 @@ use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::rng::{Purpose, Rng, Seed};
-use crate::session::{Contact, Running, Subs, Window};
+use crate::session::{Contact, Running, Subs};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::Count;
@@ -86,9 +87,7 @@ struct Consumer {
     held: u32,
     /// Entries that reads and claims under way may bring.
     reserved: u32,
-    window: Option<Window>,
-    /// Entries of another consumer are being claimed, which suspends prefetch.
-    taking_over: bool,
+    prefetch: Prefetcher,
     /// Entries in hand that have been delivered twice before without being settled.
     suspects: u32,
     news: credit::News,
@@ -521,8 +520,7 @@ impl Consumer {
             readers: Readers::default(),
             held: 0,
             reserved: 0,
-            window: None,
-            taking_over: false,
+            prefetch: Prefetcher::default(),
             suspects: 0,
             news: credit::News::default(),
             deal_from: 0,

@@ -162,9 +162,7 @@ impl Consumer {
         cx: &mut Cx<'_>,
     ) {
         self.held = self.held.saturating_sub(1 + u32::from(cx.mutant(Mutant::CreditFreedTwice)));
-        if let Some(window) = &mut self.window {
-            window.on_settled(held.bytes.into(), cx.now.mono);
-        }
+        self.prefetch.on_settled(held.bytes, cx.now.mono);
         if held.suspect {
             self.suspects = self.suspects.saturating_sub(1);
         }

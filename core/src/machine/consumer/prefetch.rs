@@ -6,10 +6,38 @@ use crate::op::{Prefetch, Stale};
 use crate::session::Window;
 use crate::time::Mono;
 
+/// One subscription's prefetch state.
+#[derive(Debug, Default)]
+pub(super) struct Prefetcher {
+    /// `None` until the application configures prefetch; all of `in_flight` is used then.
+    window: Option<Window>,
+    /// Entries of another consumer are being claimed, which suspends prefetch.
+    taking_over: bool,
+}
+
+impl Prefetcher {
+    pub(super) fn on_fetched(&mut self, bytes: u32, now: Mono) {
+        if let Some(window) = &mut self.window {
+            window.on_fetched(bytes.into(), now);
+        }
+    }
+
+    pub(super) fn on_settled(&mut self, bytes: u32, now: Mono) {
+        if let Some(window) = &mut self.window {
+            window.on_settled(bytes.into(), now);
+        }
+    }
+
+    /// Suspends prefetch until a flush finds no claim running.
+    pub(super) fn suspend(&mut self) {
+        self.taking_over = true;
+    }
+}
+
 impl Consumers {
     pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
         let consumer = self.subs.mark(sub).ok_or(Stale)?;
-        Window::configure(&mut consumer.window, prefetch, consumer.held, now);
+        Window::configure(&mut consumer.prefetch.window, prefetch, consumer.held, now);
         Ok(())
     }
 }
@@ -17,21 +45,22 @@ impl Consumers {
 impl Consumer {
     /// Begins a flush.
     pub(super) fn update_window(&mut self, now: Mono) {
-        if let Some(window) = &mut self.window {
+        if let Some(window) = &mut self.prefetch.window {
             window.update(now);
-            self.taking_over = self.taking_over && self.readers.iter().any(|reader| reader.claims.is_running());
+            self.prefetch.taking_over =
+                self.prefetch.taking_over && self.readers.iter().any(|reader| reader.claims.is_running());
         }
     }
 
     /// Credit that is neither in use nor reserved.
     pub(super) fn free(&self) -> u32 {
-        let limit = self.window.as_ref().map_or(u32::MAX, |window| self.limit(window));
+        let limit = self.prefetch.window.as_ref().map_or(u32::MAX, |window| self.limit(window));
         limit.min(self.spec.in_flight).saturating_sub(self.held.saturating_add(self.reserved))
     }
 
     /// The credit to divide among the brokers.
     pub(super) fn credit(&self) -> u32 {
-        self.window.as_ref().map_or(u32::MAX, Window::expected_limit).min(self.spec.in_flight)
+        self.prefetch.window.as_ref().map_or(u32::MAX, Window::expected_limit).min(self.spec.in_flight)
     }
 
     /// Whether there is too little credit for a blocking read on every stream.
@@ -42,7 +71,7 @@ impl Consumer {
     fn limit(&self, window: &Window) -> u32 {
         let blocked = self.lines.blocked();
         // A claim counts as a delivery. An entry that then waited for a handler would be charged with the next crash.
-        if let Some(limit) = window.limit_without_prefetch(blocked).filter(|_| self.taking_over) {
+        if let Some(limit) = window.limit_without_prefetch(blocked).filter(|_| self.prefetch.taking_over) {
             return limit;
         }
         let limit = window.limit(blocked);

@@ -43,6 +43,16 @@ impl Credit {
         self.held -= 1;
     }
 
+    /// Frees the credit of `count` messages, down to zero. Topics use this form, because a mutant frees too much.
+    pub(crate) fn on_settled_saturating(&mut self, count: u32) {
+        self.held = self.held.saturating_sub(count);
+    }
+
+    /// Takes credit that is never freed. Only mutants call this.
+    pub(crate) fn leak(&mut self, count: u32) {
+        self.held = self.held.saturating_add(count);
+    }
+
     /// The index of the broker that is offered credit first. It rotates, so that scarce credit reaches every broker.
     pub(crate) fn next_broker(&self) -> usize {
         self.next_broker

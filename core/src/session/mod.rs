@@ -18,6 +18,6 @@ pub(crate) use probe::Probe;
 pub(crate) use running::Running;
 pub(crate) use state::{Contact, Session};
 pub(crate) use stop::{FLUSH_TIMEOUT, Stop};
-pub(crate) use subscriptions::{InFlight, Subs, Subscriptions, deliveries_of};
+pub(crate) use subscriptions::{InFlight, Subscriptions, deliveries_of};
 pub(crate) use trim::report_trim;
 pub(crate) use window::Window;

@@ -48,8 +48,8 @@ impl Contact {
     }
 
     /// Adopts a session's clock correction, so that later subscriptions start with it.
-    pub(crate) fn sync_clock(&mut self, session: &Session) {
-        self.clock_offset_ms = session.contact.clock_offset_ms;
+    pub(crate) fn set_clock_offset(&mut self, offset_ms: i64) {
+        self.clock_offset_ms = offset_ms;
     }
 }
 
@@ -169,6 +169,11 @@ impl Session {
         if let Some(server_ms) = server_ms {
             self.contact.clock_offset_ms = server_ms.saturating_sub(millis(now));
         }
+    }
+
+    /// Server time minus local monotonic time.
+    pub(crate) fn clock_offset_ms(&self) -> i64 {
+        self.contact.clock_offset_ms
     }
 
     /// The server's time at the local instant `at`.

@@ -9,9 +9,6 @@ use crate::effect::Cx;
 use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
 use crate::op::Reject;
 
-/// The topic consumer still keeps its deliveries and contacts itself.
-pub(crate) type Subs<S> = Subscriptions<S, ()>;
-
 /// All subscriptions of type `S`, their unsettled deliveries of type `D`, and the brokers that they can use.
 ///
 /// A subscription is *marked* when something has happened to it, so that a flush visits only those that may have commands to
@@ -77,10 +74,6 @@ impl<S, D> Subscriptions<S, D> {
         self.all.insert_with(|id| Marked { sub: sub(id), marked: false })
     }
 
-    pub(crate) fn remove(&mut self, id: SubId) -> Option<S> {
-        self.all.remove(id).map(|marked| marked.sub)
-    }
-
     /// Counts and reports the settlements that a broker had not confirmed when the subscription to `source` ended.
     pub(crate) fn note_unconfirmed(&mut self, count: usize, source: &str, broker: &Endpoint, cx: &mut Cx<'_>) {
         if count > 0 {
@@ -140,6 +133,10 @@ impl<S, D> Subscriptions<S, D> {
         &self.deliveries
     }
 
+    pub(crate) fn deliveries_mut(&mut self) -> &mut Slab<DeliveryId, D> {
+        &mut self.deliveries
+    }
+
     /// The subscription of an unsettled delivery.
     pub(crate) fn sub_of(&self, delivery: DeliveryId) -> Option<SubId>
     where
@@ -156,7 +153,7 @@ impl<S, D> Subscriptions<S, D> {
         for delivery in deliveries_of(&self.deliveries, id) {
             self.deliveries.remove(delivery);
         }
-        self.remove(id)
+        self.all.remove(id).map(|marked| marked.sub)
     }
 
     // ---- ready brokers ----
@@ -230,16 +227,22 @@ pub(crate) fn deliveries_of<D: InFlight>(deliveries: &Slab<DeliveryId, D>, sub: 
 mod tests {
     use super::*;
 
+    impl InFlight for SubId {
+        fn sub(&self) -> SubId {
+            *self
+        }
+    }
+
     #[test]
     fn a_marked_subscription_is_returned_once_unless_it_was_removed() {
-        let mut subs = Subscriptions::<_, ()>::part(1);
+        let mut subs = Subscriptions::<_, SubId>::part(1);
         let [one, two, three] = [1, 2, 3].map(|n| subs.insert_with(|_| n));
         assert_eq!(subs.next_marked(), None);
         subs.mark(one);
         subs.mark(two);
         assert_eq!(subs.mark(one).copied(), Some(1));
         assert_eq!(subs.audit(), Ok(()));
-        subs.remove(two);
+        subs.remove_with_deliveries(two);
         assert_eq!((subs.next_marked(), subs.next_marked()), (Some(one), None));
         subs.mark_all();
         assert_eq!((subs.next_marked(), subs.next_marked(), subs.next_marked()), (Some(three), Some(one), None));
@@ -249,12 +252,12 @@ mod tests {
     #[test]
     fn subscriptions_are_refused_over_the_limit_and_after_close() {
         let limits = Limits { subscriptions: 1, ..Limits::default() };
-        let mut subs = Subscriptions::<_, ()>::part(0);
+        let mut subs = Subscriptions::<_, SubId>::part(0);
         assert_eq!((subs.refuse(1, &limits), subs.refuse(0, &limits)), (None, Some(Reject::NoCredit)));
         let only = subs.insert_with(|_| ());
         assert_eq!(subs.refuse(1, &limits), Some(Reject::TooManySubscriptions));
         assert_eq!(subs.close(), [only]);
-        subs.remove(only);
+        subs.remove_with_deliveries(only);
         assert_eq!(subs.refuse(1, &limits), Some(Reject::Stopping));
     }
 }

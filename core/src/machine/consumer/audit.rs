@@ -24,9 +24,9 @@ impl Consumers {
     /// Compares the accounts of credit with what is in hand and asked for.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.subs.audit()?;
-        same("credit", "deliveries in hand", self.hand.len(), self.hand.keys().count())?;
+        same("credit", "deliveries in hand", self.subs.deliveries().len(), self.subs.deliveries().keys().count())?;
         let mut in_hand: BTreeMap<(SubId, u32), InHand> = BTreeMap::new();
-        for (delivery, held) in self.hand.iter() {
+        for (delivery, held) in self.subs.deliveries().iter() {
             let readers = self.subs.get(held.sub).map_or(0, |consumer| consumer.readers.len());
             let is_known = (held.reader as usize) < readers;
             holds("credit", is_known, || format!("{delivery:?} is in hand of {:?}, which is gone", held.sub))?;
@@ -44,7 +44,7 @@ impl Consumers {
     /// The brokers that any of it is about.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let read = self.subs.iter().flat_map(|(_, consumer)| consumer.readers.attached().map(|(broker, _)| broker));
-        self.brokers.iter().map(|(broker, _)| broker).chain(read)
+        self.subs.contacts().into_iter().map(|(broker, _)| broker).chain(read)
     }
 
     pub(crate) fn owns_timer(&self, timer: Timer, slot: TimerSlot) -> bool {
@@ -62,7 +62,7 @@ impl Consumers {
     }
 
     pub(crate) fn delivery_count(&self) -> usize {
-        self.hand.len()
+        self.subs.deliveries().len()
     }
 }
 
@@ -89,10 +89,10 @@ impl Consumer {
             holds("credit", reads == Some(broker), || format!("{id:?} knows reader {at} of {broker:?}, {reads:?}"))?;
         }
         self.audit_news()?;
-        same("credit", format_args!("{id:?} in hand"), self.held as usize, all.held)?;
+        same("credit", format_args!("{id:?} in hand"), self.credit.held() as usize, all.held)?;
         same("credit", format_args!("{id:?} in lines"), self.lines.waiting(), all.waiting)?;
         same("credit", format_args!("{id:?} suspects in hand"), self.suspects as usize, all.suspects)?;
-        same("credit", format_args!("{id:?} reserved"), self.reserved as usize, reserved)?;
+        same("credit", format_args!("{id:?} reserved"), self.credit.reserved() as usize, reserved)?;
         let most = self.spec.in_flight as usize;
         within("credit", format_args!("{id:?} in hand and reserved"), all.held + reserved, most)?;
         within("credit", format_args!("{id:?} handlers listed"), self.running.len(), 2 * most + 65)

@@ -272,7 +272,7 @@ impl Consumer {
         let token = reader.token(job.stream);
         job.reserved = page;
         job.suspects = self.suspects_allowed(at, job.concerns(&own), cx.now.mono);
-        self.reserved += page;
+        self.credit.reserve(page);
         let topic = self.spec.topic.name();
         let keys = alloc::vec![source, key::dead_letters(topic), key::owners(topic, &self.spec.group)];
         let mut args = alloc::vec![
@@ -421,7 +421,7 @@ impl Consumer {
 
     fn take_claim(&mut self, at: u32) -> Option<Job> {
         let job = self.readers.get_mut(at)?.claims.running.take()?;
-        self.reserved = self.reserved.saturating_sub(job.reserved);
+        self.credit.unreserve(job.reserved);
         Some(job)
     }
 

@@ -120,7 +120,7 @@ impl Consumer {
         }
         let scarce = self.is_scarce();
         let count = self.readers.len();
-        let first = self.deal_from % count;
+        let first = self.credit.next_broker() % count;
         let mut idle = core::mem::take(&mut self.news.idle);
         idle.sort_unstable_by_key(|at| (*at as usize + count - first) % count);
         let streams = |at: &u32| self.readers.get(*at).map_or(0, Reader::read_width);

@@ -81,7 +81,7 @@ impl Consumer {
         // This delivery is counted in.
         let suspect = deliveries > claim::SUSPECT_FROM;
         self.suspects += u32::from(suspect);
-        self.held += 1;
+        self.credit.on_delivered();
         reader.held += 1;
         let (partition, retry, fence) = (partition_of(stream), is_retry_stream(stream), reader.fence(stream));
         let before = if retry { delivered_before(batch, index) } else { 0 };

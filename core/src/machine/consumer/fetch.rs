@@ -166,7 +166,7 @@ impl Consumer {
             return false;
         }
         // Half of the credit is for those who have found something: what waits gets the first entry that comes, and no more.
-        let share = self.credit() / active / 2;
+        let share = self.total_credit() / active / 2;
         let Some(backlog) = self.readers.get(at).map(|reader| reader.fetch.backlog) else { return true };
         let (most, blocks) = match backlog {
             Backlog::Likely | Backlog::CaughtUp if active == 1 => (free, true),
@@ -177,7 +177,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return true };
         let count = (most.min(reader.fetch.limit()) / own).max(1);
         let keys = reader.readable().map(|(key, _)| key.clone()).collect();
-        self.deal_from = at as usize + 1;
+        self.credit.rotate_past(at as usize);
         let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { count * own };
         self.reserve(at, TopicTag::Read, reserved, blocks);
         self.read_group(at, keys, count, blocks, cx);
@@ -189,7 +189,7 @@ impl Consumer {
         let share = self.free().div_ceil(self.news.active);
         let Some(reader) = self.readers.get(at).filter(|_| share > 0) else { return false };
         let count = share.min(reader.fetch.limit()).max(1);
-        self.deal_from = at as usize + 1;
+        self.credit.rotate_past(at as usize);
         self.reserve(at, TopicTag::Read, count, false);
         self.read_group(at, [retries].into(), count, false, cx);
         true
@@ -234,7 +234,7 @@ impl Consumer {
                 let many = u16::try_from(free).unwrap_or(u16::MAX).min(streams.saturating_sub(*next)).max(1);
                 let asked = keys.into_iter().skip(*next as usize).take(many as usize).collect();
                 *next = if *next + many >= streams { 0 } else { *next + many };
-                self.deal_from = at as usize + 1;
+                self.credit.rotate_past(at as usize);
                 let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { u32::from(many) };
                 self.reserve(at, TopicTag::Read, reserved, false);
                 self.read_group(at, asked, 1, false, cx);
@@ -248,7 +248,7 @@ impl Consumer {
             reader.fetch.reads += 1;
             let number = reader.fetch.reads;
             reader.fetch.read = Some(Outstanding { tag, number, reserved, blocks, woken: false });
-            self.reserved += reserved;
+            self.credit.reserve(reserved);
         }
     }
 
@@ -281,7 +281,7 @@ impl Consumer {
     pub(super) fn on_read(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         let Some(outstanding) = self.take_read(at) else { return };
         if cx.mutant(Mutant::CreditLeaked) {
-            self.reserved = self.reserved.saturating_add(outstanding.reserved);
+            self.credit.reserve(outstanding.reserved);
         }
         match reply {
             Reply::Error(error) => return self.on_read_refused(at, error, hand, cx),
@@ -405,7 +405,7 @@ impl Consumer {
         let reader = self.readers.get_mut(at)?;
         let outstanding = reader.fetch.read.take()?;
         reader.stir();
-        self.reserved = self.reserved.saturating_sub(outstanding.reserved);
+        self.credit.unreserve(outstanding.reserved);
         Some(outstanding)
     }
 }

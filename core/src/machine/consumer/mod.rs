@@ -33,7 +33,6 @@ mod trim;
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use order::{Line, Lines, Place, Stays};
@@ -42,13 +41,13 @@ use readers::Readers;
 
 use crate::command::Command;
 use crate::effect::{Client, Cx, Effect, Route, Timer, TopicTag};
-use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
+use crate::id::{BrokerId, DeliveryId, SubId};
 use crate::mutant::Mutant;
 use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::rng::{Purpose, Rng, Seed};
-use crate::session::{Contact, Running, Subs};
+use crate::session::{Contact, Credit, InFlight, Running, Stop, Subscriptions};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::Count;
@@ -58,10 +57,7 @@ use crate::topic::retention::Ruling;
 /// All subscriptions, and every message in hand.
 #[derive(Debug)]
 pub(crate) struct Consumers {
-    subs: Subs<Consumer>,
-    hand: Slab<DeliveryId, Held>,
-    /// Brokers in contact, for subscriptions that come later.
-    brokers: Table<BrokerId, Contact>,
+    subs: Subscriptions<Consumer, Held>,
     jitter: Rng,
     /// `service.incarnation`: the part of a consumer's name that no other process has.
     name: Arc<str>,
@@ -83,20 +79,16 @@ struct Consumer {
     /// Its name in the group: never reused, never shared.
     name: Arc<str>,
     readers: Readers,
-    /// Entries in the application's hands.
-    held: u32,
-    /// Entries that reads and claims under way may bring.
-    reserved: u32,
+    credit: Credit,
     prefetch: Prefetcher,
     /// Entries in hand that have been delivered twice before without being settled.
     suspects: u32,
     news: credit::News,
-    /// Where dealing starts next time, so that scarce credit goes round.
-    deal_from: usize,
+
     lines: Lines,
     running: Running,
     agenda: BTreeSet<(Mono, Task)>,
-    stop: Option<stop::Stop>,
+    stop: Option<Stop>,
     /// The group is paused: nothing is read or claimed.
     paused: bool,
     timers: Timers,
@@ -160,6 +152,12 @@ struct Held {
     place: Place,
 }
 
+impl InFlight for Held {
+    fn sub(&self) -> SubId {
+        self.sub
+    }
+}
+
 /// What an application may ask for at the shortest: a period of nothing would never let an input end.
 const LEAST_PERIOD: Duration = Duration::from_millis(10);
 
@@ -168,14 +166,7 @@ impl Consumers {
     const PART: u8 = 0;
 
     pub(crate) fn new(seed: Seed, name: Arc<str>) -> Self {
-        Self {
-            subs: Subs::part(Self::PART),
-            hand: Slab::part(Self::PART),
-            brokers: Table::default(),
-            jitter: Rng::new(seed, Purpose::Jitter),
-            name,
-            subscriptions: 0,
-        }
+        Self { subs: Subscriptions::part(Self::PART), jitter: Rng::new(seed, Purpose::Jitter), name, subscriptions: 0 }
     }
 
     pub(crate) fn subscribe(&mut self, spec: Sub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Sub>> {
@@ -204,10 +195,10 @@ impl Consumers {
         self.subscriptions += 1;
         let name = alloc::format!("{}.{}", self.name, self.subscriptions).into();
         let id = self.subs.insert_with(|id| Consumer::new(id, spec, name, cx));
-        let known: Vec<(BrokerId, Contact)> = self.brokers.iter().map(|(id, contact)| (id, contact.clone())).collect();
-        let Some(consumer) = self.subs.get_mut(id) else { return Ok(id) };
+        let known = self.subs.contacts();
+        let Some((consumer, hand)) = self.subs.split_mut(id) else { return Ok(id) };
         for (broker, contact) in known {
-            consumer.on_broker_ready(broker, &contact, &self.hand, cx);
+            consumer.on_broker_ready(broker, &contact, hand, cx);
         }
         let (renew, claim) = (consumer.spec.claim_idle / 3, consumer.spec.claim_period);
         cx.timers.arm(consumer.timers.renew, cx.now.mono + renew);
@@ -220,21 +211,24 @@ impl Consumers {
 
     /// A handler has started: its time runs.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
-        let held = self.hand.get_mut(delivery).ok_or(Stale)?;
-        let consumer = self.subs.get_mut(held.sub).ok_or(Stale)?;
+        let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
+        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = hand.get_mut(delivery).ok_or(Stale)?;
         if !core::mem::replace(&mut held.started, true) {
             let until = cx.now.mono + consumer.spec.handler_timeout;
             if consumer.running.next().is_none() {
                 cx.timers.arm(consumer.timers.handler, until);
             }
-            consumer.running.start(until, delivery, consumer.held, |delivery| self.hand.contains(delivery));
+            consumer.running.start(until, delivery, consumer.credit.held(), |delivery| hand.contains(delivery));
         }
         Ok(())
     }
 
     /// Whatever is in hand has reached a handler, as far as anybody knows.
     pub(crate) fn all_started(&mut self, sub: SubId) {
-        for (_, held) in self.hand.iter_mut().filter(|(_, held)| held.sub == sub && held.place == Place::Out) {
+        for (_, held) in
+            self.subs.deliveries_mut().iter_mut().filter(|(_, held)| held.sub == sub && held.place == Place::Out)
+        {
             held.started = true;
         }
     }
@@ -246,10 +240,10 @@ impl Consumers {
         tell: bool,
         cx: &mut Cx<'_>,
     ) -> Result<(), Stale> {
-        let (sub, reader) = self.hand.get(id).map(|held| (held.sub, held.reader)).ok_or(Stale)?;
-        let consumer = self.subs.get_mut(sub).ok_or(Stale)?;
-        consumer.lapse(reader, &mut self.hand, cx);
-        let held = self.hand.remove(id).ok_or(Stale)?;
+        let (sub, reader) = self.subs.deliveries().get(id).map(|held| (held.sub, held.reader)).ok_or(Stale)?;
+        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        consumer.lapse(reader, hand, cx);
+        let held = hand.remove(id).ok_or(Stale)?;
         let line = held.line;
         let verdict = match verdict {
             Verdict::Retry { reason, after: None } => {
@@ -263,12 +257,12 @@ impl Consumers {
         let is_simple = matches!(verdict, Verdict::Done) && !held.suspect;
         let stays = consumer.stays(id, &held, &verdict, cx);
         if stays == Stays::Here {
-            consumer.rest_in_place(id, held, &verdict, tell, &mut self.hand, cx);
+            consumer.rest_in_place(id, held, &verdict, tell, hand, cx);
         } else {
             let verdict = if stays == Stays::No { verdict } else { Verdict::Release { started: true } };
             consumer.note_verdict(id, &verdict);
             consumer.settle(id, &held, verdict, tell, cx);
-            consumer.next_in_line(line, &mut self.hand, cx);
+            consumer.next_in_line(line, hand, cx);
         }
         self.mark_one(sub, reader, is_simple);
         Ok(())
@@ -277,13 +271,13 @@ impl Consumers {
     /// The subscription and the broker of an unsettled delivery.
     #[cfg(feature = "std")]
     pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<BrokerId>)> {
-        let held = self.hand.get(delivery)?;
+        let held = self.subs.deliveries().get(delivery)?;
         Some((held.sub, self.subs.get(held.sub)?.readers.get(held.reader)?.broker))
     }
 
     #[cfg(feature = "std")]
     pub(crate) fn in_flight(&self) -> usize {
-        self.hand.len()
+        self.subs.deliveries().len()
     }
 
     pub(crate) fn unconfirmed(&self) -> u64 {
@@ -293,15 +287,16 @@ impl Consumers {
     // ---- what brokers do ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
-        for (_, consumer) in self.subs.iter_mut() {
-            consumer.on_broker_ready(broker, &contact, &self.hand, cx);
+        let (consumers, hand) = self.subs.split_all_mut();
+        for consumer in consumers {
+            consumer.on_broker_ready(broker, &contact, hand, cx);
         }
-        self.brokers.insert(broker, contact);
+        self.subs.add_contact(broker, contact);
         self.mark_all();
     }
 
     pub(crate) fn on_broker_unready(&mut self, broker: BrokerId, now: Mono) {
-        self.brokers.remove(broker);
+        self.subs.remove_contact(broker);
         for (_, consumer) in self.subs.iter_mut() {
             if let Some(reader) = consumer.readers.on_mut(broker) {
                 reader.on_broker_unready(now);
@@ -312,7 +307,7 @@ impl Consumers {
 
     /// A broker has left the fleet, or is back.
     pub(crate) fn set_departed(&mut self, broker: BrokerId, departed: bool) {
-        if let Some(contact) = self.brokers.get_mut(broker) {
+        if let Some(contact) = self.subs.contact_mut(broker) {
             contact.set_departed(departed);
         }
         for (_, consumer) in self.subs.iter_mut() {
@@ -325,14 +320,14 @@ impl Consumers {
 
     /// Another live server has this broker's store id: its readers no longer follow the id to other brokers.
     pub(crate) fn mark_cloned(&mut self, broker: BrokerId) {
-        self.brokers.get_mut(broker).into_iter().for_each(Contact::mark_cloned);
+        self.subs.contact_mut(broker).into_iter().for_each(Contact::mark_cloned);
         let readers = self.subs.iter_mut().filter_map(|(_, consumer)| consumer.readers.on_mut(broker));
         readers.for_each(|reader| reader.session.mark_cloned());
         self.mark_all();
     }
 
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        self.brokers.remove(broker);
+        self.subs.remove_contact(broker);
         for (_, consumer) in self.subs.iter_mut() {
             consumer.detach(broker, cx);
         }
@@ -360,13 +355,13 @@ impl Consumers {
     }
 
     pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, reply: Reply, cx: &mut Cx<'_>) {
-        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
         if let TopicTag::Once(number) = answer {
-            consumer.on_once(number, Some(&reply), &mut self.hand, cx);
+            consumer.on_once(number, Some(&reply), hand, cx);
             return self.mark(sub);
         }
         let Some(at) = consumer.readers.index_of(broker) else { return };
-        let hand = &mut self.hand;
+
         consumer.lapse(at, hand, cx);
         let is_simple = matches!(answer, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
         match answer {
@@ -397,17 +392,18 @@ impl Consumers {
         // These say what the server's clock says, which whoever subscribes later has to know, too.
         if matches!(answer, TopicTag::Ensure | TopicTag::Due)
             && !matches!(reply, Reply::Error(_))
-            && let (Some(reader), Some(contact)) = (consumer.readers.on(broker), self.brokers.get_mut(broker))
+            && let Some(offset_ms) = consumer.readers.on(broker).map(|reader| reader.session.clock_offset_ms())
+            && let Some(contact) = self.subs.contact_mut(broker)
         {
-            contact.sync_clock(&reader.session);
+            contact.set_clock_offset(offset_ms);
         }
         self.mark_one(sub, at, is_simple);
     }
 
     pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, cx: &mut Cx<'_>) {
-        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
         if let TopicTag::Once(number) = answer {
-            consumer.on_once(number, None, &mut self.hand, cx);
+            consumer.on_once(number, None, hand, cx);
             return self.mark(sub);
         }
         let Some(at) = consumer.readers.index_of(broker) else { return };
@@ -418,8 +414,8 @@ impl Consumers {
     // ---- timers ----
 
     pub(crate) fn on_renew_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(consumer) = self.subs.get_mut(sub) else { return };
-        consumer.renew(&self.hand, cx);
+        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
+        consumer.renew(hand, cx);
         consumer.renew_claims();
         let period =
             if cx.mutant(Mutant::RenewSpins) { Duration::from_millis(1) } else { consumer.spec.claim_idle / 3 };
@@ -436,8 +432,8 @@ impl Consumers {
     }
 
     pub(crate) fn on_handler_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(consumer) = self.subs.get_mut(sub) else { return };
-        while let Some(delivery) = consumer.running.next_overdue(cx.now.mono, |of| self.hand.contains(of)) {
+        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
+        while let Some(delivery) = consumer.running.next_overdue(cx.now.mono, |of| hand.contains(of)) {
             cx.event(Event::Overdue { sub, delivery });
         }
         if let Some(until) = consumer.running.next() {
@@ -446,8 +442,8 @@ impl Consumers {
     }
 
     pub(crate) fn on_agenda_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        if let Some(consumer) = self.subs.get_mut(sub) {
-            consumer.on_agenda(&mut self.hand, cx);
+        if let Some((consumer, hand)) = self.subs.split_mut(sub) {
+            consumer.on_agenda(hand, cx);
             self.mark(sub);
         }
     }
@@ -455,13 +451,13 @@ impl Consumers {
     /// Decides acknowledgements, claims and reads, once per burst.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
-            if let Some(consumer) = self.subs.get_mut(sub) {
+            if let Some((consumer, hand)) = self.subs.split_mut(sub) {
                 if consumer.news.all {
-                    consumer.unite(&mut self.hand, cx.now.mono);
+                    consumer.unite(hand, cx.now.mono);
                 }
-                consumer.drive_leases(&mut self.hand, cx);
-                consumer.flush_once(&mut self.hand, cx);
-                consumer.flush(&self.hand, cx);
+                consumer.drive_leases(hand, cx);
+                consumer.flush_once(hand, cx);
+                consumer.flush(hand, cx);
             }
         }
     }
@@ -518,12 +514,11 @@ impl Consumer {
             since: cx.now.mono,
             name,
             readers: Readers::default(),
-            held: 0,
-            reserved: 0,
+            credit: Credit::default(),
             prefetch: Prefetcher::default(),
             suspects: 0,
             news: credit::News::default(),
-            deal_from: 0,
+
             lines: Lines::default(),
             running: Running::default(),
             agenda: BTreeSet::new(),

@@ -161,7 +161,7 @@ impl Consumer {
         confirm: bool,
         cx: &mut Cx<'_>,
     ) {
-        self.held = self.held.saturating_sub(1 + u32::from(cx.mutant(Mutant::CreditFreedTwice)));
+        self.credit.on_settled_saturating(1 + u32::from(cx.mutant(Mutant::CreditFreedTwice)));
         self.prefetch.on_settled(held.bytes, cx.now.mono);
         if held.suspect {
             self.suspects = self.suspects.saturating_sub(1);
@@ -170,7 +170,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(held.reader) else { return };
         reader.held = reader.held.saturating_sub(1);
         if cx.mutant(Mutant::OutageKeepsCredit) && !reader.session.is_ready() {
-            self.held = self.held.saturating_add(self.spec.in_flight);
+            self.credit.leak(self.spec.in_flight);
         }
         reader.stir();
         if held.fenced {

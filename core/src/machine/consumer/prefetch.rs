@@ -37,7 +37,7 @@ impl Prefetcher {
 impl Consumers {
     pub(crate) fn set_prefetch(&mut self, sub: SubId, prefetch: Prefetch, now: Mono) -> Result<(), Stale> {
         let consumer = self.subs.mark(sub).ok_or(Stale)?;
-        Window::configure(&mut consumer.prefetch.window, prefetch, consumer.held, now);
+        Window::configure(&mut consumer.prefetch.window, prefetch, consumer.credit.held(), now);
         Ok(())
     }
 }
@@ -55,17 +55,17 @@ impl Consumer {
     /// Credit that is neither in use nor reserved.
     pub(super) fn free(&self) -> u32 {
         let limit = self.prefetch.window.as_ref().map_or(u32::MAX, |window| self.limit(window));
-        limit.min(self.spec.in_flight).saturating_sub(self.held.saturating_add(self.reserved))
+        self.credit.available(limit.min(self.spec.in_flight))
     }
 
     /// The credit to divide among the brokers.
-    pub(super) fn credit(&self) -> u32 {
+    pub(super) fn total_credit(&self) -> u32 {
         self.prefetch.window.as_ref().map_or(u32::MAX, Window::expected_limit).min(self.spec.in_flight)
     }
 
     /// Whether there is too little credit for a blocking read on every stream.
     pub(super) fn is_scarce(&self) -> bool {
-        self.credit() < self.news.streams
+        self.total_credit() < self.news.streams
     }
 
     fn limit(&self, window: &Window) -> u32 {
@@ -75,7 +75,7 @@ impl Consumer {
             return limit;
         }
         let limit = window.limit(blocked);
-        if self.held >= limit || self.is_scarce() {
+        if self.credit.held() >= limit || self.is_scarce() {
             return limit;
         }
         // A read reserves credit for empty streams too, which must not keep a handler idle.

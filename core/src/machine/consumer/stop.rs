@@ -1,7 +1,6 @@
 //! Ending a subscription: nothing new is read, what is in hand is settled or given back, the verdicts reach their
 //! brokers, and the consumer's name goes.
 
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Consumer, Consumers, Held};
@@ -11,18 +10,7 @@ use crate::id::{DeliveryId, Slab, SubId};
 use crate::op::Stale;
 use crate::output::Event;
 use crate::script::Script;
-
-/// After the grace, how long the last verdicts and goodbyes may take.
-const LAST_WORDS: Duration = Duration::from_secs(2);
-
-/// How far a stop has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// Running handlers have their grace.
-    Draining,
-    /// The grace is over: everything was given back.
-    Closing,
-}
+use crate::session::{FLUSH_TIMEOUT, Stop, deliveries_of};
 
 /// Whether a stopping consumer has removed its name from the group on one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +33,11 @@ impl Membership {
 impl Consumers {
     /// Ends a subscription. Handlers that run have the grace; then their messages are given back.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
-        let consumer = self.subs.get_mut(sub).ok_or(Stale)?;
+        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
         if consumer.stop.is_none() {
             consumer.begin_stop(grace, cx);
             // What nobody was given by now, nobody is.
-            consumer.give_back_waiting(None, false, &mut self.hand, cx);
+            consumer.give_back_waiting(None, false, hand, cx);
         }
         self.mark(sub);
         Ok(())
@@ -73,10 +61,10 @@ impl Consumers {
     }
 
     pub(crate) fn on_stop_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(consumer) = self.subs.get_mut(sub) else { return };
+        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
         match consumer.stop {
             Some(Stop::Draining) => {
-                consumer.give_back(&mut self.hand, cx);
+                consumer.give_back(hand, cx);
                 self.mark(sub);
             }
             // Whatever was not said by now stays unsaid: what is pending is claimed by others in time.
@@ -87,7 +75,7 @@ impl Consumers {
 
     /// Removes an ended subscription.
     pub(crate) fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some(mut consumer) = self.subs.remove(sub) else { return };
+        let Some(mut consumer) = self.subs.remove_with_deliveries(sub) else { return };
         for at in consumer.readers.indices() {
             consumer.stop_telling(at, cx);
         }
@@ -99,10 +87,7 @@ impl Consumers {
                 cx,
             );
         }
-        let left: Vec<DeliveryId> = self.hand.iter().filter(|(_, held)| held.sub == sub).map(|(id, _)| id).collect();
-        for delivery in left {
-            self.hand.remove(delivery);
-        }
+
         let timers = &consumer.timers;
         for slot in [timers.renew, timers.claim, timers.handler, timers.agenda, timers.stop] {
             cx.timers.remove(slot);
@@ -130,9 +115,8 @@ impl Consumer {
     /// The grace is over.
     fn give_back(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
         self.stop = Some(Stop::Closing);
-        cx.timers.arm(self.timers.stop, cx.now.mono + LAST_WORDS);
-        let ours: Vec<DeliveryId> = hand.iter().filter(|(_, held)| held.sub == self.id).map(|(id, _)| id).collect();
-        for id in ours {
+        cx.timers.arm(self.timers.stop, cx.now.mono + FLUSH_TIMEOUT);
+        for id in deliveries_of(hand, self.id) {
             if let Some(held) = hand.remove(id) {
                 let verdict = crate::op::Verdict::Release { started: held.started };
                 self.note_verdict(id, &verdict);
@@ -143,7 +127,7 @@ impl Consumer {
 
     /// One step towards the end: each reader says goodbye once it has nothing left to say.
     pub(super) fn advance_stop(&mut self, cx: &mut Cx<'_>) {
-        if self.held > 0 {
+        if self.credit.held() > 0 {
             return;
         }
         let mut waiting = false;

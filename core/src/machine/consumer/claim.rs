@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use super::exclusive::Standing;
 use super::reader::Reader;
 use super::streams::partition_of;
-use super::{Consumer, Held};
+use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
@@ -191,6 +191,50 @@ impl Claims {
 }
 
 impl Consumer {
+    /// While entries may be pending under this name that nobody holds: makes sure that the old connection takes no more,
+    /// and claims them back before anything new is read. However often that is refused or lost, it comes round again.
+    pub(super) fn recover(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at) else { return };
+        if !reader.claims.is_recovering() || !reader.is_live() || self.stop.is_some() {
+            return;
+        }
+        // A process that has ended took its connections with it, and the next one gives their numbers to others.
+        if let Some(client) = reader.session.take_stale_client() {
+            if client.is_of(reader.session.identity().run_id()) {
+                self.command(at, Command::Kill(client.id), TopicTag::Kill, cx);
+            } else {
+                self.on_killed(at, false, cx);
+            }
+        }
+        if self.claim_own(at) {
+            // A read under way comes to its end first: a claim would take what its answer brings.
+            self.wake(at, cx);
+        }
+    }
+
+    /// Nobody is there any more under the old connection's name; or that is not known, and its read may go on blocking
+    /// on the server, so there is more to look for when it must be over.
+    pub(super) fn on_killed(&mut self, at: u32, certain: bool, cx: &mut Cx<'_>) {
+        if !certain {
+            let over = cx.now.mono + cx.config.timing.block + cx.config.timing.block_margin;
+            self.plan(over, Task::Recover(at), cx);
+        }
+    }
+
+    /// Claims back what is pending under one's own name and in nobody's hand. Whether that was not under way already.
+    fn claim_own(&mut self, at: u32) -> bool {
+        let name = self.name.clone();
+        let Some(reader) = self.readers.get_mut(at) else { return false };
+        if reader.claims.covers_consumer(&name) {
+            return false;
+        }
+        let streams: Vec<u16> = reader.readable().map(|(_, stream)| stream).collect();
+        for stream in streams {
+            reader.claims.enqueue(Job::new(stream, name.clone(), 0));
+        }
+        true
+    }
+
     /// Starts recovery, or requests another pass if recovery has already started.
     pub(super) fn lose_track(&mut self, at: u32) {
         if let Some(reader) = self.readers.get_mut(at) {
@@ -226,20 +270,6 @@ impl Consumer {
 
     fn is_detached(&self, of: u32) -> bool {
         self.readers.get(of).is_some_and(Reader::is_detached)
-    }
-
-    /// Claims back what is pending under one's own name and in nobody's hand. Whether that was not under way already.
-    pub(super) fn claim_own(&mut self, at: u32) -> bool {
-        let name = self.name.clone();
-        let Some(reader) = self.readers.get_mut(at) else { return false };
-        if reader.claims.covers_consumer(&name) {
-            return false;
-        }
-        let streams: Vec<u16> = reader.readable().map(|(_, stream)| stream).collect();
-        for stream in streams {
-            reader.claims.enqueue(Job::new(stream, name.clone(), 0));
-        }
-        true
     }
 
     pub(super) fn flush_claims(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {

@@ -10,27 +10,26 @@
 //! kept it for longer than a lease lives, is found pending by the next survey and taken over.
 
 mod catch_up;
+mod partitions;
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::catch_up::CatchUp;
-use super::claim::Job;
 use super::reader::Reader;
-use super::streams::{is_retry_stream, partition_of, retry_stream_of};
+use super::streams::{is_retry_stream, partition_of};
 use super::{Consumer, Held, Task};
 use crate::command::{Arg, By, Command};
 use crate::config::{LEAST_LEASE, LONGEST_LEASE};
 use crate::effect::{Cx, TopicTag};
 use crate::id::{DeliveryId, Slab};
 use crate::mutant::Mutant;
-use crate::op::{Mode, Order};
-use crate::output::{Event, PartitionChange, PartitionEvent, Warning};
+use crate::op::Mode;
+use crate::output::{Event, Warning};
 use crate::reply::Reply;
 use crate::time::Mono;
-use crate::topic::lease::{Change, Contact, Fence, Lease, Scope, Terms, Token, Want};
+use crate::topic::lease::{Contact, Fence, Lease, Scope, Terms, Token, Want};
 
 /// What an append-only file can lack after a crash, with the usual `appendfsync everysec`, in milliseconds.
 const LOG_LOST_MS: u32 = 3_000;
@@ -423,180 +422,11 @@ impl Consumer {
         }
     }
 
-    // ---- what becomes of partitions ----
-
-    fn on_change(&mut self, at: u32, change: Change, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        match change {
-            Change::Acquired(partition, token) => self.acquire(at, partition, token, cx),
-            Change::Lost(partition, token) => self.lose(at, partition, token, hand, cx),
-            Change::Drain(partition) => self.drain(at, partition, hand, cx),
-            Change::Resume(partition) => {
-                if let Some(held) = self.partition_mut(at, partition) {
-                    held.going = false;
-                    // What was given back meanwhile comes before anything new.
-                    held.taken = [false; 2];
-                }
-                self.read_anew(at, cx);
-            }
-        }
-    }
-
-    fn acquire(&mut self, at: u32, partition: u32, token: Token, cx: &mut Cx<'_>) {
-        let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
-        let Some(reader) = self.readers.get_mut(at) else { return };
-        // It may have been shared out before anybody here has heard that the topic has grown.
-        let grown = reader.grow(topic.name(), &group, partition as usize + 1);
-        let reads = reader.fetch.last_read();
-        if let Some(owned) = &mut reader.owned {
-            let taken = [cx.mutant(Mutant::TakeoverSkipped); 2];
-            let held = Partition { token, reads, taken, going: false, doubted: false };
-            owned.partitions.insert(partition, held);
-        }
-        self.tell_partition(at, partition, PartitionChange::Acquired(token), cx);
-        if grown {
-            self.ensure(at, cx);
-        }
-        // Retries of the one who had it before may be due, and only its owner moves them.
-        self.ask_due(at, cx);
-    }
-
-    fn lose(&mut self, at: u32, partition: u32, token: Token, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at) else { return };
-        let Some(owned) = &mut reader.owned else { return };
-        owned.partitions.remove(&partition);
-        reader.claims.cancel_partition(partition, true);
-        if cx.mutant(Mutant::OldVerdictSent) {
-            return;
-        }
-        reader.outbox.void_partition(partition);
-        self.give_back_waiting(Some((at, partition)), true, hand, cx);
-        let sub = self.id;
-        let ours = |held: &Held| held.sub == sub && held.reader == at && partition_of(held.stream) == partition;
-        for (delivery, held) in hand.iter_mut().filter(|(_, held)| ours(held)) {
-            held.fenced = true;
-            cx.event(Event::Fenced { sub, delivery });
-        }
-        self.tell_partition(at, partition, PartitionChange::Lost(token), cx);
-        self.read_anew(at, cx);
-    }
-
-    fn drain(&mut self, at: u32, partition: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at) else { return };
-        reader.claims.cancel_partition(partition, false);
-        let reads = reader.fetch.last_read();
-        if let Some(held) = self.partition_mut(at, partition) {
-            held.going = true;
-            held.reads = reads;
-        }
-        self.give_back_waiting(Some((at, partition)), false, hand, cx);
-        self.read_anew(at, cx);
-    }
-
-    /// The read under way names other streams than the next one will.
-    pub(super) fn read_anew(&mut self, at: u32, cx: &mut Cx<'_>) {
-        if let Some(reader) = self.readers.get_mut(at) {
-            reader.fetch.restart();
-        }
-        self.wake(at, cx);
-    }
-
-    fn tell_partition(&self, at: u32, partition: u32, change: PartitionChange, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at) else { return };
-        let (topic, group) = (self.spec.topic.name().into(), self.spec.group.clone());
-        let event =
-            PartitionEvent { sub: self.id, topic, group, broker: reader.session.endpoint().clone(), partition, change };
-        cx.event(Event::Partition(event.into()));
-    }
-
     /// The server refused something because the partition is not this member's.
     pub(super) fn doubt(&mut self, at: u32, stream: u16, now: Mono) {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.doubt(stream, now);
         }
-    }
-
-    fn partition_mut(&mut self, at: u32, partition: u32) -> Option<&mut Partition> {
-        self.readers.get_mut(at)?.owned.as_mut()?.partitions.get_mut(&partition)
-    }
-
-    // ---- taking over, and giving up ----
-
-    /// Begins to take over what is pending in partitions that were acquired, whoever left it, if nobody here is busy with
-    /// what came from there before.
-    fn take_over(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at) else { return };
-        if !reader.is_live() || self.stop.is_some() {
-            return;
-        }
-        let Some(owned) = &reader.owned else { return };
-        let streams =
-            owned.partitions.iter().filter(|(_, held)| !held.going && !held.doubted).flat_map(|(partition, held)| {
-                let retry = retry_stream_of(*partition).unwrap_or(u16::MAX);
-                let streams = [(retry - 1, held.taken[0]), (retry, held.taken[1])];
-                let left = streams.into_iter().filter(|(stream, taken)| !taken && reader.streams.exists(*stream));
-                left.map(|(stream, _)| (stream, held.reads))
-            });
-        let free = |stream: u16| {
-            let fenced = hand.iter().any(|(_, held)| {
-                held.fenced
-                    && held.sub == self.id
-                    && held.reader == at
-                    && partition_of(held.stream) == partition_of(stream)
-            });
-            !fenced && !reader.claims.covers_stream(stream) && reader.outbox.unsettled(stream).is_empty()
-        };
-        let (begun, waiting): (Vec<_>, Vec<_>) = streams.partition(|(_, reads)| reader.fetch.has_finished(*reads));
-        let begun: Vec<u16> = begun.into_iter().map(|(stream, _)| stream).filter(|stream| free(*stream)).collect();
-        if !waiting.is_empty() {
-            // What the read under way takes comes to its end first.
-            self.wake(at, cx);
-        }
-        let Some(reader) = self.readers.get_mut(at) else { return };
-        begun.into_iter().for_each(|stream| reader.claims.enqueue(Job::takeover(stream)));
-    }
-
-    /// Everything that was pending in a stream has been taken over: new entries are read.
-    pub(super) fn on_taken_over(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        if let Some(held) = self.partition_mut(at, partition_of(stream)) {
-            let was_taken = core::mem::replace(&mut held.taken[usize::from(is_retry_stream(stream))], true);
-            if !was_taken
-                && self.spec.order != Order::None
-                && let Some(reader) = self.readers.get_mut(at)
-            {
-                reader.begin_catch_up(stream);
-            }
-            self.read_anew(at, cx);
-        }
-    }
-
-    /// Releases what has to go and nothing is left of here. Whether there was anything.
-    fn release_drained(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) -> bool {
-        let Some(reader) = self.readers.get(at) else { return false };
-        let Some(owned) = &reader.owned else { return false };
-        let is_left = |partition: u32| {
-            let held = |(_, held): (DeliveryId, &Held)| {
-                held.sub == self.id && held.reader == at && !held.fenced && partition_of(held.stream) == partition
-            };
-            let streams = retry_stream_of(partition).map_or([0, 0], |retry| [retry - 1, retry]);
-            let busy = streams
-                .iter()
-                .any(|stream| reader.claims.covers_stream(*stream) || !reader.outbox.unsettled(*stream).is_empty());
-            busy || (hand.iter().any(held) && !cx.mutant(Mutant::ReleasedInHand))
-        };
-        let going = owned.partitions.iter().filter(|(_, held)| held.going && reader.fetch.has_finished(held.reads));
-        let released: Vec<u32> = going.map(|(partition, _)| *partition).filter(|of| !is_left(*of)).collect();
-        let Some(owned) = self.readers.get_mut(at).and_then(|reader| reader.owned.as_mut()) else {
-            return false;
-        };
-        let mut gone = Vec::new();
-        for partition in released {
-            gone.extend(owned.partitions.remove(&partition).map(|held| (partition, held.token)));
-            owned.lease.released(cx.now.mono, partition);
-        }
-        for (partition, token) in &gone {
-            self.tell_partition(at, *partition, PartitionChange::Lost(*token), cx);
-        }
-        !gone.is_empty()
     }
 
     // ---- the end ----

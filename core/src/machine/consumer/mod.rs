@@ -5,27 +5,30 @@
 //! to readers; [`exclusive`] is what leases of partitions mean for that; [`order`] hands messages out one after the
 //! other; [`outbox`] carries verdicts to brokers;
 //! [`bucket`] moves what waited for its time; [`claim`] takes
-//! over what others left pending; [`trim`] removes what all have done with; [`heed`] does what an operator says of
+//! over what others left pending; [`trim`] removes what all have done with; [`group_state`] does what an operator says of
 //! the group; [`stop`] ends a subscription without leaving anything behind.
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
+mod agenda;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod bucket;
 mod claim;
 mod credit;
+mod dedupe;
 mod deliver;
 mod exclusive;
 mod fetch;
-mod heed;
-mod once;
+mod flush;
+mod group_state;
 mod order;
 mod outbox;
 mod prefetch;
 mod reader;
 mod readers;
 mod register;
+mod replies;
 mod scan;
 mod stop;
 mod streams;
@@ -35,6 +38,7 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::time::Duration;
 
+use agenda::Task;
 use order::{Line, Lines, Place, Stays};
 use prefetch::Prefetcher;
 use readers::Readers;
@@ -83,7 +87,7 @@ struct Consumer {
     prefetch: Prefetcher,
     /// Entries in hand that have been delivered twice before without being settled.
     suspects: u32,
-    news: credit::News,
+    news: flush::News,
 
     lines: Lines,
     running: Running,
@@ -93,7 +97,7 @@ struct Consumer {
     paused: bool,
     timers: Timers,
     /// What is known of messages with several copies, if that is asked for.
-    once: Option<once::Once>,
+    once: Option<dedupe::Once>,
 }
 
 #[derive(Debug)]
@@ -103,31 +107,6 @@ struct Timers {
     handler: TimerSlot,
     agenda: TimerSlot,
     stop: TimerSlot,
-}
-
-/// What a subscription does at a time of its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Task {
-    /// The leases there want something.
-    Lease(u32),
-    /// A retry that blocks is handed out again.
-    Repeat(DeliveryId),
-    /// Something is due in the bucket of this stream.
-    Move(u32, u16),
-    /// What is due in any bucket is asked for.
-    Due(u32),
-    /// Retries that were refused are tried again.
-    ResumeRetries(u32),
-    /// A reader tries again after a refusal.
-    Resume(u32),
-    /// Dead letters that were refused are tried again.
-    ResumeDeadLetters(u32),
-    /// A lost reader connection may have taken entries until now.
-    Recover(u32),
-    /// Keys of another type are looked at again.
-    Recheck(u32),
-    /// What is done with is removed.
-    Trim(u32),
 }
 
 /// A message in the application's hands.
@@ -364,31 +343,7 @@ impl Consumers {
 
         consumer.lapse(at, hand, cx);
         let is_simple = matches!(answer, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
-        match answer {
-            TopicTag::Ensure => consumer.on_ensured(at, &reply, cx),
-            // The registration behind it makes what it could not.
-            TopicTag::Rejoin => {}
-            TopicTag::Meta => consumer.on_meta(at, &reply, cx),
-            TopicTag::Read => consumer.on_read(at, &reply, hand, cx),
-            TopicTag::Tail => consumer.on_tail(at, &reply, cx),
-            TopicTag::Watch => consumer.on_watched(at, &reply, cx),
-            TopicTag::Ack => consumer.on_acked(at, &reply, cx),
-            TopicTag::Acks(batches) => consumer.on_acks(at, batches, &reply, cx),
-            TopicTag::Renew => consumer.on_renewed(at, &reply, cx),
-            TopicTag::Survey(stream) => consumer.on_survey(at, stream, &reply, hand, cx),
-            TopicTag::Type(stream) => consumer.on_type(at, stream, &reply, cx),
-            TopicTag::Trim(stream) => consumer.on_trimmed(at, stream, &reply, cx),
-            TopicTag::Claim => consumer.on_claimed(at, &reply, hand, cx),
-            TopicTag::Retry => consumer.on_retried(at, &reply, cx),
-            TopicTag::Due => consumer.on_due(at, &reply, cx),
-            TopicTag::Move(stream) => consumer.on_moved(at, stream, &reply, cx),
-            TopicTag::Dead => consumer.on_dead(at, &reply, cx),
-            TopicTag::Release => consumer.on_released(at, &reply, cx),
-            TopicTag::Tick => consumer.on_tick(at, &reply, cx),
-            TopicTag::Kill => consumer.on_killed(at, matches!(reply, Reply::Int(_)), cx),
-            TopicTag::Leave => consumer.on_left(at, cx),
-            TopicTag::Reap | TopicTag::Name | TopicTag::Note | TopicTag::Once(_) => {}
-        }
+        consumer.on_reply(at, answer, &reply, hand, cx);
         // These say what the server's clock says, which whoever subscribes later has to know, too.
         if matches!(answer, TopicTag::Ensure | TopicTag::Due)
             && !matches!(reply, Reply::Error(_))
@@ -504,7 +459,7 @@ impl Consumer {
             agenda: cx.timers.register(Timer::Agenda(id)),
             stop: cx.timers.register(Timer::Stop(id)),
         };
-        let once = spec.dedupe.map(|_| once::Once::default());
+        let once = spec.dedupe.map(|_| dedupe::Once::default());
         Self {
             id,
             registry: Registry::default(),
@@ -517,7 +472,7 @@ impl Consumer {
             credit: Credit::default(),
             prefetch: Prefetcher::default(),
             suspects: 0,
-            news: credit::News::default(),
+            news: flush::News::default(),
 
             lines: Lines::default(),
             running: Running::default(),

@@ -4,9 +4,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::reader::Reader;
-use super::{Consumer, Held, Task};
-use crate::command::Command;
-use crate::effect::{Cx, Effect, TopicTag};
+use super::{Consumer, Held};
+use crate::effect::{Cx, Effect};
 use crate::id::{BrokerId, DeliveryId, Slab, Table};
 use crate::name::reader_name;
 use crate::session::{Contact, Identity, StoreMatch};
@@ -161,7 +160,6 @@ impl Consumer {
             let Some(to) = self.readers.position(|reader| has_room(reader) && reader.shares_data(left)) else {
                 continue;
             };
-
             for (_, held) in hand.iter_mut().filter(|(_, held)| held.sub == self.id && held.reader == from) {
                 held.reader = to;
                 held.line = held.line.map(|line| line.moved_to(to));
@@ -172,122 +170,6 @@ impl Consumer {
             reader.trim.absorb(&mut left.trim);
             reader.claims.absorb(&left.claims);
             reader.outbox.absorb(&mut left.outbox);
-        }
-    }
-
-    /// While entries may be pending under this name that nobody holds: makes sure that the old connection takes no more,
-    /// and claims them back before anything new is read. However often that is refused or lost, it comes round again.
-    pub(super) fn recover(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get_mut(at) else { return };
-        if !reader.claims.is_recovering() || !reader.is_live() || self.stop.is_some() {
-            return;
-        }
-        // A process that has ended took its connections with it, and the next one gives their numbers to others.
-        if let Some(client) = reader.session.take_stale_client() {
-            if client.is_of(reader.session.identity().run_id()) {
-                self.command(at, Command::Kill(client.id), TopicTag::Kill, cx);
-            } else {
-                self.on_killed(at, false, cx);
-            }
-        }
-        if self.claim_own(at) {
-            // A read under way comes to its end first: a claim would take what its answer brings.
-            self.wake(at, cx);
-        }
-    }
-
-    /// Nobody is there any more under the old connection's name; or that is not known, and its read may go on blocking
-    /// on the server, so there is more to look for when it must be over.
-    pub(super) fn on_killed(&mut self, at: u32, certain: bool, cx: &mut Cx<'_>) {
-        if !certain {
-            let over = cx.now.mono + cx.config.timing.block + cx.config.timing.block_margin;
-            self.plan(over, Task::Recover(at), cx);
-        }
-    }
-
-    /// A command of this reader has no answer.
-    pub(super) fn on_orphan(&mut self, at: u32, answer: TopicTag, cx: &mut Cx<'_>) {
-        match answer {
-            TopicTag::Read | TopicTag::Tail | TopicTag::Watch => self.lose_read(at, cx),
-            TopicTag::Ensure => {
-                if let Some(reader) = self.readers.get_mut(at) {
-                    reader.registration.on_ensure_orphan();
-                }
-            }
-            TopicTag::Ack => self.on_ack_orphan(at, 1, cx),
-            TopicTag::Acks(batches) => self.on_ack_orphan(at, batches, cx),
-            TopicTag::Claim => self.on_claim_orphan(at, cx.now.mono),
-            TopicTag::Survey(_) => {
-                if let Some(reader) = self.readers.get_mut(at) {
-                    reader.scan.on_command_ended();
-                }
-            }
-            TopicTag::Retry => self.on_retry_orphan(at, cx),
-            TopicTag::Due => self.on_due_orphan(at),
-            TopicTag::Tick => self.on_tick_orphan(at, cx.now.mono),
-            TopicTag::Move(stream) => self.on_move_orphan(at, stream),
-            TopicTag::Dead => self.on_dead_orphan(at),
-            TopicTag::Release => self.on_release_orphan(at),
-            TopicTag::Renew => {
-                if let Some(reader) = self.readers.get_mut(at) {
-                    reader.outbox.on_renewal_ended();
-                }
-            }
-            TopicTag::Leave => self.on_left(at, cx),
-            TopicTag::Trim(_) => self.on_trim_orphan(at),
-            TopicTag::Type(_) => {
-                if let Some(reader) = self.readers.get_mut(at) {
-                    reader.registration.on_type_orphan();
-                }
-            }
-            TopicTag::Kill => self.on_killed(at, false, cx),
-            TopicTag::Reap
-            | TopicTag::Rejoin
-            | TopicTag::Name
-            | TopicTag::Note
-            | TopicTag::Once(_)
-            | TopicTag::Meta => {}
-        }
-    }
-
-    pub(super) fn plan(&mut self, at: Mono, task: Task, cx: &mut Cx<'_>) {
-        self.agenda.insert((at, task));
-        cx.timers.arm_no_later(self.timers.agenda, at);
-    }
-
-    pub(super) fn on_agenda(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        while let Some((at, task)) = self.agenda.first().copied() {
-            if at > cx.now.mono {
-                cx.timers.arm(self.timers.agenda, at);
-                return;
-            }
-            self.agenda.remove(&(at, task));
-            match task {
-                Task::Move(reader, stream) => self.on_move_time(reader, stream, cx),
-                Task::Repeat(delivery) => {
-                    if let Some(at) = hand.get(delivery).map(|held| held.reader) {
-                        self.lapse(at, hand, cx);
-                    }
-                    self.repeat(delivery, hand, cx);
-                }
-                // Done with the next flush.
-                Task::Lease(reader) => self.readers.get_mut(reader).into_iter().for_each(Reader::stir),
-                Task::Due(reader) => self.on_due_time(reader, cx),
-                Task::ResumeRetries(reader) => {
-                    if let Some(reader) = self.readers.get_mut(reader) {
-                        reader.outbox.resume_retries();
-                    }
-                }
-                Task::Recover(reader) => self.lose_track(reader),
-                Task::Trim(at) => self.on_trim_time(at, cx),
-                Task::Recheck(reader) => self.on_recheck_time(reader, cx),
-                Task::ResumeDeadLetters(reader) => {
-                    if let Some(reader) = self.readers.get_mut(reader) {
-                        reader.outbox.resume_dead_letters();
-                    }
-                }
-                Task::Resume(reader) => self.on_resume_time(reader, cx),
-            }
         }
     }
 }

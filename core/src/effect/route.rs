@@ -69,32 +69,32 @@ pub(crate) enum TopicTag {
     Ensure,
     Rejoin,
     /// How many partitions the topic has by now.
-    Meta,
+    PartitionCount,
     Read,
     Tail,
     Watch,
     Ack,
     /// To so many batches of acknowledgements.
-    Acks(u16),
+    LeasedAcks(u16),
     Renew,
-    Survey(u16),
+    Scan(u16),
     Type(u16),
     Trim(u16),
     Claim,
     Retry,
     Due,
     Move(u16),
-    Dead,
+    DeadLetter,
     Release,
     Tick,
-    Note,
+    CountDelivery,
     Reap,
     Kill,
     Leave,
     /// Of putting the data set's name back.
-    Name,
+    StoreId,
     /// Of which copies of messages nobody has handled another; by the number of the question.
-    Once(u32),
+    Dedupe(u32),
 }
 
 /// Identifies a command sent by a list queue consumer.

@@ -1,9 +1,9 @@
 //! A subscription's timed tasks, which share one timer.
 
 use super::reader::Reader;
-use super::{Consumer, Held};
+use super::{Consumer, Deliveries};
 use crate::effect::Cx;
-use crate::id::{DeliveryId, Slab};
+use crate::id::DeliveryId;
 use crate::time::Mono;
 
 /// What a subscription does at a time of its own.
@@ -12,7 +12,7 @@ pub(super) enum Task {
     /// The leases there want something.
     Lease(u32),
     /// A retry that blocks is handed out again.
-    Repeat(DeliveryId),
+    Redeliver(DeliveryId),
     /// Something is due in the bucket of this stream.
     Move(u32, u16),
     /// What is due in any bucket is asked for.
@@ -37,7 +37,7 @@ impl Consumer {
         cx.timers.arm_no_later(self.timers.agenda, at);
     }
 
-    pub(super) fn on_agenda(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn on_agenda(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         while let Some((at, task)) = self.agenda.first().copied() {
             if at > cx.now.mono {
                 cx.timers.arm(self.timers.agenda, at);
@@ -46,21 +46,21 @@ impl Consumer {
             self.agenda.remove(&(at, task));
             match task {
                 Task::Move(reader, stream) => self.on_move_time(reader, stream, cx),
-                Task::Repeat(delivery) => {
-                    if let Some(at) = hand.get(delivery).map(|held| held.reader) {
-                        self.lapse(at, hand, cx);
+                Task::Redeliver(delivery) => {
+                    if let Some(at) = deliveries.get(delivery).map(|held| held.reader) {
+                        self.expire_leases(at, deliveries, cx);
                     }
-                    self.repeat(delivery, hand, cx);
+                    self.redeliver(delivery, deliveries, cx);
                 }
                 // Done with the next flush.
-                Task::Lease(reader) => self.readers.get_mut(reader).into_iter().for_each(Reader::stir),
+                Task::Lease(reader) => self.readers.get_mut(reader).into_iter().for_each(Reader::wake_lease),
                 Task::Due(reader) => self.on_due_time(reader, cx),
                 Task::ResumeRetries(reader) => {
                     if let Some(reader) = self.readers.get_mut(reader) {
                         reader.outbox.resume_retries();
                     }
                 }
-                Task::Recover(reader) => self.lose_track(reader),
+                Task::Recover(reader) => self.restart_recovery(reader),
                 Task::Trim(at) => self.on_trim_time(at, cx),
                 Task::Recheck(reader) => self.on_recheck_time(reader, cx),
                 Task::ResumeDeadLetters(reader) => {

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
-use super::order::Place;
+use super::order::Location;
 use super::{Consumer, Consumers};
 use crate::audit::{holds, same, within};
 use crate::effect::Timer;
@@ -13,7 +13,7 @@ use crate::timers::TimerSlot;
 
 /// What is in hand of one reader.
 #[derive(Clone, Copy, Default)]
-struct InHand {
+struct Counts {
     held: usize,
     suspects: usize,
     /// Behind others of their lines.
@@ -25,18 +25,18 @@ impl Consumers {
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.subs.audit()?;
         same("credit", "deliveries in hand", self.subs.deliveries().len(), self.subs.deliveries().keys().count())?;
-        let mut in_hand: BTreeMap<(SubId, u32), InHand> = BTreeMap::new();
+        let mut in_flight: BTreeMap<(SubId, u32), Counts> = BTreeMap::new();
         for (delivery, held) in self.subs.deliveries().iter() {
             let readers = self.subs.get(held.sub).map_or(0, |consumer| consumer.readers.len());
             let is_known = (held.reader as usize) < readers;
             holds("credit", is_known, || format!("{delivery:?} is in hand of {:?}, which is gone", held.sub))?;
-            let counts = in_hand.entry((held.sub, held.reader)).or_default();
+            let counts = in_flight.entry((held.sub, held.reader)).or_default();
             counts.held += 1;
             counts.suspects += usize::from(held.suspect);
-            counts.waiting += usize::from(held.place == Place::Waiting);
+            counts.waiting += usize::from(held.location == Location::Waiting);
         }
         for (_, consumer) in self.subs.iter() {
-            consumer.audit(&in_hand)?;
+            consumer.audit(&in_flight)?;
         }
         Ok(())
     }
@@ -67,11 +67,11 @@ impl Consumers {
 }
 
 impl Consumer {
-    fn audit(&self, in_hand: &BTreeMap<(SubId, u32), InHand>) -> Result<(), String> {
+    fn audit(&self, in_flight: &BTreeMap<(SubId, u32), Counts>) -> Result<(), String> {
         let id = self.id;
-        let (mut all, mut reserved) = (InHand::default(), 0);
+        let (mut all, mut reserved) = (Counts::default(), 0);
         for (reader, at) in self.readers.indexed() {
-            let here = in_hand.get(&(id, at)).copied().unwrap_or_default();
+            let here = in_flight.get(&(id, at)).copied().unwrap_or_default();
             same("credit", format_args!("{id:?} in hand from reader {at}"), reader.held as usize, here.held)?;
             all.held += here.held;
             all.suspects += here.suspects;
@@ -88,9 +88,9 @@ impl Consumer {
             let reads = self.readers.get(at).and_then(|reader| reader.broker);
             holds("credit", reads == Some(broker), || format!("{id:?} knows reader {at} of {broker:?}, {reads:?}"))?;
         }
-        self.audit_news()?;
+        self.audit_dirty()?;
         same("credit", format_args!("{id:?} in hand"), self.credit.held() as usize, all.held)?;
-        same("credit", format_args!("{id:?} in lines"), self.lines.waiting(), all.waiting)?;
+        same("credit", format_args!("{id:?} in lines"), self.queues.waiting(), all.waiting)?;
         same("credit", format_args!("{id:?} suspects in hand"), self.suspects as usize, all.suspects)?;
         same("credit", format_args!("{id:?} reserved"), self.credit.reserved() as usize, reserved)?;
         let most = self.spec.in_flight as usize;
@@ -99,18 +99,20 @@ impl Consumer {
     }
 
     /// Whether whatever could be read is known to the next flush.
-    fn audit_news(&self) -> Result<(), String> {
-        let (id, news) = (self.id, &self.news);
-        if news.all || self.stop.is_some() {
+    fn audit_dirty(&self) -> Result<(), String> {
+        let (id, dirty) = (self.id, &self.dirty);
+        if dirty.all || self.stop.is_some() {
             return Ok(());
         }
         for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.could_read()) {
-            let known = news.idle.contains(&at) || news.some.contains(&at);
+            let known = dirty.idle.contains(&at) || dirty.readers.contains(&at);
             holds("credit", known, || format!("{id:?} could read by {at}, and nothing will bring it about"))?;
-            holds("credit", reader.noted == news.some.contains(&at), || format!("{id:?} has not noted reader {at}"))?;
+            holds("credit", reader.dirty == dirty.readers.contains(&at), || {
+                format!("{id:?} has not noted reader {at}")
+            })?;
         }
-        let reading = self.readers.iter().filter(|reader| reader.reads_there());
-        same("credit", format_args!("{id:?} readers that read"), news.active as usize, reading.count())
+        let reading = self.readers.iter().filter(|reader| reader.is_active());
+        same("credit", format_args!("{id:?} readers that read"), dirty.active as usize, reading.count())
     }
 }
 

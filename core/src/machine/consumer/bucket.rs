@@ -16,7 +16,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::exclusive::Standing;
+use super::exclusive::Ownership;
 use super::streams::{is_retry_stream, partition_of, retry_stream_of};
 use super::{Consumer, Task};
 use crate::command::{Arg, By, Command, Eval};
@@ -35,33 +35,33 @@ const SLACK: Duration = Duration::from_millis(5);
 /// Due times are rounded up to multiples of this many microseconds, so that many of them make one move.
 const GRID_US: u64 = 20_000;
 /// How long others have to move what they know of, on average.
-const OTHERS: Duration = Duration::from_secs(1);
+const OWNER_GRACE: Duration = Duration::from_secs(1);
 /// Scheduled messages that are due within this time, or were, are looked after …
 const SOON: Duration = Duration::from_secs(60);
 /// … that often.
-const EACH: Duration = Duration::from_secs(1);
+const BUSY_POLL: Duration = Duration::from_secs(1);
 /// How long a refused move waits.
-const AGAIN: Duration = Duration::from_secs(1);
+const MOVE_BACKOFF: Duration = Duration::from_secs(1);
 /// Entries, and bytes, of one move.
-const ENTRIES: u32 = 100;
-const BYTES: u32 = 1 << 20;
+const MOVE_ENTRIES: u32 = 100;
+const MOVE_BYTES: u32 = 1 << 20;
 /// Buckets named in one answer.
-const DUE: u32 = 100;
+const DUE_BUCKETS: u32 = 100;
 
 /// The buckets of one broker, by the stream that what is due goes to.
 #[derive(Debug, Default)]
 pub(super) struct Buckets {
     all: Vec<Bucket>,
     /// The streams that each question under way asks for.
-    asked: VecDeque<Vec<u16>>,
+    polls: VecDeque<Vec<u16>>,
     /// When to ask again before the next survey.
-    again: Option<Mono>,
+    next_poll: Option<Mono>,
     /// Scheduled messages are asked for each second until then.
     busy_until: Mono,
     /// Whether anything waited when it was last said: scheduled messages, retries.
-    waits: [bool; 2],
+    non_empty: [bool; 2],
     /// A refusal was told once.
-    refused: bool,
+    warned: bool,
 }
 
 /// What is known here of one bucket.
@@ -82,30 +82,30 @@ impl Buckets {
 
     /// Whether nothing is known to wait there.
     pub(super) fn are_empty(&self) -> bool {
-        self.waits == [false; 2] && self.all.iter().all(|bucket| bucket.next.is_none() && !bucket.moving)
+        self.non_empty == [false; 2] && self.all.iter().all(|bucket| bucket.next.is_none() && !bucket.moving)
     }
 
     /// No answer will come to what is under way.
-    pub(super) fn forget_asked(&mut self) {
-        self.asked.clear();
+    pub(super) fn on_detach(&mut self) {
+        self.polls.clear();
         self.all.iter_mut().for_each(|bucket| bucket.moving = false);
     }
 }
 
 impl Consumer {
     /// Asks what is due, and which retry streams there are.
-    pub(super) fn ask_due(&mut self, at: u32, cx: &mut Cx<'_>) {
-        self.ask(at, true, cx);
+    pub(super) fn poll_due(&mut self, at: u32, cx: &mut Cx<'_>) {
+        self.send_due_poll(at, true, cx);
     }
 
-    fn ask(&mut self, at: u32, streams_too: bool, cx: &mut Cx<'_>) {
+    fn send_due_poll(&mut self, at: u32, streams_too: bool, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
         let Some(reader) = self.readers.get_mut(at) else { return };
-        if !reader.is_live() || !reader.buckets.asked.is_empty() || self.stop.is_some() {
+        if !reader.is_live() || !reader.buckets.polls.is_empty() || self.stop.is_some() {
             return;
         }
-        if let Some(again) = reader.buckets.again.take() {
-            self.agenda.remove(&(again, Task::Due(at)));
+        if let Some(next_poll) = reader.buckets.next_poll.take() {
+            self.agenda.remove(&(next_poll, Task::Due(at)));
         }
         let absent = reader.streams.absent().filter(|_| streams_too);
         let absent: Vec<(Key, u16)> = absent.map(|(key, stream)| (key.clone(), stream)).collect();
@@ -114,9 +114,9 @@ impl Consumer {
         let mut evals = Vec::new();
         for chunk in absent.chunks(ENSURE_STREAMS).chain(absent.is_empty().then_some(&[][..])) {
             let keys = indexes.iter().chain(chunk.iter().map(|(key, _)| key)).cloned().collect();
-            let args = alloc::vec![Arg::Text(group.clone()), DUE.into()];
+            let args = alloc::vec![Arg::Text(group.clone()), DUE_BUCKETS.into()];
             evals.push(Eval { script: Script::Due, keys, args });
-            reader.buckets.asked.push_back(chunk.iter().map(|(_, stream)| *stream).collect());
+            reader.buckets.polls.push_back(chunk.iter().map(|(_, stream)| *stream).collect());
         }
         for eval in evals {
             self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Due, cx);
@@ -127,7 +127,7 @@ impl Consumer {
     /// group's entry in the registry, the server's clock, 1 if its memory is full}`
     pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        let Some(asked) = reader.buckets.asked.pop_front() else { return };
+        let Some(polls) = reader.buckets.polls.pop_front() else { return };
         if let Reply::Error(error) = reply {
             return self.bucket_refused(at, "looking for what is due (EVAL)", error, cx);
         }
@@ -135,7 +135,7 @@ impl Consumer {
         let [retries, scheduled, there, entry, server @ ..] = parts.as_slice() else { return };
         reader.session.set_clock(server.first().and_then(|ms| ms.as_int()), cx.now.mono);
         for place in there.items().into_iter().flatten().filter_map(|place| usize::try_from(place.as_int()?).ok()) {
-            if let Some(stream) = asked.get(place) {
+            if let Some(stream) = polls.get(place) {
                 self.open_retry_stream(at, *stream, cx);
             }
         }
@@ -144,7 +144,7 @@ impl Consumer {
         if let Some(full) = server.get(1).and_then(|full| full.as_int()) {
             self.trim_if_due(at, full == 1, cx);
         }
-        self.on_entry(at, entry.as_str(), cx);
+        self.on_group_entry(at, entry.as_str(), cx);
     }
 
     fn on_due_of(&mut self, at: u32, answer: View<'_>, retries: bool, cx: &mut Cx<'_>) {
@@ -156,14 +156,14 @@ impl Consumer {
             self.move_due(at, if retries { stream } else { stream - 1 }, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
-        reader.buckets.waits[usize::from(retries)] = next_ms.is_some();
+        reader.buckets.non_empty[usize::from(retries)] = next_ms.is_some();
         if !retries {
             return self.plan_scheduled(at, next_ms.map(Duration::from_millis), cx);
         }
         // Later ones are found by the next survey.
         if let Some(next) = next_ms.map(Duration::from_millis).filter(|next| *next < self.spec.claim_period) {
             let share = u32::try_from(fnv1a(self.name.as_bytes()) % 100).unwrap_or(0);
-            self.plan_due(at, cx.now.mono + next + OTHERS / 2 + OTHERS * share / 100, cx);
+            self.plan_due(at, cx.now.mono + next + OWNER_GRACE / 2 + OWNER_GRACE * share / 100, cx);
         }
     }
 
@@ -175,9 +175,9 @@ impl Consumer {
             reader.buckets.busy_until = cx.now.mono + SOON;
         }
         if cx.now.mono < reader.buckets.busy_until {
-            let wait = next.map_or(EACH, |next| (next + SLACK).min(EACH));
+            let wait = next.map_or(BUSY_POLL, |next| (next + SLACK).min(BUSY_POLL));
             // What is due is being moved; the rest of it follows at once, without being asked for.
-            let wait = if next == Some(Duration::ZERO) { EACH } else { wait };
+            let wait = if next == Some(Duration::ZERO) { BUSY_POLL } else { wait };
             self.plan_due(at, cx.now.mono + wait, cx);
         }
     }
@@ -185,23 +185,23 @@ impl Consumer {
     pub(super) fn on_due_orphan(&mut self, at: u32) {
         if let Some(reader) = self.readers.get_mut(at) {
             // The next contact asks again.
-            reader.buckets.asked.pop_front();
+            reader.buckets.polls.pop_front();
         }
     }
 
     pub(super) fn on_due_time(&mut self, at: u32, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(at) {
-            reader.buckets.again = None;
-            self.ask(at, false, cx);
+            reader.buckets.next_poll = None;
+            self.send_due_poll(at, false, cx);
         }
     }
 
     fn plan_due(&mut self, at: u32, when: Mono, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        if reader.buckets.again.is_some_and(|again| again <= when) {
+        if reader.buckets.next_poll.is_some_and(|next_poll| next_poll <= when) {
             return;
         }
-        if let Some(later) = reader.buckets.again.replace(when) {
+        if let Some(later) = reader.buckets.next_poll.replace(when) {
             self.agenda.remove(&(later, Task::Due(at)));
         }
         self.plan(when, Task::Due(at), cx);
@@ -210,7 +210,7 @@ impl Consumer {
     // ---- moving ----
 
     /// Something of this consumer's waits in the bucket of a partition.
-    pub(super) fn note_waiting(&mut self, at: u32, partition: u32, due: Mono, cx: &mut Cx<'_>) {
+    pub(super) fn note_retry_scheduled(&mut self, at: u32, partition: u32, due: Mono, cx: &mut Cx<'_>) {
         let Some(stream) = retry_stream_of(partition) else { return };
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(bucket) = reader.buckets.all.get_mut(stream as usize) else { return };
@@ -218,7 +218,7 @@ impl Consumer {
         if cx.mutant(Mutant::RetryNever) {
             return;
         }
-        reader.buckets.waits[1] = true;
+        reader.buckets.non_empty[1] = true;
         self.plan_move(at, stream, due + SLACK, cx);
     }
 
@@ -255,7 +255,7 @@ impl Consumer {
         if cx.mutant(unmoved) {
             return;
         }
-        if is_retry_stream(stream) && reader.standing(stream) == Standing::Foreign {
+        if is_retry_stream(stream) && reader.ownership(stream) == Ownership::Foreign {
             // Its owner sees to it.
             return;
         }
@@ -276,7 +276,7 @@ impl Consumer {
         let owners = key::owners(topic.name(), &self.spec.group);
         let keys = alloc::vec![bucket.items, bucket.bodies, target, bucket.index, owners];
         let me = Arg::Text(self.name.clone());
-        let args = alloc::vec![group, me, partition.into(), token, ENTRIES.into(), BYTES.into()];
+        let args = alloc::vec![group, me, partition.into(), token, MOVE_ENTRIES.into(), MOVE_BYTES.into()];
         let eval = Eval { script: Script::Move, keys, args };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Move(stream), cx);
     }
@@ -286,20 +286,20 @@ impl Consumer {
         self.on_move_orphan(at, stream);
         if let Reply::Error(error) = reply {
             if error.class().is_transient_or_oom() {
-                self.plan_move(at, stream, cx.now.mono + AGAIN, cx);
+                self.plan_move(at, stream, cx.now.mono + MOVE_BACKOFF, cx);
             }
             return self.bucket_refused(at, "moving what is due (EVAL)", error, cx);
         }
         let mut parts = reply.view().items().into_iter().flatten().map_while(|part| part.as_int());
         let (Some(moved), Some(next_ms)) = (parts.next(), parts.next()) else { return };
-        let (bare, waits) = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
+        let (bare, non_empty) = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
         cx.stats.moved = cx.stats.moved.saturating_add(u64::try_from(moved).unwrap_or(0));
         let retries = is_retry_stream(stream);
         if retries && moved > 0 {
             self.open_retry_stream(at, stream, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
-        reader.buckets.waits[usize::from(retries)] = waits > 0;
+        reader.buckets.non_empty[usize::from(retries)] = non_empty > 0;
         let own_until = reader.buckets.all.get(stream as usize).map_or(Mono(0), |bucket| bucket.own_until);
         let Ok(next_ms) = u64::try_from(next_ms) else { return };
         let next = cx.now.mono + Duration::from_millis(next_ms);
@@ -320,7 +320,7 @@ impl Consumer {
 
     fn bucket_refused(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        if !error.class().is_transient_or_oom() && !core::mem::replace(&mut reader.buckets.refused, true) {
+        if !error.class().is_transient_or_oom() && !core::mem::replace(&mut reader.buckets.warned, true) {
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what, error: error.text().into() };
             cx.event(Event::Warning(warning.into()));
@@ -336,16 +336,16 @@ impl Consumer {
             return;
         }
         reader.fetch.restart_watch();
-        if reader.owned.is_some() {
+        if reader.leases.is_some() {
             // What is pending there is taken over before it is read.
-            return reader.stir();
+            return reader.wake_lease();
         }
         // It was read before: what is pending there under this name may be in nobody's hand.
         if reader.streams.was_read(stream) {
             reader.claims.start_recovery();
         }
         // Others may have left something pending there, and this consumer may be gone before the next survey.
-        self.survey_stream(at, stream, cx);
+        self.scan_stream(at, stream, cx);
         // The read under way does not name it.
         self.wake(at, cx);
     }
@@ -354,6 +354,6 @@ impl Consumer {
     pub(super) fn close_retry_streams(&mut self, at: u32) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.streams.close_retry_streams();
-        reader.forget_retries_taken();
+        reader.restart_retry_takeover();
     }
 }

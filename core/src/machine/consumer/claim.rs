@@ -8,13 +8,12 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::exclusive::Standing;
+use super::exclusive::Ownership;
 use super::reader::Reader;
 use super::streams::partition_of;
-use super::{Consumer, Held, Task};
+use super::{Consumer, Deliveries, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
-use crate::id::{DeliveryId, Slab};
 use crate::key;
 use crate::mutant::Mutant;
 use crate::op::Order;
@@ -51,7 +50,7 @@ pub(super) struct Job {
 }
 
 /// Everybody: whoever left something pending.
-const EVERYBODY: &str = "";
+const ANY_CONSUMER: &str = "";
 
 impl Job {
     /// Claims the entries of consumer `from` that have been idle for at least `min_idle_ms`.
@@ -71,7 +70,7 @@ impl Job {
 
     /// Everything that is pending in a stream, at once: its partition is this consumer's now.
     pub(super) fn takeover(stream: u16) -> Self {
-        Self::new(stream, EVERYBODY.into(), 0)
+        Self::new(stream, ANY_CONSUMER.into(), 0)
     }
 
     pub(super) fn stream(&self) -> u16 {
@@ -84,7 +83,7 @@ impl Job {
 
     /// Whether it may bring what is pending under a name.
     fn concerns(&self, name: &str) -> bool {
-        self.is_from(name) || self.is_from(EVERYBODY)
+        self.is_from(name) || self.is_from(ANY_CONSUMER)
     }
 }
 
@@ -236,7 +235,7 @@ impl Consumer {
     }
 
     /// Starts recovery, or requests another pass if recovery has already started.
-    pub(super) fn lose_track(&mut self, at: u32) {
+    pub(super) fn restart_recovery(&mut self, at: u32) {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.more_orphans = reader.claims.covers_consumer(&self.name);
             reader.claims.start_recovery();
@@ -250,29 +249,30 @@ impl Consumer {
         at: u32,
         stream: u16,
         detached: bool,
-        hand: &Slab<DeliveryId, Held>,
+        deliveries: &Deliveries,
     ) -> impl Iterator<Item = StreamId> {
-        let is_it = move |of: u32| of == at || self.shares_data(at, of) || (detached && self.is_detached(of));
-        let held = hand.iter().map(|(_, held)| held).filter(move |held| held.sub == self.id && held.stream == stream);
+        let is_it = move |of: u32| of == at || self.shares_store(at, of) || (detached && self.is_detached(of));
+        let held =
+            deliveries.iter().map(|(_, held)| held).filter(move |held| held.sub == self.id && held.stream == stream);
         held.filter(move |held| is_it(held.reader)).map(|held| held.entry)
     }
 
     /// Entries of a stream whose verdicts have not been confirmed, whichever reader of its data set has them.
     pub(super) fn unsettled(&self, at: u32, stream: u16) -> Vec<StreamId> {
-        let readers = self.readers.indexed().filter(|(_, of)| *of == at || self.shares_data(at, *of));
+        let readers = self.readers.indexed().filter(|(_, of)| *of == at || self.shares_store(at, *of));
         readers.flat_map(|(reader, _)| reader.outbox.unsettled(stream)).collect()
     }
 
-    fn shares_data(&self, at: u32, of: u32) -> bool {
+    fn shares_store(&self, at: u32, of: u32) -> bool {
         let both = (self.readers.get(at), self.readers.get(of));
-        matches!(both, (Some(at), Some(of)) if at.shares_data(of))
+        matches!(both, (Some(at), Some(of)) if at.shares_store(of))
     }
 
     fn is_detached(&self, of: u32) -> bool {
         self.readers.get(of).is_some_and(Reader::is_detached)
     }
 
-    pub(super) fn flush_claims(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn flush_claims(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live()
             || !reader.fetch.has_capacity()
@@ -295,7 +295,7 @@ impl Consumer {
         let page = PAGE.min(reader.fetch.limit()).min(free);
         if page == 0 {
             // The credit may lie with reads that wait for entries which never come.
-            return self.wake_rich(true, cx);
+            return self.reclaim_credit(true, cx);
         }
         let Some(mut job) = reader.claims.queued.remove(next) else { return };
         let Some(source) = reader.streams.key(job.stream).cloned() else { return };
@@ -322,7 +322,7 @@ impl Consumer {
         if job.concerns(&own) && !cx.mutant(Mutant::ClaimOwnInHand) {
             // What came from a data set that cannot be reached may be this one under its earlier name: rather later than
             // twice at once.
-            let held = self.held_of(at, job.stream, true, hand);
+            let held = self.held_of(at, job.stream, true, deliveries);
             // Verdicts that are on their way.
             let unsettled = self.unsettled(at, job.stream).into_iter();
             // What earlier pages brought is not looked at again.
@@ -346,7 +346,7 @@ impl Consumer {
     }
 
     /// Suspects that had to wait may run now, if none is in hand or asked for.
-    pub(super) fn next_suspect(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn resume_suspects(&mut self, cx: &mut Cx<'_>) {
         for at in self.readers.indices() {
             if self.suspects_allowed(at, true, cx.now.mono) == 0 {
                 continue;
@@ -360,16 +360,16 @@ impl Consumer {
                 reader.claims.orphans |= core::mem::take(&mut reader.claims.skipped_own_suspects);
             }
             if core::mem::take(&mut reader.claims.skipped_other_suspects) {
-                self.survey_one(at, cx);
+                self.scan(at, cx);
             }
         }
     }
 
     /// `{cursor, {{id, deliveries, fields}…}, {dead…}, {bodies gone…}}`
-    pub(super) fn on_claimed(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn on_claimed(&mut self, at: u32, reply: &Reply, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(job) = self.take_claim(at) else { return };
         if let Some(reader) = self.readers.get_mut(at) {
-            reader.stir();
+            reader.wake_lease();
         }
         if job.void {
             return;
@@ -377,14 +377,14 @@ impl Consumer {
         let own = job.from == self.name;
         if let Reply::Error(error) = reply {
             return match error.class() {
-                ErrorClass::NoGroup => self.rejoin(at, hand, cx),
-                _ => self.rest(at, "claiming (EVAL)", error, cx),
+                ErrorClass::NoGroup => self.rejoin(at, deliveries, cx),
+                _ => self.back_off(at, "claiming (EVAL)", error, cx),
             };
         }
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
         let [cursor, got, dead, lost] = parts.as_slice() else {
             // `{fenced}`
-            return self.doubt(at, job.stream, cx.now.mono);
+            return self.on_fenced(at, job.stream, cx.now.mono);
         };
         let count = |view: &View<'_>| u32::try_from(view.items().map_or(0, Iterator::count)).unwrap_or(u32::MAX);
         self.report(at, job.stream, count(dead), count(lost), cx);
@@ -392,7 +392,7 @@ impl Consumer {
         if builder.claimed(*got).is_ok() {
             let entries = builder.finish();
             cx.stats.claimed += entries.len() as u64;
-            self.deliver(at, entries, Some(&job), hand, cx);
+            self.deliver(at, entries, Some(&job), deliveries, cx);
         } else {
             cx.stats.misshapen += 1;
         }
@@ -407,7 +407,7 @@ impl Consumer {
                 // An entry itself, and not what comes after one.
                 let halted = !next.starts_with('(');
                 let refused = halted && job.suspects > 0 && self.suspects == 0;
-                if reader.standing(job.stream) == Standing::Ours {
+                if reader.ownership(job.stream) == Ownership::Owned {
                     reader.claims.queued.push_front(Job {
                         cursor: next.into(),
                         reserved: 0,
@@ -419,7 +419,7 @@ impl Consumer {
                 }
             }
             _ => {
-                let (taken_over, stream) = (job.is_from(EVERYBODY), job.stream);
+                let (taken_over, stream) = (job.is_from(ANY_CONSUMER), job.stream);
                 if own && !reader.claims.covers_consumer(&self.name) {
                     reader.claims.orphans = core::mem::take(&mut reader.claims.more_orphans);
                 }
@@ -431,11 +431,11 @@ impl Consumer {
                 }
             }
         }
-        self.next_suspect(cx);
+        self.resume_suspects(cx);
     }
 
     fn report(&mut self, at: u32, stream: u16, dead: u32, lost: u32, cx: &mut Cx<'_>) {
-        self.note_done(at, stream, u64::from(dead) + u64::from(lost), cx);
+        self.note_acked(at, stream, u64::from(dead) + u64::from(lost), cx);
         cx.stats.dead += u64::from(dead);
         cx.stats.bodies_lost += u64::from(lost);
         let (topic, group) = (self.spec.topic.name(), &*self.spec.group);
@@ -459,7 +459,7 @@ impl Consumer {
     pub(super) fn on_claim_orphan(&mut self, at: u32, now: Mono) {
         let Some(job) = self.take_claim(at) else { return };
         let idle = self.spec.claim_idle;
-        self.lose_track(at);
+        self.restart_recovery(at);
         if let Some(reader) = self.readers.get_mut(at) {
             if job.suspects > 0 {
                 // Until it is claimed back; but where it cannot be, somebody else may claim it by then.

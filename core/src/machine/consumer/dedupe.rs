@@ -18,11 +18,11 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::streams::partition_of;
-use super::{Consumer, Held};
+use super::{Consumer, Deliveries};
 use crate::command::{Arg, By, Command, Eval};
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Effect, Route, TopicTag};
-use crate::id::{DeliveryId, Slab};
+use crate::id::DeliveryId;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a};
@@ -34,7 +34,7 @@ use crate::time::Mono;
 use crate::topic::expires::has_expired;
 
 /// Message ids in one script.
-const IDS: usize = 500;
+const BATCH_IDS: usize = 500;
 /// The script's answer for an id that a full broker could not record.
 const NOT_RECORDED: i64 = -2;
 /// The shortest time between two warnings about unrecorded ids.
@@ -42,31 +42,31 @@ const WARNING_PAUSE: Duration = Duration::from_secs(300);
 
 /// What one subscription asks and tells about copies.
 #[derive(Debug, Default)]
-pub(super) struct Once {
+pub(super) struct Dedupe {
     /// Read, and not handed out yet: by reader and stream, in the order in which they were read.
-    held_back: BTreeMap<Spot, Check>,
-    reads: u64,
+    held_back: BTreeMap<Position, Check>,
+    sequence: u64,
     /// Those nobody has been asked about yet.
-    fresh: Vec<Spot>,
+    fresh: Vec<Position>,
     /// Of which copies an answer is awaited, by the number of the question.
-    asked: BTreeMap<u32, (u32, Vec<Spot>)>,
-    questions: u32,
+    lookups: BTreeMap<u32, (u32, Vec<Position>)>,
+    last_lookup: u32,
     /// What the application has in hand.
-    handed_out: BTreeMap<DeliveryId, Copy>,
+    delivered: BTreeMap<DeliveryId, StoredCopy>,
     /// What is to be said to the keepers: of which copy, for how long, and whether the message is done with.
-    to_tell: Vec<(Copy, Duration, bool)>,
+    to_record: Vec<(StoredCopy, Duration, bool)>,
     /// The earliest time for another `dedupe_degraded` warning.
     next_warning: Mono,
 }
 
 /// Reader, stream, and a number that counts up.
-type Spot = (u32, u16, u64);
+type Position = (u32, u16, u64);
 
 #[derive(Debug)]
 struct Check {
     delivery: Delivery,
     /// None if nobody can be asked for it, and it only waits for those before it.
-    copy: Option<Copy>,
+    copy: Option<StoredCopy>,
     /// Answers that are still to come; `UNASKED` before anybody is asked.
     awaited: u8,
     /// The keeper that was asked first.
@@ -77,54 +77,54 @@ struct Check {
     done: bool,
 }
 
-const UNASKED: u8 = u8::MAX;
+const NOT_SENT: u8 = u8::MAX;
 
 /// One of the copies of a message.
 #[derive(Clone, Debug)]
-struct Copy {
+struct StoredCopy {
     message: MessageId,
     /// The same for a retry of the copy: where it was stored first.
-    who: Arc<str>,
+    origin_id: Arc<str>,
 }
 
-impl Once {
+impl Dedupe {
     /// Holds a delivery back until its message has been asked for, and those before it in its stream. Nobody can be asked if it
     /// has no id that is one, or was sent again by an operator, who knows that it was handled before. False if it need not wait.
-    fn hold_back(&mut self, delivery: &Delivery, place: (u32, u16), store: &str) -> bool {
+    fn hold_back(&mut self, delivery: &Delivery, position: (u32, u16), store: &str) -> bool {
         let field = |name: &[u8]| delivery.batch.field(delivery.index as usize, name);
         let text = |name: &[u8]| field(name).and_then(|text| core::str::from_utf8(text).ok());
         let is_replay = delivery.retry && text(b"attempt") == Some("1");
         // The `id` of a foreign entry is data, which different messages may share.
         let is_foreign = delivery.batch.is_foreign(delivery.index as usize);
         let message = text(b"id").and_then(MessageId::parse).filter(|_| !is_replay && !is_foreign);
-        let mut before = self.held_back.range((place.0, place.1, 0)..=(place.0, place.1, u64::MAX));
+        let mut before = self.held_back.range((position.0, position.1, 0)..=(position.0, position.1, u64::MAX));
         if message.is_none() && before.next().is_none() {
             return false;
         }
         let origin = text(b"origin").filter(|_| delivery.retry).map(String::from);
         let origin = origin.unwrap_or_else(|| format!("{}", delivery.entry()));
-        let who = format!("{store} {} {origin}", delivery.partition).into();
-        self.reads += 1;
-        let place = (place.0, place.1, self.reads);
+        let origin_id = format!("{store} {} {origin}", delivery.partition).into();
+        self.sequence += 1;
+        let position = (position.0, position.1, self.sequence);
         let check = Check {
             delivery: delivery.clone(),
-            copy: message.map(|message| Copy { message, who }),
-            awaited: if message.is_some() { UNASKED } else { 0 },
+            copy: message.map(|message| StoredCopy { message, origin_id }),
+            awaited: if message.is_some() { NOT_SENT } else { 0 },
             best: u32::MAX,
             elsewhere_ms: None,
             done: false,
         };
-        self.held_back.insert(place, check);
-        self.fresh.extend(message.map(|_| place));
+        self.held_back.insert(position, check);
+        self.fresh.extend(message.map(|_| position));
         true
     }
 
-    fn on_verdict(&mut self, id: DeliveryId, verdict: &Verdict, window: Duration, safe: Duration) {
-        let Some(copy) = self.handed_out.remove(&id) else { return };
+    fn on_verdict(&mut self, id: DeliveryId, verdict: &Verdict, window: Duration, lock_ttl: Duration) {
+        let Some(copy) = self.delivered.remove(&id) else { return };
         match verdict {
-            Verdict::Done | Verdict::Answer(_) => self.to_tell.push((copy, window, true)),
+            Verdict::Done | Verdict::Answer(_) => self.to_record.push((copy, window, true)),
             Verdict::Retry { after, .. } => {
-                self.to_tell.push((copy, safe.saturating_add(after.unwrap_or_default()), false));
+                self.to_record.push((copy, lock_ttl.saturating_add(after.unwrap_or_default()), false));
             }
             // Until it lies among the dead letters it is not done with; another copy may become one, too. And whoever gets
             // what is given back claims it by the same name.
@@ -136,117 +136,128 @@ impl Once {
 impl Consumer {
     /// Whether a message that was just read waits until others have been asked for it.
     pub(super) fn hold_back(&mut self, delivery: &Delivery, at: u32, stream: u16, cx: &Cx<'_>) -> bool {
-        let (Some(once), Some(reader)) = (&mut self.once, self.readers.get(at)) else { return false };
-        !cx.mutant(Mutant::CopiesUnasked) && once.hold_back(delivery, (at, stream), reader.session.identity().copy_id())
+        let (Some(dedupe), Some(reader)) = (&mut self.dedupe, self.readers.get(at)) else { return false };
+        !cx.mutant(Mutant::CopiesUnasked)
+            && dedupe.hold_back(delivery, (at, stream), reader.session.identity().copy_id())
     }
 
     /// Takes out what waits for an answer: of one partition of a reader, or of all.
     pub(super) fn take_held_back(&mut self, of: Option<(u32, u32)>) -> Vec<DeliveryId> {
-        let Some(once) = &mut self.once else { return Vec::new() };
-        let is_its = |at: u32, stream: u16| of.is_none_or(|of| of == (at, partition_of(stream)));
-        let spots: Vec<Spot> = once.held_back.keys().filter(|(at, stream, _)| is_its(*at, *stream)).copied().collect();
-        spots.iter().filter_map(|spot| once.held_back.remove(spot)).map(|check| check.delivery.delivery).collect()
+        let Some(dedupe) = &mut self.dedupe else { return Vec::new() };
+        let matches = |at: u32, stream: u16| of.is_none_or(|of| of == (at, partition_of(stream)));
+        let positions: Vec<Position> =
+            dedupe.held_back.keys().filter(|(at, stream, _)| matches(*at, *stream)).copied().collect();
+        positions
+            .iter()
+            .filter_map(|position| dedupe.held_back.remove(position))
+            .map(|check| check.delivery.delivery)
+            .collect()
     }
 
     /// A message that blocks its line until its retry has another number now.
-    pub(super) fn keep_claim(&mut self, id: DeliveryId, again: DeliveryId) {
-        if let Some(once) = &mut self.once
-            && let Some(copy) = once.handed_out.remove(&id)
+    pub(super) fn move_dedupe_lock(&mut self, id: DeliveryId, again: DeliveryId) {
+        if let Some(dedupe) = &mut self.dedupe
+            && let Some(copy) = dedupe.delivered.remove(&id)
         {
-            once.handed_out.insert(again, copy);
+            dedupe.delivered.insert(again, copy);
         }
     }
 
     /// The application says what became of a message.
     pub(super) fn note_verdict(&mut self, id: DeliveryId, verdict: &Verdict) {
-        if let (Some(once), Some(window)) = (&mut self.once, self.spec.dedupe) {
-            once.on_verdict(id, verdict, window, self.spec.claim_idle);
+        if let (Some(dedupe), Some(window)) = (&mut self.dedupe, self.spec.dedupe) {
+            dedupe.on_verdict(id, verdict, window, self.spec.claim_idle);
         }
     }
 
     /// What is in hand is renewed on its broker, and so are the claims.
-    pub(super) fn renew_claims(&mut self) {
-        let safe = self.spec.claim_idle;
-        if let Some(once) = &mut self.once {
-            once.to_tell.extend(once.handed_out.values().map(|copy| (copy.clone(), safe, false)));
+    pub(super) fn renew_dedupe_locks(&mut self) {
+        let lock_ttl = self.spec.claim_idle;
+        if let Some(dedupe) = &mut self.dedupe {
+            dedupe.to_record.extend(dedupe.delivered.values().map(|copy| (copy.clone(), lock_ttl, false)));
         }
     }
 
     /// Asks for what was read, and tells what was settled: one script for each broker and kind.
-    pub(super) fn flush_once(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let Some(once) = &mut self.once else { return };
-        let (fresh, told) = (core::mem::take(&mut once.fresh), core::mem::take(&mut once.to_tell));
-        let mut tell: BTreeMap<(u32, Duration), Vec<Copy>> = BTreeMap::new();
-        for (copy, keep, done) in told {
-            let who = if done { "".into() } else { copy.who.clone() };
-            for at in self.keepers(copy.message).into_iter().flatten() {
-                tell.entry((at, keep)).or_default().push(Copy { message: copy.message, who: who.clone() });
+    pub(super) fn flush_dedupe(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
+        let Some(dedupe) = &mut self.dedupe else { return };
+        let (fresh, to_record) = (core::mem::take(&mut dedupe.fresh), core::mem::take(&mut dedupe.to_record));
+        let mut records: BTreeMap<(u32, Duration), Vec<StoredCopy>> = BTreeMap::new();
+        for (copy, keep, done) in to_record {
+            let origin_id = if done { "".into() } else { copy.origin_id.clone() };
+            for at in self.record_brokers(copy.message).into_iter().flatten() {
+                records
+                    .entry((at, keep))
+                    .or_default()
+                    .push(StoredCopy { message: copy.message, origin_id: origin_id.clone() });
             }
         }
-        for ((at, keep), all) in tell {
-            all.chunks(IDS).for_each(|some| self.say_once(at, keep, some, Route::Discard, cx));
+        for ((at, keep), all) in records {
+            all.chunks(BATCH_IDS).for_each(|some| self.send_dedupe(at, keep, some, Route::Discard, cx));
         }
-        let mut ask: BTreeMap<u32, Vec<Spot>> = BTreeMap::new();
+        let mut ask: BTreeMap<u32, Vec<Position>> = BTreeMap::new();
         let mut alone = Vec::new();
-        for place in fresh {
-            let Some(message) = self.check(place).and_then(|check| Some(check.copy.as_ref()?.message)) else {
+        for position in fresh {
+            let Some(message) = self.check(position).and_then(|check| Some(check.copy.as_ref()?.message)) else {
                 continue;
             };
-            let keepers = self.keepers(message);
-            let awaited = keepers.iter().flatten().count();
-            if let Some(check) = self.check(place) {
+            let record_brokers = self.record_brokers(message);
+            let awaited = record_brokers.iter().flatten().count();
+            if let Some(check) = self.check(position) {
                 check.awaited = u8::try_from(awaited).unwrap_or(0);
-                check.best = keepers[0].unwrap_or(u32::MAX);
+                check.best = record_brokers[0].unwrap_or(u32::MAX);
             }
             if awaited == 0 {
-                alone.push(place);
+                alone.push(position);
             }
-            keepers.into_iter().flatten().for_each(|at| ask.entry(at).or_default().push(place));
+            record_brokers.into_iter().flatten().for_each(|at| ask.entry(at).or_default().push(position));
         }
-        alone.into_iter().for_each(|place| self.let_through(place, hand, cx));
-        for (at, places) in ask {
-            places.chunks(IDS).for_each(|some| self.ask_once(at, some, cx));
+        alone.into_iter().for_each(|position| self.pass_decided(position, deliveries, cx));
+        for (at, positions) in ask {
+            positions.chunks(BATCH_IDS).for_each(|some| self.send_lookup(at, some, cx));
         }
     }
 
-    fn ask_once(&mut self, at: u32, places: &[Spot], cx: &mut Cx<'_>) {
-        let copies = places.iter().filter_map(|place| self.check(*place)?.copy.clone());
-        let copies: Vec<Copy> = copies.collect();
-        let Some(once) = &mut self.once else { return };
-        once.questions = once.questions.wrapping_add(1);
-        let number = once.questions;
-        once.asked.insert(number, (at, places.to_vec()));
-        let route = Route::Consumer(self.id, TopicTag::Once(number));
-        self.say_once(at, self.spec.claim_idle, &copies, route, cx);
+    fn send_lookup(&mut self, at: u32, positions: &[Position], cx: &mut Cx<'_>) {
+        let copies = positions.iter().filter_map(|position| self.check(*position)?.copy.clone());
+        let copies: Vec<StoredCopy> = copies.collect();
+        let Some(dedupe) = &mut self.dedupe else { return };
+        dedupe.last_lookup = dedupe.last_lookup.wrapping_add(1);
+        let number = dedupe.last_lookup;
+        dedupe.lookups.insert(number, (at, positions.to_vec()));
+        let route = Route::Consumer(self.id, TopicTag::Dedupe(number));
+        self.send_dedupe(at, self.spec.claim_idle, &copies, route, cx);
     }
 
-    fn say_once(&self, at: u32, keep: Duration, copies: &[Copy], route: Route, cx: &mut Cx<'_>) {
+    fn send_dedupe(&self, at: u32, keep: Duration, copies: &[StoredCopy], route: Route, cx: &mut Cx<'_>) {
         let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) else { return };
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let keys = copies.iter().map(|copy| key::once(topic, group, copy.message)).collect();
         let keep = i64::try_from(keep.as_millis()).unwrap_or(i64::MAX).clamp(1, 1 << 50);
         let mut args = alloc::vec![Arg::Int(keep)];
-        args.extend(copies.iter().map(|copy| Arg::Text(copy.who.clone())));
+        args.extend(copies.iter().map(|copy| Arg::Text(copy.origin_id.clone())));
         let eval = Eval { script: Script::Once, keys, args };
         cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route });
     }
 
     /// What a keeper says of some messages, or that it does not say.
-    pub(super) fn on_once(
+    pub(super) fn on_lookup(
         &mut self,
         number: u32,
         reply: Option<&Reply>,
-        hand: &mut Slab<DeliveryId, Held>,
+        deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
-        let Some((at, places)) = self.once.as_mut().and_then(|once| once.asked.remove(&number)) else { return };
+        let Some((at, positions)) = self.dedupe.as_mut().and_then(|dedupe| dedupe.lookups.remove(&number)) else {
+            return;
+        };
         let mut answers = reply.and_then(|reply| reply.view().items()).into_iter().flatten();
-        for place in places {
+        for position in positions {
             let answer = answers.next().and_then(|answer| answer.as_int());
             if answer == Some(NOT_RECORDED) {
                 self.warn_not_recorded(at, cx);
             }
-            let Some(check) = self.check(place) else { continue };
+            let Some(check) = self.check(position) else { continue };
             check.awaited = check.awaited.saturating_sub(1);
             check.done |= answer == Some(-1);
             if let Some(ms) = answer.and_then(|ms| u64::try_from(ms).ok())
@@ -255,14 +266,14 @@ impl Consumer {
                 check.elsewhere_ms = Some(ms);
             }
             if check.awaited == 0 {
-                self.let_through(place, hand, cx);
+                self.pass_decided(position, deliveries, cx);
             }
         }
     }
 
     fn warn_not_recorded(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(once) = self.once.as_mut().filter(|once| cx.now.mono >= once.next_warning) else { return };
-        once.next_warning = cx.now.mono + WARNING_PAUSE;
+        let Some(dedupe) = self.dedupe.as_mut().filter(|dedupe| cx.now.mono >= dedupe.next_warning) else { return };
+        dedupe.next_warning = cx.now.mono + WARNING_PAUSE;
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let message = format!("no memory to record message ids: group {group} of {topic} may handle duplicates");
         let broker = self.readers.get(at).map(|reader| reader.session.endpoint().clone());
@@ -271,59 +282,59 @@ impl Consumer {
     }
 
     /// Hands out what was decided, in the order in which it was read from its stream.
-    fn let_through(&mut self, place: Spot, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
-        let (at, stream, _) = place;
+    fn pass_decided(&mut self, position: Position, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
+        let (at, stream, _) = position;
         loop {
-            let Some(once) = &mut self.once else { return };
-            let mut line = once.held_back.range((at, stream, 0)..=(at, stream, u64::MAX));
-            let Some((first, Check { awaited: 0, .. })) = line.next() else { return };
+            let Some(dedupe) = &mut self.dedupe else { return };
+            let mut waiting = dedupe.held_back.range((at, stream, 0)..=(at, stream, u64::MAX));
+            let Some((first, Check { awaited: 0, .. })) = waiting.next() else { return };
             let first = *first;
-            let Some(check) = once.held_back.remove(&first) else { return };
-            self.decide(check, hand, cx);
+            let Some(check) = dedupe.held_back.remove(&first) else { return };
+            self.decide(check, deliveries, cx);
         }
     }
 
-    fn decide(&mut self, check: Check, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    fn decide(&mut self, check: Check, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Check { delivery, copy, done, elsewhere_ms, .. } = check;
         let id = delivery.delivery;
         let wait_ms = elsewhere_ms.unwrap_or(0);
         // It may have expired while others were asked.
-        let expired = !done && self.expired_meanwhile(&delivery, hand, cx);
+        let expired = !done && self.expired_meanwhile(&delivery, deliveries, cx);
         if self.stop.is_none() && !done && !expired && wait_ms == 0 {
-            if let (Some(once), Some(copy)) = (&mut self.once, copy) {
+            if let (Some(dedupe), Some(copy)) = (&mut self.dedupe, copy) {
                 cx.stats.unchecked += u64::from(elsewhere_ms.is_none());
-                once.handed_out.insert(id, copy);
+                dedupe.delivered.insert(id, copy);
             }
-            let place = self.hand_out(delivery, hand.get(id).and_then(|held| held.line), cx);
-            if let Some(held) = hand.get_mut(id) {
-                held.place = place;
+            let location = self.dispatch(delivery, deliveries.get(id).and_then(|held| held.queue), cx);
+            if let Some(held) = deliveries.get_mut(id) {
+                held.location = location;
             }
             return;
         }
         // It may have been given back meanwhile.
-        let Some(held) = hand.remove(id) else { return };
+        let Some(held) = deliveries.remove(id) else { return };
         if self.stop.is_some() {
             return self.settle(id, &held, Verdict::Release { started: false }, false, cx);
         }
         cx.stats.duplicates += u64::from(done);
         if expired {
-            self.tell_expired(1, cx);
+            self.report_expired(1, cx);
         }
         if done || expired || cx.mutant(Mutant::CopyInHandAcked) {
             return self.settle(id, &held, Verdict::Done, false, cx);
         }
-        self.put_off(id, &held, Duration::from_millis(wait_ms), cx);
+        self.postpone(id, &held, Duration::from_millis(wait_ms), cx);
     }
 
-    pub(super) fn expired_meanwhile(&self, delivery: &Delivery, hand: &Slab<DeliveryId, Held>, cx: &Cx<'_>) -> bool {
-        let reader = hand.get(delivery.delivery).and_then(|held| self.readers.get(held.reader));
+    pub(super) fn expired_meanwhile(&self, delivery: &Delivery, deliveries: &Deliveries, cx: &Cx<'_>) -> bool {
+        let reader = deliveries.get(delivery.delivery).and_then(|held| self.readers.get(held.reader));
         let expired = |server_ms| has_expired(&delivery.batch, delivery.index as usize, delivery.retry, server_ms);
         reader.is_some_and(|reader| expired(reader.session.server_ms(cx.now.mono)))
             && !cx.mutant(Mutant::ExpiredDelivered)
     }
 
     /// The two brokers that know of a message, the better one first; as many as are there.
-    fn keepers(&self, message: MessageId) -> [Option<u32>; 2] {
+    fn record_brokers(&self, message: MessageId) -> [Option<u32>; 2] {
         let hash = fnv1a(&message.0).rotate_left(32);
         let mut best: [Option<(u64, Reverse<i64>, u32)>; 2] = [None, None];
         for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.session.is_ready()) {
@@ -336,10 +347,10 @@ impl Consumer {
                 best[1] = Some(weight);
             }
         }
-        best.map(|keeper| keeper.map(|(.., at)| at))
+        best.map(|broker| broker.map(|(.., at)| at))
     }
 
-    fn check(&mut self, place: Spot) -> Option<&mut Check> {
-        self.once.as_mut()?.held_back.get_mut(&place)
+    fn check(&mut self, position: Position) -> Option<&mut Check> {
+        self.dedupe.as_mut()?.held_back.get_mut(&position)
     }
 }

@@ -3,11 +3,10 @@
 use alloc::sync::Arc;
 
 use super::claim;
-use super::exclusive::Standing;
+use super::exclusive::Ownership;
 use super::streams::{is_retry_stream, partition_of};
-use super::{Consumer, Held, Place};
+use super::{Consumer, Deliveries, Held, Location};
 use crate::effect::Cx;
-use crate::id::{DeliveryId, Slab};
 use crate::mutant::Mutant;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::Entries;
@@ -20,7 +19,7 @@ impl Consumer {
         at: u32,
         batch: Entries,
         claimed: Option<&claim::Job>,
-        hand: &mut Slab<DeliveryId, Held>,
+        deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
         let batch = Arc::new(batch);
@@ -35,12 +34,12 @@ impl Consumer {
             let Some(reader) = self.readers.get_mut(at) else { return };
             let entry = batch.id(index);
             reader.streams.note_seen(stream, entry);
-            match reader.standing(stream) {
+            match reader.ownership(stream) {
                 // It stays pending: whoever has the partition takes it over.
-                Standing::Foreign => {}
+                Ownership::Foreign => {}
                 // It was asked for before what had been pending was taken over, and is taken over with that.
-                Standing::Ours if claimed.is_none() && !reader.may_read(stream) => {}
-                Standing::Ours
+                Ownership::Owned if claimed.is_none() && !reader.may_read(stream) => {}
+                Ownership::Owned
                     if self.stop.is_none()
                         && has_expired(&batch, index, is_retry_stream(stream), server_ms)
                         && !cx.mutant(Mutant::ExpiredDelivered) =>
@@ -48,78 +47,79 @@ impl Consumer {
                     reader.outbox.ack(stream, entry);
                     expired += 1;
                 }
-                Standing::Ours if self.stop.is_none() => self.take_in(at, stream, &batch, index, hand, cx),
-                Standing::Ours | Standing::Going => reader.outbox.release_undelivered(stream, entry),
+                Ownership::Owned if self.stop.is_none() => self.accept(at, stream, &batch, index, deliveries, cx),
+                Ownership::Owned | Ownership::Draining => reader.outbox.release_undelivered(stream, entry),
             }
         }
         if expired > 0 {
-            self.tell_expired(expired, cx);
+            self.report_expired(expired, cx);
         }
     }
 
     /// So many messages were acknowledged because they are of no use any more.
-    pub(super) fn tell_expired(&self, count: u32, cx: &mut Cx<'_>) {
+    pub(super) fn report_expired(&self, count: u32, cx: &mut Cx<'_>) {
         cx.stats.expired += u64::from(count);
         let (topic, group) = (self.spec.topic.name().into(), self.spec.group.clone());
         cx.event(Event::Warning(Warning::Expired { topic, group, count }.into()));
     }
 
     /// Takes an entry in hand, and hands it out if nothing is before it.
-    pub(super) fn take_in(
+    pub(super) fn accept(
         &mut self,
         at: u32,
         stream: u16,
         batch: &Arc<Entries>,
         index: usize,
-        hand: &mut Slab<DeliveryId, Held>,
+        deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(broker) = reader.broker else { return };
         // A first read does not say; the claim script does.
-        let deliveries = batch.deliveries(index).max(1);
+        let count = batch.deliveries(index).max(1);
         // This delivery is counted in.
-        let suspect = deliveries > claim::SUSPECT_FROM;
+        let suspect = count > claim::SUSPECT_FROM;
         self.suspects += u32::from(suspect);
         self.credit.on_delivered();
         reader.held += 1;
         let (partition, retry, fence) = (partition_of(stream), is_retry_stream(stream), reader.fence(stream));
         let before = if retry { delivered_before(batch, index) } else { 0 };
-        let attempt = deliveries.saturating_add(before);
+        let attempt = count.saturating_add(before);
         let entry = batch.id(index);
         if cx.mutant(Mutant::AckAtDelivery) {
             reader.outbox.ack(stream, entry);
         }
-        let line = if self.has_lines() { self.line_of(at, partition, batch.field(index, b"key")) } else { None };
+        let queue = if self.has_queues() { self.queue_of(at, partition, batch.field(index, b"key")) } else { None };
         let bytes = batch.size(index);
         self.prefetch.on_fetched(bytes, cx.now.mono);
-        let delivery = hand.insert(Held {
+        let delivery = deliveries.insert(Held {
             sub: self.id,
             reader: at,
             stream,
             entry,
-            deliveries,
+            deliveries: count,
             attempt,
             bytes,
             suspect,
             started: false,
             fenced: false,
-            line,
-            place: Place::Out,
+            queue,
+            location: Location::Delivered,
         });
         cx.stats.delivered += 1;
         let index = (index + usize::from(cx.mutant(Mutant::BatchIndex))) % batch.len();
         let index = u32::try_from(index).unwrap_or(u32::MAX);
         let (sub, batch) = (self.id, batch.clone());
-        let message = Delivery { delivery, sub, broker, partition, retry, deliveries, attempt, fence, batch, index };
-        let place = match self.hold_back(&message, at, stream, cx) {
-            true => Place::Asked,
-            false => self.hand_out(message, line, cx),
+        let message =
+            Delivery { delivery, sub, broker, partition, retry, deliveries: count, attempt, fence, batch, index };
+        let location = match self.hold_back(&message, at, stream, cx) {
+            true => Location::Deduplicating,
+            false => self.dispatch(message, queue, cx),
         };
-        if place != Place::Out
-            && let Some(held) = hand.get_mut(delivery)
+        if location != Location::Delivered
+            && let Some(held) = deliveries.get_mut(delivery)
         {
-            held.place = place;
+            held.location = location;
         }
     }
 }

@@ -15,10 +15,9 @@
 use alloc::vec::Vec;
 
 use super::reader::Reader;
-use super::{Consumer, Held};
+use super::{Consumer, Deliveries};
 use crate::command::{By, Command, Eval, Read, ReadGroup};
 use crate::effect::{Cx, Effect, TopicTag};
-use crate::id::{DeliveryId, Slab};
 use crate::key::Key;
 use crate::mutant::Mutant;
 use crate::reply::{ErrorClass, ErrorReply, Reply, StreamId};
@@ -160,7 +159,7 @@ impl Fetch {
 impl Consumer {
     /// One read over all streams, if there is credit for it. `others` is the least that the other readers without a read
     /// need.
-    pub(super) fn ask_ample(&mut self, at: u32, own: u32, active: u32, others: u32, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn read_ample(&mut self, at: u32, own: u32, active: u32, others: u32, cx: &mut Cx<'_>) -> bool {
         let free = self.free();
         if free < own {
             return false;
@@ -185,8 +184,8 @@ impl Consumer {
     }
 
     /// A non-blocking read of one retry stream that holds back its partition. Returns false if there is no credit for it.
-    pub(super) fn ask_catch_up(&mut self, at: u32, retries: Key, cx: &mut Cx<'_>) -> bool {
-        let share = self.free().div_ceil(self.news.active);
+    pub(super) fn read_catch_up(&mut self, at: u32, retries: Key, cx: &mut Cx<'_>) -> bool {
+        let share = self.free().div_ceil(self.dirty.active);
         let Some(reader) = self.readers.get(at).filter(|_| share > 0) else { return false };
         let count = share.min(reader.fetch.limit()).max(1);
         self.credit.rotate_past(at as usize);
@@ -196,7 +195,7 @@ impl Consumer {
     }
 
     /// One step of asking, noting or waiting.
-    pub(super) fn ask_scarce(&mut self, at: u32, cx: &mut Cx<'_>) {
+    pub(super) fn read_scarce(&mut self, at: u32, cx: &mut Cx<'_>) {
         let free = self.free();
         let Some(reader) = self.readers.get_mut(at) else { return };
         let keys: Vec<Key> = reader.readable().map(|(key, _)| key.clone()).collect();
@@ -207,7 +206,7 @@ impl Consumer {
             {
                 // Streams have come or gone since.
                 reader.fetch.watch = Watch::default();
-                self.ask_scarce(at, cx);
+                self.read_scarce(at, cx);
             }
             Watch::Watching(tails) => {
                 let from = keys.into_iter().zip(tails.iter().copied()).collect();
@@ -223,7 +222,7 @@ impl Consumer {
             Watch::Polling { tails: tails @ Some(_), clean, .. } if *clean >= streams => {
                 let tails = tails.take().unwrap_or_default();
                 reader.fetch.watch = Watch::Watching(tails);
-                self.ask_scarce(at, cx);
+                self.read_scarce(at, cx);
             }
             Watch::Polling { next, .. } if free > 0 => {
                 // Streams may have gone since `next` was set.
@@ -278,20 +277,20 @@ impl Consumer {
     // ---- replies ----
 
     /// The answer to a read of new entries.
-    pub(super) fn on_read(&mut self, at: u32, reply: &Reply, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn on_read(&mut self, at: u32, reply: &Reply, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(outstanding) = self.take_read(at) else { return };
         if cx.mutant(Mutant::CreditLeaked) {
             self.credit.reserve(outstanding.reserved);
         }
         match reply {
-            Reply::Error(error) => return self.on_read_refused(at, error, hand, cx),
+            Reply::Error(error) => return self.on_read_refused(at, error, deliveries, cx),
             Reply::Nil => {}
             other => match other.entries() {
                 Ok(entries) => {
                     cx.stats.reads += u64::from(!entries.is_empty());
                     cx.stats.empty_reads += u64::from(entries.is_empty());
                     self.after_read(at, u32::try_from(entries.len()).unwrap_or(u32::MAX), outstanding);
-                    return self.deliver(at, entries, None, hand, cx);
+                    return self.deliver(at, entries, None, deliveries, cx);
                 }
                 Err(_) => cx.stats.misshapen += 1,
             },
@@ -300,17 +299,17 @@ impl Consumer {
         self.after_read(at, 0, outstanding);
     }
 
-    fn on_read_refused(&mut self, at: u32, error: &ErrorReply, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    fn on_read_refused(&mut self, at: u32, error: &ErrorReply, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         match error.class() {
-            ErrorClass::NoGroup => self.rejoin(at, hand, cx),
+            ErrorClass::NoGroup => self.rejoin(at, deliveries, cx),
             // The stream was deleted under a blocked read: look again, which recreates it.
             ErrorClass::Unblocked => {
                 self.close_retry_streams(at);
-                self.name_store(at, cx);
+                self.restore_store_id(at, cx);
                 self.ensure(at, cx);
             }
             ErrorClass::WrongType => self.check_types(at, cx),
-            _ => self.rest(at, "reading (XREADGROUP)", error, cx),
+            _ => self.back_off(at, "reading (XREADGROUP)", error, cx),
         }
     }
 
@@ -349,7 +348,7 @@ impl Consumer {
     pub(super) fn on_tail(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         self.take_read(at);
         if let Reply::Error(error) = reply {
-            return self.rest(at, "looking for the end of the streams (EVAL)", error, cx);
+            return self.back_off(at, "looking for the end of the streams (EVAL)", error, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
         let ids: Option<Vec<StreamId>> =
@@ -374,7 +373,7 @@ impl Consumer {
             }
             Reply::Error(error) => {
                 let error = error.clone();
-                self.rest(at, "waiting for entries (XREAD)", &error, cx);
+                self.back_off(at, "waiting for entries (XREAD)", &error, cx);
             }
             _ => {
                 // Begins with the stream that has the new entry: each one before it could cost a round trip.
@@ -404,7 +403,7 @@ impl Consumer {
     fn take_read(&mut self, at: u32) -> Option<Outstanding> {
         let reader = self.readers.get_mut(at)?;
         let outstanding = reader.fetch.read.take()?;
-        reader.stir();
+        reader.wake_lease();
         self.credit.unreserve(outstanding.reserved);
         Some(outstanding)
     }
@@ -417,7 +416,7 @@ impl Reader {
     }
 
     /// Whether there is anything to read, and a connection for it.
-    pub(super) fn reads_there(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.is_live()
             && self.session.is_read_ready()
             && self.fetch.capacity > 0
@@ -426,13 +425,13 @@ impl Reader {
 
     /// Whether a read can be sent.
     pub(super) fn could_read(&self) -> bool {
-        self.fetch.read.is_none() && self.reads_there()
+        self.fetch.read.is_none() && self.is_active()
     }
 
     /// How long a read waits. Never for longer than its partitions are believed to be this member's.
     fn block_ms(&self, cx: &Cx<'_>) -> u32 {
         let block = cx.config.timing.block;
-        let block = self.belief_left(cx.now.mono).map_or(block, |left| block.min(left));
+        let block = self.lease_left(cx.now.mono).map_or(block, |left| block.min(left));
         u32::try_from(block.as_millis()).unwrap_or(u32::MAX).max(1)
     }
 }

@@ -18,18 +18,17 @@
 
 use alloc::vec::Vec;
 
-use super::Consumer;
 use super::reader::Reader;
+use super::{Consumer, Deliveries};
 use crate::effect::Cx;
-use crate::id::{DeliveryId, Slab};
 
 /// Which readers a flush has to look at, and what the last look at all of them has found.
 #[derive(Debug)]
-pub(super) struct News {
+pub(super) struct Dirty {
     /// Something has happened that may concern any of them.
     pub(super) all: bool,
     /// Something has happened to these alone.
-    pub(super) some: Vec<u32>,
+    pub(super) readers: Vec<u32>,
     /// Those that have no read under way and could have one.
     pub(super) idle: Vec<u32>,
     /// How many readers take part in reading, and how many streams they name.
@@ -37,78 +36,78 @@ pub(super) struct News {
     pub(super) streams: u32,
 }
 
-impl Default for News {
+impl Default for Dirty {
     fn default() -> Self {
-        Self { all: true, some: Vec::new(), idle: Vec::new(), active: 0, streams: 0 }
+        Self { all: true, readers: Vec::new(), idle: Vec::new(), active: 0, streams: 0 }
     }
 }
 
 impl Consumer {
     /// Sends what a burst has made possible: verdicts, claims, reads.
-    pub(super) fn flush(&mut self, hand: &Slab<DeliveryId, super::Held>, cx: &mut Cx<'_>) {
+    pub(super) fn flush(&mut self, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         self.update_window(cx.now.mono);
-        if core::mem::take(&mut self.news.all) || self.stop.is_some() {
-            self.look_at_all(hand, cx);
+        if core::mem::take(&mut self.dirty.all) || self.stop.is_some() {
+            self.flush_all(deliveries, cx);
         } else {
-            self.look_at_some(hand, cx);
+            self.flush_dirty(deliveries, cx);
         }
         if self.stop.is_some() {
             self.advance_stop(cx);
         } else {
-            self.deal(cx);
+            self.allocate_credit(cx);
         }
     }
 
-    fn look_at_some(&mut self, hand: &Slab<DeliveryId, super::Held>, cx: &mut Cx<'_>) {
-        let mut some = core::mem::take(&mut self.news.some);
-        for at in some.drain(..) {
-            self.readers.get_mut(at).into_iter().for_each(|reader| reader.noted = false);
-            self.flush_one(at, hand, cx);
-            if self.readers.get(at).is_some_and(Reader::could_read) && !self.news.idle.contains(&at) {
-                self.news.idle.push(at);
+    fn flush_dirty(&mut self, deliveries: &Deliveries, cx: &mut Cx<'_>) {
+        let mut readers = core::mem::take(&mut self.dirty.readers);
+        for at in readers.drain(..) {
+            self.readers.get_mut(at).into_iter().for_each(|reader| reader.dirty = false);
+            self.flush_one(at, deliveries, cx);
+            if self.readers.get(at).is_some_and(Reader::could_read) && !self.dirty.idle.contains(&at) {
+                self.dirty.idle.push(at);
             }
         }
         // Some have to be looked at again.
-        some.append(&mut self.news.some);
-        self.news.some = some;
+        readers.append(&mut self.dirty.readers);
+        self.dirty.readers = readers;
     }
 
-    fn look_at_all(&mut self, hand: &Slab<DeliveryId, super::Held>, cx: &mut Cx<'_>) {
-        self.news.some.clear();
-        self.readers.iter_mut().for_each(|reader| reader.noted = false);
+    fn flush_all(&mut self, deliveries: &Deliveries, cx: &mut Cx<'_>) {
+        self.dirty.readers.clear();
+        self.readers.iter_mut().for_each(|reader| reader.dirty = false);
         self.readers.iter_mut().for_each(|reader| reader.throttle(self.spec.in_flight));
         for at in self.readers.indices() {
-            self.flush_one(at, hand, cx);
+            self.flush_one(at, deliveries, cx);
         }
         let (mut active, mut streams) = (0, 0);
-        self.news.idle.clear();
-        for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.reads_there()) {
+        self.dirty.idle.clear();
+        for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.is_active()) {
             active += 1;
             streams += reader.read_width();
             if reader.fetch.is_idle() {
-                self.news.idle.push(at);
+                self.dirty.idle.push(at);
             }
         }
-        (self.news.active, self.news.streams) = (active, streams);
+        (self.dirty.active, self.dirty.streams) = (active, streams);
     }
 
-    fn flush_one(&mut self, at: u32, hand: &Slab<DeliveryId, super::Held>, cx: &mut Cx<'_>) {
-        self.flush_verdicts(at, cx);
+    fn flush_one(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
+        self.flush_outbox(at, cx);
         self.recover(at, cx);
-        self.flush_claims(at, hand, cx);
+        self.flush_claims(at, deliveries, cx);
         // A claim may wait for credit, which comes from anywhere.
         if self.readers.get(at).is_some_and(|reader| reader.claims.is_recovering() || reader.claims.has_queued()) {
-            self.note(at);
+            self.mark_dirty(at);
         }
     }
 
     /// Something has happened to one reader that concerns no other. In doubt it concerns all of them.
-    pub(super) fn note(&mut self, at: u32) {
+    pub(super) fn mark_dirty(&mut self, at: u32) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        if !core::mem::replace(&mut reader.noted, true) {
-            self.news.some.push(at);
+        if !core::mem::replace(&mut reader.dirty, true) {
+            self.dirty.readers.push(at);
         }
         // A lease may want something at any time, and copies of a message are asked for elsewhere.
-        self.news.all |= self.is_exclusive() || self.once.is_some();
+        self.dirty.all |= self.is_exclusive() || self.dedupe.is_some();
     }
 }

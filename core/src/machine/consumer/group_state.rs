@@ -10,16 +10,16 @@ use crate::topic::registry::Heard;
 
 impl Consumer {
     /// A broker's entry of the group.
-    pub(super) fn on_entry(&mut self, at: u32, entry: Option<&str>, cx: &mut Cx<'_>) {
+    pub(super) fn on_group_entry(&mut self, at: u32, entry: Option<&str>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at).filter(|reader| reader.is_live()) else { return };
         let is_stale = reader.registration.is_stale(cx.now.mono);
         match self.registry.hear(self.spec.topic.name(), &self.spec.group, entry) {
             Heard::Same => {}
             Heard::News => {
-                self.heed(cx);
+                self.apply_group_state(cx);
                 // Here, too: a group that has begun anew is asked for what it has to read.
                 for at in self.readers.indices() {
-                    self.tell(at, cx);
+                    self.reregister(at, cx);
                 }
             }
             // One that does not learn is not told more often than the others are asked.
@@ -29,7 +29,7 @@ impl Consumer {
     }
 
     /// Does as the registry says: a paused group reads and claims nothing, and settles what it has in hand.
-    pub(super) fn heed(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn apply_group_state(&mut self, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let paused = self.registry.is_paused(topic, group);
         if core::mem::replace(&mut self.paused, paused) == paused {

@@ -39,13 +39,13 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use agenda::Task;
-use order::{Line, Lines, Place, Stays};
+use order::{Location, OrderingQueues, QueueId, Redelivery};
 use prefetch::Prefetcher;
 use readers::Readers;
 
 use crate::command::Command;
 use crate::effect::{Client, Cx, Effect, Route, Timer, TopicTag};
-use crate::id::{BrokerId, DeliveryId, SubId};
+use crate::id::{BrokerId, DeliveryId, Slab, SubId};
 use crate::mutant::Mutant;
 use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
 use crate::output::Event;
@@ -87,9 +87,9 @@ struct Consumer {
     prefetch: Prefetcher,
     /// Entries in hand that have been delivered twice before without being settled.
     suspects: u32,
-    news: flush::News,
+    dirty: flush::Dirty,
 
-    lines: Lines,
+    queues: OrderingQueues,
     running: Running,
     agenda: BTreeSet<(Mono, Task)>,
     stop: Option<Stop>,
@@ -97,7 +97,7 @@ struct Consumer {
     paused: bool,
     timers: Timers,
     /// What is known of messages with several copies, if that is asked for.
-    once: Option<dedupe::Once>,
+    dedupe: Option<dedupe::Dedupe>,
 }
 
 #[derive(Debug)]
@@ -127,9 +127,12 @@ struct Held {
     /// Its partition is somebody else's by now.
     fenced: bool,
     /// What waits for it, and it for others.
-    line: Option<Line>,
-    place: Place,
+    queue: Option<QueueId>,
+    location: Location,
 }
+
+/// The messages in flight of all topic subscriptions.
+type Deliveries = Slab<DeliveryId, Held>;
 
 impl InFlight for Held {
     fn sub(&self) -> SubId {
@@ -138,7 +141,7 @@ impl InFlight for Held {
 }
 
 /// What an application may ask for at the shortest: a period of nothing would never let an input end.
-const LEAST_PERIOD: Duration = Duration::from_millis(10);
+const MIN_PERIOD: Duration = Duration::from_millis(10);
 
 impl Consumers {
     /// The part of the ids of subscriptions and deliveries that are of topics.
@@ -161,8 +164,8 @@ impl Consumers {
         if let Some(why) = why {
             return Err(Rejected { why, given: spec });
         }
-        let claim_idle = spec.claim_idle.max(LEAST_PERIOD);
-        let claim_period = spec.claim_period.max(LEAST_PERIOD);
+        let claim_idle = spec.claim_idle.max(MIN_PERIOD);
+        let claim_period = spec.claim_period.max(MIN_PERIOD);
         // Without any, what was lost on its way here would be a dead letter that nobody has seen.
         let max_deliveries = spec.max_deliveries.max(1);
         let spec = Sub { claim_idle, claim_period, max_deliveries, ..spec };
@@ -175,9 +178,9 @@ impl Consumers {
         let name = alloc::format!("{}.{}", self.name, self.subscriptions).into();
         let id = self.subs.insert_with(|id| Consumer::new(id, spec, name, cx));
         let known = self.subs.contacts();
-        let Some((consumer, hand)) = self.subs.split_mut(id) else { return Ok(id) };
+        let Some((consumer, deliveries)) = self.subs.split_mut(id) else { return Ok(id) };
         for (broker, contact) in known {
-            consumer.on_broker_ready(broker, &contact, hand, cx);
+            consumer.on_broker_ready(broker, &contact, deliveries, cx);
         }
         let (renew, claim) = (consumer.spec.claim_idle / 3, consumer.spec.claim_period);
         cx.timers.arm(consumer.timers.renew, cx.now.mono + renew);
@@ -191,22 +194,25 @@ impl Consumers {
     /// A handler has started: its time runs.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
-        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
-        let held = hand.get_mut(delivery).ok_or(Stale)?;
+        let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let held = deliveries.get_mut(delivery).ok_or(Stale)?;
         if !core::mem::replace(&mut held.started, true) {
             let until = cx.now.mono + consumer.spec.handler_timeout;
             if consumer.running.next().is_none() {
                 cx.timers.arm(consumer.timers.handler, until);
             }
-            consumer.running.start(until, delivery, consumer.credit.held(), |delivery| hand.contains(delivery));
+            consumer.running.start(until, delivery, consumer.credit.held(), |delivery| deliveries.contains(delivery));
         }
         Ok(())
     }
 
     /// Whatever is in hand has reached a handler, as far as anybody knows.
     pub(crate) fn all_started(&mut self, sub: SubId) {
-        for (_, held) in
-            self.subs.deliveries_mut().iter_mut().filter(|(_, held)| held.sub == sub && held.place == Place::Out)
+        for (_, held) in self
+            .subs
+            .deliveries_mut()
+            .iter_mut()
+            .filter(|(_, held)| held.sub == sub && held.location == Location::Delivered)
         {
             held.started = true;
         }
@@ -216,14 +222,14 @@ impl Consumers {
         &mut self,
         id: DeliveryId,
         verdict: Verdict,
-        tell: bool,
+        confirm: bool,
         cx: &mut Cx<'_>,
     ) -> Result<(), Stale> {
         let (sub, reader) = self.subs.deliveries().get(id).map(|held| (held.sub, held.reader)).ok_or(Stale)?;
-        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
-        consumer.lapse(reader, hand, cx);
-        let held = hand.remove(id).ok_or(Stale)?;
-        let line = held.line;
+        let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
+        consumer.expire_leases(reader, deliveries, cx);
+        let held = deliveries.remove(id).ok_or(Stale)?;
+        let queue = held.queue;
         let verdict = match verdict {
             Verdict::Retry { reason, after: None } => {
                 let most = u64::try_from(consumer.retry_delay(held.attempt).as_millis()).unwrap_or(u64::MAX);
@@ -234,14 +240,15 @@ impl Consumers {
             verdict => verdict,
         };
         let is_simple = matches!(verdict, Verdict::Done) && !held.suspect;
-        let stays = consumer.stays(id, &held, &verdict, cx);
-        if stays == Stays::Here {
-            consumer.rest_in_place(id, held, &verdict, tell, hand, cx);
+        let redelivery = consumer.redelivery(id, &held, &verdict, cx);
+        if redelivery == Redelivery::InQueue {
+            consumer.retry_in_queue(id, held, &verdict, confirm, deliveries, cx);
         } else {
-            let verdict = if stays == Stays::No { verdict } else { Verdict::Release { started: true } };
+            let verdict =
+                if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started: true } };
             consumer.note_verdict(id, &verdict);
-            consumer.settle(id, &held, verdict, tell, cx);
-            consumer.next_in_line(line, hand, cx);
+            consumer.settle(id, &held, verdict, confirm, cx);
+            consumer.advance_queue(queue, deliveries, cx);
         }
         self.mark_one(sub, reader, is_simple);
         Ok(())
@@ -266,9 +273,9 @@ impl Consumers {
     // ---- what brokers do ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
-        let (consumers, hand) = self.subs.split_all_mut();
+        let (consumers, deliveries) = self.subs.split_all_mut();
         for consumer in consumers {
-            consumer.on_broker_ready(broker, &contact, hand, cx);
+            consumer.on_broker_ready(broker, &contact, deliveries, cx);
         }
         self.subs.add_contact(broker, contact);
         self.mark_all();
@@ -333,19 +340,19 @@ impl Consumers {
         }
     }
 
-    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, reply: Reply, cx: &mut Cx<'_>) {
-        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
-        if let TopicTag::Once(number) = answer {
-            consumer.on_once(number, Some(&reply), hand, cx);
+    pub(crate) fn on_answer(&mut self, sub: SubId, broker: BrokerId, tag: TopicTag, reply: Reply, cx: &mut Cx<'_>) {
+        let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
+        if let TopicTag::Dedupe(number) = tag {
+            consumer.on_lookup(number, Some(&reply), deliveries, cx);
             return self.mark(sub);
         }
         let Some(at) = consumer.readers.index_of(broker) else { return };
 
-        consumer.lapse(at, hand, cx);
-        let is_simple = matches!(answer, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
-        consumer.on_reply(at, answer, &reply, hand, cx);
+        consumer.expire_leases(at, deliveries, cx);
+        let is_simple = matches!(tag, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
+        consumer.on_reply(at, tag, &reply, deliveries, cx);
         // These say what the server's clock says, which whoever subscribes later has to know, too.
-        if matches!(answer, TopicTag::Ensure | TopicTag::Due)
+        if matches!(tag, TopicTag::Ensure | TopicTag::Due)
             && !matches!(reply, Reply::Error(_))
             && let Some(offset_ms) = consumer.readers.on(broker).map(|reader| reader.session.clock_offset_ms())
             && let Some(contact) = self.subs.contact_mut(broker)
@@ -355,23 +362,23 @@ impl Consumers {
         self.mark_one(sub, at, is_simple);
     }
 
-    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, answer: TopicTag, cx: &mut Cx<'_>) {
-        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
-        if let TopicTag::Once(number) = answer {
-            consumer.on_once(number, None, hand, cx);
+    pub(crate) fn on_orphan(&mut self, sub: SubId, broker: BrokerId, tag: TopicTag, cx: &mut Cx<'_>) {
+        let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
+        if let TopicTag::Dedupe(number) = tag {
+            consumer.on_lookup(number, None, deliveries, cx);
             return self.mark(sub);
         }
         let Some(at) = consumer.readers.index_of(broker) else { return };
-        consumer.on_orphan(at, answer, cx);
+        consumer.on_orphan(at, tag, cx);
         self.mark(sub);
     }
 
     // ---- timers ----
 
     pub(crate) fn on_renew_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
-        consumer.renew(hand, cx);
-        consumer.renew_claims();
+        let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
+        consumer.renew(deliveries, cx);
+        consumer.renew_dedupe_locks();
         let period =
             if cx.mutant(Mutant::RenewSpins) { Duration::from_millis(1) } else { consumer.spec.claim_idle / 3 };
         cx.timers.arm(consumer.timers.renew, cx.now.mono + period);
@@ -379,7 +386,7 @@ impl Consumers {
 
     pub(crate) fn on_claim_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(consumer) = self.subs.get_mut(sub) else { return };
-        consumer.survey(cx);
+        consumer.scan_all(cx);
         let (slot, period) = (consumer.timers.claim, consumer.spec.claim_period);
         let next = self.jittered(period);
         cx.timers.arm(slot, cx.now.mono + next);
@@ -387,8 +394,8 @@ impl Consumers {
     }
 
     pub(crate) fn on_handler_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
-        while let Some(delivery) = consumer.running.next_overdue(cx.now.mono, |of| hand.contains(of)) {
+        let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
+        while let Some(delivery) = consumer.running.next_overdue(cx.now.mono, |of| deliveries.contains(of)) {
             cx.event(Event::Overdue { sub, delivery });
         }
         if let Some(until) = consumer.running.next() {
@@ -397,8 +404,8 @@ impl Consumers {
     }
 
     pub(crate) fn on_agenda_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        if let Some((consumer, hand)) = self.subs.split_mut(sub) {
-            consumer.on_agenda(hand, cx);
+        if let Some((consumer, deliveries)) = self.subs.split_mut(sub) {
+            consumer.on_agenda(deliveries, cx);
             self.mark(sub);
         }
     }
@@ -406,13 +413,13 @@ impl Consumers {
     /// Decides acknowledgements, claims and reads, once per burst.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
-            if let Some((consumer, hand)) = self.subs.split_mut(sub) {
-                if consumer.news.all {
-                    consumer.unite(hand, cx.now.mono);
+            if let Some((consumer, deliveries)) = self.subs.split_mut(sub) {
+                if consumer.dirty.all {
+                    consumer.merge_moved_readers(deliveries, cx.now.mono);
                 }
-                consumer.drive_leases(hand, cx);
-                consumer.flush_once(hand, cx);
-                consumer.flush(hand, cx);
+                consumer.drive_leases(deliveries, cx);
+                consumer.flush_dedupe(deliveries, cx);
+                consumer.flush(deliveries, cx);
             }
         }
     }
@@ -432,14 +439,14 @@ impl Consumers {
     /// brokers there are.
     fn mark_one(&mut self, sub: SubId, at: u32, simple: bool) {
         match self.subs.mark(sub) {
-            Some(consumer) if simple => consumer.note(at),
-            Some(consumer) => consumer.news.all = true,
+            Some(consumer) if simple => consumer.mark_dirty(at),
+            Some(consumer) => consumer.dirty.all = true,
             None => {}
         }
     }
 
     fn mark_all(&mut self) {
-        self.subs.iter_mut().for_each(|(_, consumer)| consumer.news.all = true);
+        self.subs.iter_mut().for_each(|(_, consumer)| consumer.dirty.all = true);
         self.subs.mark_all();
     }
 
@@ -459,7 +466,7 @@ impl Consumer {
             agenda: cx.timers.register(Timer::Agenda(id)),
             stop: cx.timers.register(Timer::Stop(id)),
         };
-        let once = spec.dedupe.map(|_| dedupe::Once::default());
+        let dedupe = spec.dedupe.map(|_| dedupe::Dedupe::default());
         Self {
             id,
             registry: Registry::default(),
@@ -472,15 +479,15 @@ impl Consumer {
             credit: Credit::default(),
             prefetch: Prefetcher::default(),
             suspects: 0,
-            news: flush::News::default(),
+            dirty: flush::Dirty::default(),
 
-            lines: Lines::default(),
+            queues: OrderingQueues::default(),
             running: Running::default(),
             agenda: BTreeSet::new(),
             stop: None,
             paused: false,
             timers,
-            once,
+            dedupe,
         }
     }
 
@@ -491,16 +498,16 @@ impl Consumer {
     }
 
     /// Sends on the broker's command lane.
-    fn command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
+    fn command(&self, at: u32, command: Command, tag: TopicTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) {
-            cx.effect(Effect::Command { broker, command, route: Route::Consumer(self.id, answer) });
+            cx.effect(Effect::Command { broker, command, route: Route::Consumer(self.id, tag) });
         }
     }
 
     /// Sends on this subscription's own connection.
-    fn read_command(&self, at: u32, command: Command, answer: TopicTag, cx: &mut Cx<'_>) {
+    fn read_command(&self, at: u32, command: Command, tag: TopicTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) {
-            let route = Route::Consumer(self.id, answer);
+            let route = Route::Consumer(self.id, tag);
             cx.effect(Effect::ReaderCommand { sub: self.id, broker, command, route });
         }
     }

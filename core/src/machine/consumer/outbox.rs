@@ -146,7 +146,7 @@ impl Consumer {
     }
 
     /// Schedules a retry for a duplicate whose other copy is in flight. The delivery limit does not apply.
-    pub(super) fn put_off(&mut self, id: DeliveryId, held: &Held, after: Duration, cx: &mut Cx<'_>) {
+    pub(super) fn postpone(&mut self, id: DeliveryId, held: &Held, after: Duration, cx: &mut Cx<'_>) {
         let verdict = Verdict::Retry { reason: "".into(), after: Some(after) };
         self.settle_within(u32::MAX, id, held, verdict, false, cx);
     }
@@ -172,7 +172,7 @@ impl Consumer {
         if cx.mutant(Mutant::OutageKeepsCredit) && !reader.session.is_ready() {
             self.credit.leak(self.spec.in_flight);
         }
-        reader.stir();
+        reader.wake_lease();
         if held.fenced {
             cx.stats.fenced += 1;
             if let Some(delivery) = confirm {
@@ -180,7 +180,7 @@ impl Consumer {
                 cx.event(Event::Settled { delivery, result });
             }
             return if held.suspect {
-                self.next_suspect(cx)
+                self.resume_suspects(cx)
             };
         }
         let (stream, entry, attempt) = (held.stream, held.entry, held.attempt);
@@ -212,20 +212,20 @@ impl Consumer {
             }
         }
         if reader.broker.is_none() {
-            self.stop_telling(held.reader, cx);
+            self.abandon_confirmations(held.reader, cx);
         }
         if held.suspect {
-            self.next_suspect(cx);
+            self.resume_suspects(cx);
         }
     }
 
     /// Sends the next batch of each kind of settlement, where the previous one has been answered.
-    pub(super) fn flush_verdicts(&mut self, at: u32, cx: &mut Cx<'_>) {
+    pub(super) fn flush_outbox(&mut self, at: u32, cx: &mut Cx<'_>) {
         self.report_fenced(at, cx);
         let Some(reader) = self.readers.get(at) else { return };
         if !reader.session.is_ready()
             || reader.membership != Membership::Member
-            || (self.is_exclusive() && reader.owned.is_none())
+            || (self.is_exclusive() && reader.leases.is_none())
         {
             return;
         }
@@ -238,7 +238,7 @@ impl Consumer {
     }
 
     /// Reports [`Settled::Lost`] for every settlement that the application waits for. The settlements stay queued.
-    pub(super) fn stop_telling(&mut self, at: u32, cx: &mut Cx<'_>) {
+    pub(super) fn abandon_confirmations(&mut self, at: u32, cx: &mut Cx<'_>) {
         self.report_fenced(at, cx);
         let Some(reader) = self.readers.get_mut(at) else { return };
         let mut awaited = reader.outbox.acks.take_confirmations();
@@ -262,9 +262,9 @@ impl Consumer {
     fn check_fenced(&mut self, at: u32, stream: Option<u16>, reply: &Reply, cx: &Cx<'_>) -> bool {
         let fenced = has_status(reply, "fenced");
         if let Some(reader) = self.readers.get_mut(at) {
-            reader.stir();
+            reader.wake_lease();
             if let Some(stream) = stream.filter(|_| fenced) {
-                reader.doubt(stream, cx.now.mono);
+                reader.on_fenced(stream, cx.now.mono);
             }
         }
         fenced

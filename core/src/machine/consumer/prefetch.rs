@@ -65,11 +65,11 @@ impl Consumer {
 
     /// Whether there is too little credit for a blocking read on every stream.
     pub(super) fn is_scarce(&self) -> bool {
-        self.total_credit() < self.news.streams
+        self.total_credit() < self.dirty.streams
     }
 
     fn limit(&self, window: &Window) -> u32 {
-        let blocked = self.lines.blocked();
+        let blocked = self.queues.blocked();
         // A claim counts as a delivery. An entry that then waited for a handler would be charged with the next crash.
         if let Some(limit) = window.limit_without_prefetch(blocked).filter(|_| self.prefetch.taking_over) {
             return limit;
@@ -79,6 +79,6 @@ impl Consumer {
             return limit;
         }
         // A read reserves credit for empty streams too, which must not keep a handler idle.
-        limit.saturating_add(self.news.streams.saturating_sub(1))
+        limit.saturating_add(self.dirty.streams.saturating_sub(1))
     }
 }

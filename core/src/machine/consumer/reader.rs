@@ -2,7 +2,7 @@
 
 use super::bucket::Buckets;
 use super::claim::Claims;
-use super::exclusive::Owned;
+use super::exclusive::Leases;
 use super::fetch::Fetch;
 use super::outbox::Outbox;
 use super::register::Registration;
@@ -24,7 +24,7 @@ pub(super) struct Reader {
     /// Partitions are exclusive.
     pub(super) exclusive: bool,
     /// Its leases there; none as long as another reader of the same data has them.
-    pub(super) owned: Option<Owned>,
+    pub(super) leases: Option<Leases>,
     pub(super) registration: Registration,
     pub(super) streams: Streams,
     pub(super) fetch: Fetch,
@@ -36,7 +36,7 @@ pub(super) struct Reader {
     pub(super) trim: Trim,
     pub(super) membership: Membership,
     /// It stands in the list of those that something has happened to.
-    pub(super) noted: bool,
+    pub(super) dirty: bool,
 }
 
 impl Reader {
@@ -45,7 +45,7 @@ impl Reader {
             broker: None,
             session: Session::new(contact),
             exclusive,
-            owned: None,
+            leases: None,
             registration: Registration::default(),
             streams: Streams::default(),
             fetch: Fetch::default(),
@@ -56,7 +56,7 @@ impl Reader {
             outbox: Outbox::default(),
             trim: Trim::default(),
             membership: Membership::Member,
-            noted: false,
+            dirty: false,
         }
     }
 
@@ -64,7 +64,7 @@ impl Reader {
         self.session.on_unready(now);
         self.registration.on_broker_unready();
         self.claims.cancel_queued();
-        self.part(now);
+        self.disconnect_lease(now);
     }
 
     pub(super) fn detach(&mut self, now: Mono) {
@@ -76,7 +76,7 @@ impl Reader {
         self.trim.on_detach();
         self.scan.on_detach();
         self.outbox.on_detach();
-        self.buckets.forget_asked();
+        self.buckets.on_detach();
     }
 
     /// Whether nothing is known to be left there, as of the last contact.
@@ -100,7 +100,7 @@ impl Reader {
 
     /// Whether another is a reader of the same data set: a broker has come back at another address, and nobody has noticed
     /// yet that it is gone from the first.
-    pub(super) fn shares_data(&self, other: &Self) -> bool {
+    pub(super) fn shares_store(&self, other: &Self) -> bool {
         self.session.identity().shares_store(other.session.identity())
     }
 

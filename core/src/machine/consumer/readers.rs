@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::reader::Reader;
-use super::{Consumer, Held};
+use super::{Consumer, Deliveries};
 use crate::effect::{Cx, Effect};
-use crate::id::{BrokerId, DeliveryId, Slab, Table};
+use crate::id::{BrokerId, Table};
 use crate::name::reader_name;
 use crate::session::{Contact, Identity, StoreMatch};
 use crate::time::Mono;
@@ -103,7 +103,7 @@ impl Consumer {
         &mut self,
         broker: BrokerId,
         contact: &Contact,
-        hand: &Slab<DeliveryId, Held>,
+        deliveries: &Deliveries,
         cx: &mut Cx<'_>,
     ) {
         if self
@@ -136,7 +136,7 @@ impl Consumer {
             let name = reader_name(&self.name, self.spec.topic.name(), &self.spec.group).into();
             cx.effect(Effect::OpenReader { sub: self.id, broker, name });
         }
-        self.register(at, hand, cx);
+        self.register(at, deliveries, cx);
     }
 
     /// The broker is gone, or another data set is behind its address. What was said to it is not answered any more; what
@@ -148,23 +148,23 @@ impl Consumer {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.detach(cx.now.mono);
         }
-        self.stop_telling(at, cx);
+        self.abandon_confirmations(at, cx);
     }
 
     /// What is left with readers whose data set has moved goes to those that read it elsewhere.
-    pub(super) fn unite(&mut self, hand: &mut Slab<DeliveryId, Held>, now: Mono) {
+    pub(super) fn merge_moved_readers(&mut self, deliveries: &mut Deliveries, now: Mono) {
         for from in self.readers.indices() {
             let is_left = |reader: &&Reader| reader.has_moved(now) && (reader.held > 0 || !reader.outbox.is_empty());
             let Some(left) = self.readers.get(from).filter(is_left) else { continue };
             let has_room = |reader: &Reader| reader.is_live() && reader.streams.len() >= left.streams.len();
-            let Some(to) = self.readers.position(|reader| has_room(reader) && reader.shares_data(left)) else {
+            let Some(to) = self.readers.position(|reader| has_room(reader) && reader.shares_store(left)) else {
                 continue;
             };
-            for (_, held) in hand.iter_mut().filter(|(_, held)| held.sub == self.id && held.reader == from) {
+            for (_, held) in deliveries.iter_mut().filter(|(_, held)| held.sub == self.id && held.reader == from) {
                 held.reader = to;
-                held.line = held.line.map(|line| line.moved_to(to));
+                held.queue = held.queue.map(|queue| queue.moved_to(to));
             }
-            self.lines.move_all(from, to);
+            self.queues.move_all(from, to);
             let Ok([left, reader]) = self.readers.all.get_disjoint_mut([from as usize, to as usize]) else { continue };
             reader.held += core::mem::take(&mut left.held);
             reader.trim.absorb(&mut left.trim);

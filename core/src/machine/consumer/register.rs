@@ -5,10 +5,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::streams::is_retry_stream;
-use super::{Consumer, Held, Task};
+use super::{Consumer, Deliveries, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
-use crate::id::{DeliveryId, Slab};
 use crate::key::{self, Key};
 use crate::mutant::Mutant;
 use crate::op::{PartitionsDiffer, Start};
@@ -19,11 +18,11 @@ use crate::time::Mono;
 use crate::topic::partitions::{Count, ENSURE_STREAMS, REGISTER_AGAIN, registrations};
 
 /// How long a reader rests after a refusal that will not pass by itself.
-const REST: Duration = Duration::from_secs(5);
+const BACKOFF: Duration = Duration::from_secs(5);
 /// How long a key of another type is left alone.
 const RECHECK: Duration = Duration::from_secs(60);
 /// How long it rests after one that may.
-const PAUSE: Duration = Duration::from_secs(1);
+const TRANSIENT_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The progress of one reader's registration.
 #[derive(Debug, Default)]
@@ -138,16 +137,16 @@ impl Consumer {
                 reader.registration.types_checked = true;
                 return self.check_types(at, cx);
             }
-            return self.rest(at, "registering a group (EVAL)", error, cx);
+            return self.back_off(at, "registering a group (EVAL)", error, cx);
         }
         let count = Count::answered(reply).unwrap_or_default();
         let topic = self.spec.topic.clone();
         let groups = reply.view().items().and_then(|mut parts| parts.nth(2));
-        let news = self.registry.learn(topic.name(), groups) | self.count.learn(count);
+        let changed = self.registry.learn(topic.name(), groups) | self.count.learn(count);
         let deleted = self.registry.is_gone(topic.name(), &self.spec.group);
-        if news {
-            self.heed(cx);
-            self.spread(at, cx);
+        if changed {
+            self.apply_group_state(cx);
+            self.propagate_registry(at, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader
@@ -173,22 +172,22 @@ impl Consumer {
         }
         reader.registration.stage = Stage::Live;
         reader.fetch.restart();
-        self.join_line(at, cx);
-        self.survey_one(at, cx);
-        self.ask_due(at, cx);
+        self.join_sharing(at, cx);
+        self.scan(at, cx);
+        self.poll_due(at, cx);
     }
 
     /// Asks how many partitions the topic has by now, if that was long ago: others may have let it grow.
-    pub(super) fn recount(&mut self, at: u32, cx: &mut Cx<'_>) {
+    pub(super) fn refresh_partition_count(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.registration.is_stale(cx.now.mono) {
             return;
         }
         reader.registration.refreshed_at = cx.now.mono;
-        self.command(at, Count::query(self.spec.topic.name()), TopicTag::Meta, cx);
+        self.command(at, Count::query(self.spec.topic.name()), TopicTag::PartitionCount, cx);
     }
 
-    pub(super) fn on_meta(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(super) fn on_partition_count(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         // What is wrong with the key is said by the registration.
         let Some(count) = Count::read(reply) else { return };
         let Some(reader) = self.readers.get(at).filter(|reader| reader.is_live()) else { return };
@@ -205,14 +204,14 @@ impl Consumer {
     }
 
     /// A broker knew of groups, or of what an operator said of one, that the others may not know of.
-    fn spread(&mut self, from: u32, cx: &mut Cx<'_>) {
+    fn propagate_registry(&mut self, from: u32, cx: &mut Cx<'_>) {
         for at in self.readers.indices().filter(|at| *at != from) {
-            self.tell(at, cx);
+            self.reregister(at, cx);
         }
     }
 
     /// Registers again with what is known by now; where a registration is under way, after it.
-    pub(super) fn tell(&mut self, at: u32, cx: &mut Cx<'_>) {
+    pub(super) fn reregister(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.is_live() {
             self.ensure(at, cx);
@@ -241,7 +240,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if let Reply::Error(error) = reply {
             reader.registration.type_checks = 0;
-            return self.rest(at, "asking for the type of a key (TYPE)", error, cx);
+            return self.back_off(at, "asking for the type of a key (TYPE)", error, cx);
         }
         let wrong = !matches!(reply.view().as_str(), Some("stream" | "none"));
         if reader.streams.on_type_checked(stream, wrong) {
@@ -286,32 +285,32 @@ impl Consumer {
     }
 
     /// The group is gone, on one stream at least.
-    pub(super) fn rejoin(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn rejoin(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         if self.readers.get(at).is_some_and(|reader| reader.registration.stage == Stage::Live) {
             self.close_retry_streams(at);
-            self.name_store(at, cx);
-            self.register(at, hand, cx);
+            self.restore_store_id(at, cx);
+            self.register(at, deliveries, cx);
         }
     }
 
     /// Whatever removed a stream or its group may have removed the data set's name with it. It goes by that name still:
     /// under another one, after the next restart, it would be taken for another data set, and what is in hand for lost.
-    pub(super) fn name_store(&self, at: u32, cx: &mut Cx<'_>) {
+    pub(super) fn restore_store_id(&self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at).filter(|reader| !reader.session.identity().store_id().is_empty())
         else {
             return;
         };
         let words = ["SET", key::STORE, reader.session.identity().store_id(), "NX"]
             .map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
-        self.command(at, Command::Raw(words.into()), TopicTag::Name, cx);
+        self.command(at, Command::Raw(words.into()), TopicTag::StoreId, cx);
     }
 
     /// Registers. Where a stream is still the one that was read and its group is gone, the group goes on where it was; a
     /// new stream is read from its start.
-    pub(super) fn register(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn register(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
         for (key, stream, seen) in reader.streams.positions() {
-            let unsettled = hand
+            let unsettled = deliveries
                 .iter()
                 .filter(|(_, held)| held.sub == self.id && held.reader == at && held.stream == stream)
                 .map(|(_, held)| held.entry)
@@ -328,10 +327,10 @@ impl Consumer {
     }
 
     /// A refusal: say so, and try again from the registration after a while.
-    pub(super) fn rest(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
+    pub(super) fn back_off(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.registration.stage = Stage::BackingOff;
-        let passing = matches!(
+        let transient = matches!(
             error.class(),
             ErrorClass::Loading
                 | ErrorClass::Busy
@@ -339,12 +338,12 @@ impl Consumer {
                 | ErrorClass::NoReplicas
                 | ErrorClass::MasterDown
         );
-        if !passing {
+        if !transient {
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what, error: error.text().into() };
             cx.event(Event::Warning(warning.into()));
         }
-        self.plan(cx.now.mono + if passing { PAUSE } else { REST }, Task::Resume(at), cx);
+        self.plan(cx.now.mono + if transient { TRANSIENT_BACKOFF } else { BACKOFF }, Task::Resume(at), cx);
     }
 }
 

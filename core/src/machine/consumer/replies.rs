@@ -1,49 +1,48 @@
 //! Passes the reply to each command, or its loss, to the part that sent the command.
 
-use super::{Consumer, Held};
+use super::{Consumer, Deliveries};
 use crate::effect::{Cx, TopicTag};
-use crate::id::{DeliveryId, Slab};
 use crate::reply::Reply;
 
 impl Consumer {
     pub(super) fn on_reply(
         &mut self,
         at: u32,
-        answer: TopicTag,
+        tag: TopicTag,
         reply: &Reply,
-        hand: &mut Slab<DeliveryId, Held>,
+        deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
-        match answer {
+        match tag {
             TopicTag::Ensure => self.on_ensured(at, reply, cx),
             // The registration behind it makes what it could not.
             TopicTag::Rejoin => {}
-            TopicTag::Meta => self.on_meta(at, reply, cx),
-            TopicTag::Read => self.on_read(at, reply, hand, cx),
+            TopicTag::PartitionCount => self.on_partition_count(at, reply, cx),
+            TopicTag::Read => self.on_read(at, reply, deliveries, cx),
             TopicTag::Tail => self.on_tail(at, reply, cx),
             TopicTag::Watch => self.on_watched(at, reply, cx),
             TopicTag::Ack => self.on_acked(at, reply, cx),
-            TopicTag::Acks(batches) => self.on_acks(at, batches, reply, cx),
+            TopicTag::LeasedAcks(batches) => self.on_leased_acks(at, batches, reply, cx),
             TopicTag::Renew => self.on_renewed(at, reply, cx),
-            TopicTag::Survey(stream) => self.on_survey(at, stream, reply, hand, cx),
+            TopicTag::Scan(stream) => self.on_scanned(at, stream, reply, deliveries, cx),
             TopicTag::Type(stream) => self.on_type(at, stream, reply, cx),
             TopicTag::Trim(stream) => self.on_trimmed(at, stream, reply, cx),
-            TopicTag::Claim => self.on_claimed(at, reply, hand, cx),
+            TopicTag::Claim => self.on_claimed(at, reply, deliveries, cx),
             TopicTag::Retry => self.on_retried(at, reply, cx),
             TopicTag::Due => self.on_due(at, reply, cx),
             TopicTag::Move(stream) => self.on_moved(at, stream, reply, cx),
-            TopicTag::Dead => self.on_dead(at, reply, cx),
+            TopicTag::DeadLetter => self.on_dead_lettered(at, reply, cx),
             TopicTag::Release => self.on_released(at, reply, cx),
             TopicTag::Tick => self.on_tick(at, reply, cx),
             TopicTag::Kill => self.on_killed(at, matches!(reply, Reply::Int(_)), cx),
             TopicTag::Leave => self.on_left(at, cx),
-            TopicTag::Reap | TopicTag::Name | TopicTag::Note | TopicTag::Once(_) => {}
+            TopicTag::Reap | TopicTag::StoreId | TopicTag::CountDelivery | TopicTag::Dedupe(_) => {}
         }
     }
 
     /// A command of this reader has no answer.
-    pub(super) fn on_orphan(&mut self, at: u32, answer: TopicTag, cx: &mut Cx<'_>) {
-        match answer {
+    pub(super) fn on_orphan(&mut self, at: u32, tag: TopicTag, cx: &mut Cx<'_>) {
+        match tag {
             TopicTag::Read | TopicTag::Tail | TopicTag::Watch => self.lose_read(at, cx),
             TopicTag::Ensure => {
                 if let Some(reader) = self.readers.get_mut(at) {
@@ -51,9 +50,9 @@ impl Consumer {
                 }
             }
             TopicTag::Ack => self.on_ack_orphan(at, 1, cx),
-            TopicTag::Acks(batches) => self.on_ack_orphan(at, batches, cx),
+            TopicTag::LeasedAcks(batches) => self.on_ack_orphan(at, batches, cx),
             TopicTag::Claim => self.on_claim_orphan(at, cx.now.mono),
-            TopicTag::Survey(_) => {
+            TopicTag::Scan(_) => {
                 if let Some(reader) = self.readers.get_mut(at) {
                     reader.scan.on_command_ended();
                 }
@@ -62,7 +61,7 @@ impl Consumer {
             TopicTag::Due => self.on_due_orphan(at),
             TopicTag::Tick => self.on_tick_orphan(at, cx.now.mono),
             TopicTag::Move(stream) => self.on_move_orphan(at, stream),
-            TopicTag::Dead => self.on_dead_orphan(at),
+            TopicTag::DeadLetter => self.on_dead_letter_orphan(at),
             TopicTag::Release => self.on_release_orphan(at),
             TopicTag::Renew => {
                 if let Some(reader) = self.readers.get_mut(at) {
@@ -79,10 +78,10 @@ impl Consumer {
             TopicTag::Kill => self.on_killed(at, false, cx),
             TopicTag::Reap
             | TopicTag::Rejoin
-            | TopicTag::Name
-            | TopicTag::Note
-            | TopicTag::Once(_)
-            | TopicTag::Meta => {}
+            | TopicTag::StoreId
+            | TopicTag::CountDelivery
+            | TopicTag::Dedupe(_)
+            | TopicTag::PartitionCount => {}
         }
     }
 }

@@ -6,10 +6,9 @@
 use alloc::vec::Vec;
 
 use super::claim::Job;
-use super::{Consumer, Held};
+use super::{Consumer, Deliveries};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
-use crate::id::{DeliveryId, Slab};
 use crate::mutant::Mutant;
 use crate::reply::{ErrorClass, Reply, View};
 use crate::script::{FREE, Script};
@@ -63,18 +62,18 @@ impl Scan {
 
 impl Consumer {
     /// Asks every broker who holds what.
-    pub(super) fn survey(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn scan_all(&mut self, cx: &mut Cx<'_>) {
         // The time of one that was lost may be over.
-        self.next_suspect(cx);
+        self.resume_suspects(cx);
         // There may be memory for a dead letter again.
         self.readers.iter_mut().for_each(|reader| reader.claims.resume_all());
         for at in self.readers.indices() {
-            self.survey_one(at, cx);
-            self.ask_due(at, cx);
+            self.scan(at, cx);
+            self.poll_due(at, cx);
         }
     }
 
-    pub(super) fn survey_one(&mut self, at: u32, cx: &mut Cx<'_>) {
+    pub(super) fn scan(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || reader.scan.outstanding > 0 || self.stop.is_some() {
             return;
@@ -82,30 +81,23 @@ impl Consumer {
         let streams: Vec<_> = reader.readable().map(|(key, stream)| (key.clone(), stream)).collect();
         reader.scan.outstanding = u32::try_from(streams.len()).unwrap_or(u32::MAX);
         for (key, stream) in streams {
-            self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
+            self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Scan(stream), cx);
         }
-        self.recount(at, cx);
+        self.refresh_partition_count(at, cx);
     }
 
     /// Asks who holds what of one stream, besides what is asked already.
-    pub(super) fn survey_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
+    pub(super) fn scan_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || self.stop.is_some() {
             return;
         }
         let Some(key) = reader.streams.key(stream).cloned() else { return };
         reader.scan.outstanding = reader.scan.outstanding.saturating_add(1);
-        self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Survey(stream), cx);
+        self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Scan(stream), cx);
     }
 
-    pub(super) fn on_survey(
-        &mut self,
-        at: u32,
-        stream: u16,
-        reply: &Reply,
-        hand: &Slab<DeliveryId, Held>,
-        cx: &mut Cx<'_>,
-    ) {
+    pub(super) fn on_scanned(&mut self, at: u32, stream: u16, reply: &Reply, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let claim_idle_ms = u64::try_from(self.spec.claim_idle.as_millis()).unwrap_or(u64::MAX);
         let own = self.name.clone();
         let exclusive = self.is_exclusive();
@@ -113,7 +105,7 @@ impl Consumer {
         reader.scan.on_command_ended();
         if let Reply::Error(error) = reply {
             if error.class() == ErrorClass::NoGroup {
-                self.rejoin(at, hand, cx);
+                self.rejoin(at, deliveries, cx);
             }
             return;
         }
@@ -149,14 +141,14 @@ impl Consumer {
             self.reap(at, stream, cx);
         }
         if !cx.mutant(Mutant::OrphansForgotten) {
-            self.explain(at, stream, own_pending, hand);
+            self.find_orphans(at, stream, own_pending, deliveries);
         }
     }
 
     /// Compares what is pending under this name with what is known of. A difference that nothing under way explains, or
     /// that stands still over two surveys, is entries that nobody holds: they are claimed back.
-    fn explain(&mut self, at: u32, stream: u16, pending: u64, hand: &Slab<DeliveryId, Held>) {
-        let held = self.held_of(at, stream, false, hand).count() as u64;
+    fn find_orphans(&mut self, at: u32, stream: u16, pending: u64, deliveries: &Deliveries) {
+        let held = self.held_of(at, stream, false, deliveries).count() as u64;
         let unsettled = self.unsettled(at, stream).len() as u64;
         let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.claims.has_skipped_own_suspects() {

@@ -3,10 +3,10 @@
 
 use core::time::Duration;
 
-use super::{Consumer, Consumers, Held};
+use super::{Consumer, Consumers, Deliveries};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, Effect, TopicTag};
-use crate::id::{DeliveryId, Slab, SubId};
+use crate::id::SubId;
 use crate::op::Stale;
 use crate::output::Event;
 use crate::script::Script;
@@ -33,11 +33,11 @@ impl Membership {
 impl Consumers {
     /// Ends a subscription. Handlers that run have the grace; then their messages are given back.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
-        let (consumer, hand) = self.subs.split_mut(sub).ok_or(Stale)?;
+        let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
         if consumer.stop.is_none() {
             consumer.begin_stop(grace, cx);
             // What nobody was given by now, nobody is.
-            consumer.give_back_waiting(None, false, hand, cx);
+            consumer.release_waiting(None, false, deliveries, cx);
         }
         self.mark(sub);
         Ok(())
@@ -61,10 +61,10 @@ impl Consumers {
     }
 
     pub(crate) fn on_stop_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
-        let Some((consumer, hand)) = self.subs.split_mut(sub) else { return };
+        let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
         match consumer.stop {
             Some(Stop::Draining) => {
-                consumer.give_back(hand, cx);
+                consumer.release_all(deliveries, cx);
                 self.mark(sub);
             }
             // Whatever was not said by now stays unsaid: what is pending is claimed by others in time.
@@ -77,7 +77,7 @@ impl Consumers {
     pub(crate) fn remove(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some(mut consumer) = self.subs.remove_with_deliveries(sub) else { return };
         for at in consumer.readers.indices() {
-            consumer.stop_telling(at, cx);
+            consumer.abandon_confirmations(at, cx);
         }
         for reader in consumer.readers.iter() {
             self.subs.note_unconfirmed(
@@ -103,7 +103,7 @@ impl Consumer {
     fn begin_stop(&mut self, grace: Duration, cx: &mut Cx<'_>) {
         self.stop = Some(Stop::Draining);
         cx.timers.arm(self.timers.stop, cx.now.mono + grace);
-        self.leave_line(cx.now.mono);
+        self.leave_sharing(cx.now.mono);
         for at in self.readers.indices() {
             if let Some(reader) = self.readers.get_mut(at) {
                 reader.claims.cancel_queued();
@@ -113,11 +113,11 @@ impl Consumer {
     }
 
     /// The grace is over.
-    fn give_back(&mut self, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    fn release_all(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         self.stop = Some(Stop::Closing);
         cx.timers.arm(self.timers.stop, cx.now.mono + FLUSH_TIMEOUT);
-        for id in deliveries_of(hand, self.id) {
-            if let Some(held) = hand.remove(id) {
+        for id in deliveries_of(deliveries, self.id) {
+            if let Some(held) = deliveries.remove(id) {
                 let verdict = crate::op::Verdict::Release { started: held.started };
                 self.note_verdict(id, &verdict);
                 self.settle(id, &held, verdict, false, cx);
@@ -142,7 +142,7 @@ impl Consumer {
             waiting = true;
             let quiet = reader.fetch.is_idle() && !reader.claims.is_running() && reader.outbox.is_empty();
             let is_member = reader.membership == Membership::Member;
-            if quiet && reader.session.is_ready() && is_member && self.has_left_line(at, cx.now.mono) {
+            if quiet && reader.session.is_ready() && is_member && self.end_lease(at, cx.now.mono) {
                 self.leave(at, cx);
             }
         }

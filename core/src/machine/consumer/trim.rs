@@ -26,7 +26,7 @@ use crate::topic::retention::{Ruling, Trimmed, YOUNG_MS};
 /// Between an acknowledgement and the trim it brings about, on average.
 const PERIOD: Duration = Duration::from_secs(10);
 /// So many acknowledgements do not wait for the period.
-const SOON: u64 = 10_000;
+const EAGER_AFTER: u64 = 10_000;
 /// For this long after the broker was found full, every acknowledgement is followed by a trim.
 const URGENT_FOR: Duration = Duration::from_secs(10);
 /// The shortest time between two trims of all streams on a full broker.
@@ -69,13 +69,13 @@ impl Trim {
 
 impl Consumer {
     /// Entries of this reader are done with: the stream may be trimmed.
-    pub(super) fn note_done(&mut self, at: u32, stream: u16, entries: u64, cx: &mut Cx<'_>) {
+    pub(super) fn note_acked(&mut self, at: u32, stream: u16, entries: u64, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if entries == 0 || reader.streams.key(stream).is_none() {
             return;
         }
         reader.trim.acked += entries;
-        if reader.trim.acked >= SOON && reader.trim.outstanding == 0 {
+        if reader.trim.acked >= EAGER_AFTER && reader.trim.outstanding == 0 {
             self.trim(at, cx);
         } else if reader.trim.full_at.is_some_and(|full_at| cx.now.mono < full_at + URGENT_FOR) {
             reader.trim.urgent.insert(stream);
@@ -135,9 +135,9 @@ impl Consumer {
         }
         reader.trim.acked = 0;
         // Who leaves has no partitions any more, and trims what it had.
-        let is_its = |stream: &u16| self.stop.is_some() || reader.may_read(*stream);
+        let is_ours = |stream: &u16| self.stop.is_some() || reader.may_read(*stream);
         let streams: alloc::vec::Vec<u16> =
-            reader.streams.existing().map(|(_, stream)| stream).filter(is_its).collect();
+            reader.streams.existing().map(|(_, stream)| stream).filter(is_ours).collect();
         for stream in streams {
             self.trim_stream(at, stream, cx);
         }

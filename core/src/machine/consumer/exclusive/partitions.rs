@@ -4,28 +4,28 @@ use alloc::vec::Vec;
 
 use super::Partition;
 use crate::effect::Cx;
-use crate::id::{DeliveryId, Slab};
+use crate::id::DeliveryId;
 use crate::machine::consumer::claim::Job;
 use crate::machine::consumer::streams::{is_retry_stream, partition_of, retry_stream_of};
-use crate::machine::consumer::{Consumer, Held};
+use crate::machine::consumer::{Consumer, Deliveries, Held};
 use crate::mutant::Mutant;
 use crate::op::Order;
 use crate::output::{Event, PartitionChange, PartitionEvent};
 use crate::topic::lease::{Change, Token};
 
 impl Consumer {
-    pub(super) fn on_change(&mut self, at: u32, change: Change, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn on_change(&mut self, at: u32, change: Change, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         match change {
             Change::Acquired(partition, token) => self.acquire(at, partition, token, cx),
-            Change::Lost(partition, token) => self.lose(at, partition, token, hand, cx),
-            Change::Drain(partition) => self.drain(at, partition, hand, cx),
+            Change::Lost(partition, token) => self.lose(at, partition, token, deliveries, cx),
+            Change::Drain(partition) => self.drain(at, partition, deliveries, cx),
             Change::Resume(partition) => {
                 if let Some(held) = self.partition_mut(at, partition) {
-                    held.going = false;
+                    held.draining = false;
                     // What was given back meanwhile comes before anything new.
                     held.taken = [false; 2];
                 }
-                self.read_anew(at, cx);
+                self.restart_read(at, cx);
             }
         }
     }
@@ -36,60 +36,60 @@ impl Consumer {
         // It may have been shared out before anybody here has heard that the topic has grown.
         let grown = reader.grow(topic.name(), &group, partition as usize + 1);
         let reads = reader.fetch.last_read();
-        if let Some(owned) = &mut reader.owned {
+        if let Some(leases) = &mut reader.leases {
             let taken = [cx.mutant(Mutant::TakeoverSkipped); 2];
-            let held = Partition { token, reads, taken, going: false, doubted: false };
-            owned.partitions.insert(partition, held);
+            let held = Partition { token, reads, taken, draining: false, disputed: false };
+            leases.partitions.insert(partition, held);
         }
-        self.tell_partition(at, partition, PartitionChange::Acquired(token), cx);
+        self.report_partition(at, partition, PartitionChange::Acquired(token), cx);
         if grown {
             self.ensure(at, cx);
         }
         // Retries of the one who had it before may be due, and only its owner moves them.
-        self.ask_due(at, cx);
+        self.poll_due(at, cx);
     }
 
-    fn lose(&mut self, at: u32, partition: u32, token: Token, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    fn lose(&mut self, at: u32, partition: u32, token: Token, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        let Some(owned) = &mut reader.owned else { return };
-        owned.partitions.remove(&partition);
+        let Some(leases) = &mut reader.leases else { return };
+        leases.partitions.remove(&partition);
         reader.claims.cancel_partition(partition, true);
         if cx.mutant(Mutant::OldVerdictSent) {
             return;
         }
         reader.outbox.void_partition(partition);
-        self.give_back_waiting(Some((at, partition)), true, hand, cx);
+        self.release_waiting(Some((at, partition)), true, deliveries, cx);
         let sub = self.id;
         let ours = |held: &Held| held.sub == sub && held.reader == at && partition_of(held.stream) == partition;
-        for (delivery, held) in hand.iter_mut().filter(|(_, held)| ours(held)) {
+        for (delivery, held) in deliveries.iter_mut().filter(|(_, held)| ours(held)) {
             held.fenced = true;
             cx.event(Event::Fenced { sub, delivery });
         }
-        self.tell_partition(at, partition, PartitionChange::Lost(token), cx);
-        self.read_anew(at, cx);
+        self.report_partition(at, partition, PartitionChange::Lost(token), cx);
+        self.restart_read(at, cx);
     }
 
-    fn drain(&mut self, at: u32, partition: u32, hand: &mut Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    fn drain(&mut self, at: u32, partition: u32, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.claims.cancel_partition(partition, false);
         let reads = reader.fetch.last_read();
         if let Some(held) = self.partition_mut(at, partition) {
-            held.going = true;
+            held.draining = true;
             held.reads = reads;
         }
-        self.give_back_waiting(Some((at, partition)), false, hand, cx);
-        self.read_anew(at, cx);
+        self.release_waiting(Some((at, partition)), false, deliveries, cx);
+        self.restart_read(at, cx);
     }
 
     /// The read under way names other streams than the next one will.
-    fn read_anew(&mut self, at: u32, cx: &mut Cx<'_>) {
+    fn restart_read(&mut self, at: u32, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.fetch.restart();
         }
         self.wake(at, cx);
     }
 
-    fn tell_partition(&self, at: u32, partition: u32, change: PartitionChange, cx: &mut Cx<'_>) {
+    fn report_partition(&self, at: u32, partition: u32, change: PartitionChange, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
         let (topic, group) = (self.spec.topic.name().into(), self.spec.group.clone());
         let event =
@@ -98,26 +98,27 @@ impl Consumer {
     }
 
     fn partition_mut(&mut self, at: u32, partition: u32) -> Option<&mut Partition> {
-        self.readers.get_mut(at)?.owned.as_mut()?.partitions.get_mut(&partition)
+        self.readers.get_mut(at)?.leases.as_mut()?.partitions.get_mut(&partition)
     }
 
     /// Begins to take over what is pending in partitions that were acquired, whoever left it, if nobody here is busy with
     /// what came from there before.
-    pub(super) fn take_over(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(super) fn take_over(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
         if !reader.is_live() || self.stop.is_some() {
             return;
         }
-        let Some(owned) = &reader.owned else { return };
-        let streams =
-            owned.partitions.iter().filter(|(_, held)| !held.going && !held.doubted).flat_map(|(partition, held)| {
+        let Some(leases) = &reader.leases else { return };
+        let streams = leases.partitions.iter().filter(|(_, held)| !held.draining && !held.disputed).flat_map(
+            |(partition, held)| {
                 let retry = retry_stream_of(*partition).unwrap_or(u16::MAX);
                 let streams = [(retry - 1, held.taken[0]), (retry, held.taken[1])];
                 let left = streams.into_iter().filter(|(stream, taken)| !taken && reader.streams.exists(*stream));
                 left.map(|(stream, _)| (stream, held.reads))
-            });
+            },
+        );
         let free = |stream: u16| {
-            let fenced = hand.iter().any(|(_, held)| {
+            let fenced = deliveries.iter().any(|(_, held)| {
                 held.fenced
                     && held.sub == self.id
                     && held.reader == at
@@ -145,14 +146,14 @@ impl Consumer {
             {
                 reader.begin_catch_up(stream);
             }
-            self.read_anew(at, cx);
+            self.restart_read(at, cx);
         }
     }
 
     /// Releases what has to go and nothing is left of here. Whether there was anything.
-    pub(super) fn release_drained(&mut self, at: u32, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn release_drained(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) -> bool {
         let Some(reader) = self.readers.get(at) else { return false };
-        let Some(owned) = &reader.owned else { return false };
+        let Some(leases) = &reader.leases else { return false };
         let is_left = |partition: u32| {
             let held = |(_, held): (DeliveryId, &Held)| {
                 held.sub == self.id && held.reader == at && !held.fenced && partition_of(held.stream) == partition
@@ -161,20 +162,21 @@ impl Consumer {
             let busy = streams
                 .iter()
                 .any(|stream| reader.claims.covers_stream(*stream) || !reader.outbox.unsettled(*stream).is_empty());
-            busy || (hand.iter().any(held) && !cx.mutant(Mutant::ReleasedInHand))
+            busy || (deliveries.iter().any(held) && !cx.mutant(Mutant::ReleasedInHand))
         };
-        let going = owned.partitions.iter().filter(|(_, held)| held.going && reader.fetch.has_finished(held.reads));
-        let released: Vec<u32> = going.map(|(partition, _)| *partition).filter(|of| !is_left(*of)).collect();
-        let Some(owned) = self.readers.get_mut(at).and_then(|reader| reader.owned.as_mut()) else {
+        let draining =
+            leases.partitions.iter().filter(|(_, held)| held.draining && reader.fetch.has_finished(held.reads));
+        let released: Vec<u32> = draining.map(|(partition, _)| *partition).filter(|of| !is_left(*of)).collect();
+        let Some(leases) = self.readers.get_mut(at).and_then(|reader| reader.leases.as_mut()) else {
             return false;
         };
         let mut gone = Vec::new();
         for partition in released {
-            gone.extend(owned.partitions.remove(&partition).map(|held| (partition, held.token)));
-            owned.lease.released(cx.now.mono, partition);
+            gone.extend(leases.partitions.remove(&partition).map(|held| (partition, held.token)));
+            leases.lease.released(cx.now.mono, partition);
         }
         for (partition, token) in &gone {
-            self.tell_partition(at, *partition, PartitionChange::Lost(*token), cx);
+            self.report_partition(at, *partition, PartitionChange::Lost(*token), cx);
         }
         !gone.is_empty()
     }

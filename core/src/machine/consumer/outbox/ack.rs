@@ -200,7 +200,7 @@ impl Consumer {
         cx.stats.acks += 1;
         let count = u16::try_from(keys.len() - 1).unwrap_or(u16::MAX);
         let eval = Eval { script: Script::Ack, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Acks(count), cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::LeasedAcks(count), cx);
     }
 
     pub(in crate::machine::consumer) fn on_acked(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
@@ -211,7 +211,13 @@ impl Consumer {
     }
 
     /// Handles the script's reply: for each batch the number acknowledged, or -1 if another member owns the partition.
-    pub(in crate::machine::consumer) fn on_acks(&mut self, at: u32, batches: u16, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(in crate::machine::consumer) fn on_leased_acks(
+        &mut self,
+        at: u32,
+        batches: u16,
+        reply: &Reply,
+        cx: &mut Cx<'_>,
+    ) {
         let mut counts = reply.view().items().into_iter().flatten().map(|count| count.as_int());
         for _ in 0..batches {
             match reply {
@@ -226,7 +232,7 @@ impl Consumer {
         let Some(batch) = reader.outbox.acks.sent.pop_front() else { return };
         let sent = batch.ids.len() as u64;
         if count == Some(-1) {
-            reader.doubt(batch.stream, cx.now.mono);
+            reader.on_fenced(batch.stream, cx.now.mono);
             cx.stats.fenced += sent;
         }
         let acked = count.and_then(|n| u64::try_from(n).ok()).unwrap_or(0).min(sent);
@@ -236,8 +242,8 @@ impl Consumer {
             let result = if acked == sent { Settled::Ok } else { Settled::Fenced };
             cx.event(Event::Settled { delivery, result });
         }
-        reader.stir();
-        self.note_done(at, batch.stream, acked, cx);
+        reader.wake_lease();
+        self.note_acked(at, batch.stream, acked, cx);
     }
 
     fn on_ack_refused(&mut self, at: u32, error: &ErrorReply, cx: &mut Cx<'_>) {

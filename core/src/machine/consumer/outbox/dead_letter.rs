@@ -51,11 +51,11 @@ impl Consumer {
             args.push(0u32.into());
         }
         let eval = Eval { script: Script::Dead, keys, args };
-        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Dead, cx);
+        self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::DeadLetter, cx);
     }
 
     /// Handles the reply: for each entry its new id, `gone` or `lost`; or `{oom}` or `{fenced}` for the whole batch.
-    pub(in crate::machine::consumer) fn on_dead(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+    pub(in crate::machine::consumer) fn on_dead_lettered(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let outbox = &mut reader.outbox;
         if let Reply::Error(error) = reply
@@ -104,10 +104,10 @@ impl Consumer {
             }
         }
         cx.stats.dead += u64::from(dead);
-        self.note_done(at, source, u64::from(dead), cx);
+        self.note_acked(at, source, u64::from(dead), cx);
     }
 
-    pub(in crate::machine::consumer) fn on_dead_orphan(&mut self, at: u32) {
+    pub(in crate::machine::consumer) fn on_dead_letter_orphan(&mut self, at: u32) {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.outbox.dead_letters.requeue_sent(&mut reader.outbox.fenced);
         }

@@ -120,7 +120,7 @@ impl Consumer {
     pub(in crate::machine::consumer) fn on_released(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some((stream, _)) = reader.outbox.releases.sent else { return };
-        reader.stir();
+        reader.wake_lease();
         if matches!(reply, Reply::Error(error) if error.class().is_transient_or_oom()) {
             return reader.outbox.releases.requeue_sent();
         }
@@ -129,7 +129,7 @@ impl Consumer {
         cx.stats.released = cx.stats.released.saturating_add(released);
         if reader.outbox.overdrawn {
             // These may be retries that are due: claim them without waiting for the next claim scan.
-            self.survey_stream(at, stream, cx);
+            self.scan_stream(at, stream, cx);
         }
     }
 

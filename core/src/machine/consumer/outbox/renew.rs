@@ -4,8 +4,7 @@ use alloc::vec::Vec;
 
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
-use crate::id::{DeliveryId, Slab};
-use crate::machine::consumer::{Consumer, Held};
+use crate::machine::consumer::{Consumer, Deliveries};
 use crate::reply::{Reply, StreamId};
 use crate::script::Script;
 
@@ -14,7 +13,7 @@ const BATCH_IDS: usize = 500;
 
 impl Consumer {
     /// Renews every message in flight, whether or not its handler has started, and every unsent retry and dead letter.
-    pub(in crate::machine::consumer) fn renew(&mut self, hand: &Slab<DeliveryId, Held>, cx: &mut Cx<'_>) {
+    pub(in crate::machine::consumer) fn renew(&mut self, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         if self.is_exclusive() {
             // The lease protects the entries: only the partition's owner can claim.
             return;
@@ -26,7 +25,7 @@ impl Consumer {
             }
             let mut streams = Vec::new();
             streams.resize_with(reader.streams.len(), Vec::new);
-            let ours = hand.iter().filter(|(_, held)| held.sub == self.id && held.reader == at);
+            let ours = deliveries.iter().filter(|(_, held)| held.sub == self.id && held.reader == at);
             let unsent = reader.outbox.retries.unsent().chain(reader.outbox.dead_letters.unsent());
             for (stream, id) in ours.map(|(_, held)| (held.stream, held.entry)).chain(unsent) {
                 if let Some(ids) = streams.get_mut(stream as usize) {

@@ -15,7 +15,7 @@ use super::{Outbox, has_status};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
-use crate::machine::consumer::order::Place;
+use crate::machine::consumer::order::Location;
 use crate::machine::consumer::streams::{is_retry_stream, partition_of};
 use crate::machine::consumer::{Consumer, Held, Task};
 use crate::mutant::Mutant;
@@ -47,7 +47,7 @@ impl Retry {
         let delay_ms = if cx.mutant(Mutant::RetryNotDue) { 0 } else { delay_ms };
         let attempt = if cx.mutant(Mutant::AttemptForgotten) { 1 } else { held.attempt + 1 };
         let due = cx.now.mono + Duration::from_millis(delay_ms);
-        Self { delay_ms, due, delivered: held.place != Place::Asked, attempt }
+        Self { delay_ms, due, delivered: held.location != Location::Deduplicating, attempt }
     }
 }
 
@@ -132,7 +132,7 @@ impl Consumer {
                     cx.stats.deferred += 1;
                     done += 1;
                     let due = cx.now.mono + Duration::from_millis(retry.detail.delay_ms);
-                    self.note_waiting(at, partition_of(retry.stream), due, cx);
+                    self.note_retry_scheduled(at, partition_of(retry.stream), due, cx);
                     Settled::Ok
                 }
                 _ => {
@@ -144,7 +144,7 @@ impl Consumer {
                 cx.event(Event::Settled { delivery, result });
             }
         }
-        self.note_done(at, source, done, cx);
+        self.note_acked(at, source, done, cx);
     }
 
     pub(in crate::machine::consumer) fn on_retry_orphan(&mut self, at: u32, cx: &Cx<'_>) {

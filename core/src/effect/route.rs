@@ -63,37 +63,58 @@ pub(crate) enum Own {
     Verify(ConnId),
 }
 
-/// Identifies a command sent by a topic consumer.
+/// Identifies a command sent by a topic consumer. Unless a command is named, it is a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TopicTag {
+    /// Registers the topic and the group.
     Ensure,
+    /// Recreates a deleted group at its old position.
     Rejoin,
-    /// How many partitions the topic has by now.
+    /// The query for the topic's current partition count.
     PartitionCount,
+    /// `XREADGROUP`.
     Read,
+    /// Returns the last id of each stream.
     Tail,
+    /// `XREAD`, which waits for new entries without taking them.
     Watch,
+    /// `XACK`.
     Ack,
-    /// To so many batches of acknowledgements.
+    /// Acknowledges this many batches under a lease.
     LeasedAcks(u16),
+    /// Resets the idle time of pending entries.
     Renew,
+    /// `XINFO CONSUMERS` on this stream, for the claim scan.
     Scan(u16),
+    /// `TYPE` on this stream.
     Type(u16),
+    /// Trims this stream.
     Trim(u16),
+    /// Claims a page of pending entries.
     Claim,
+    /// Schedules a batch of retries.
     Retry,
+    /// Polls for due retries and scheduled messages.
     Due,
+    /// Moves due messages to this stream.
     Move(u16),
+    /// Dead-letters a batch of entries.
     DeadLetter,
+    /// Releases a batch of entries.
     Release,
+    /// Renews, acquires and gives up partition leases.
     Tick,
+    /// Records the delivery count of a blocking retry.
     CountDelivery,
+    /// Deletes long idle consumers from the group.
     Reap,
+    /// `CLIENT KILL` for a lost read connection.
     Kill,
+    /// Deletes this consumer from the group.
     Leave,
-    /// Of putting the data set's name back.
+    /// `SET NX`, which restores the store id.
     StoreId,
-    /// Of which copies of messages nobody has handled another; by the number of the question.
+    /// The deduplication lookup with this number.
     Dedupe(u32),
 }
 

@@ -6,28 +6,28 @@ use crate::effect::Cx;
 use crate::id::DeliveryId;
 use crate::time::Mono;
 
-/// What a subscription does at a time of its own.
+/// A timed task. Each `u32` is a reader's index. Tasks with the same time run in the order of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
-    /// The leases there want something.
+    /// Poll the reader's lease.
     Lease(u32),
-    /// A retry that blocks is handed out again.
+    /// Deliver a message that waited in its ordering queue for a retry.
     Redeliver(DeliveryId),
-    /// Something is due in the bucket of this stream.
+    /// Move the due messages from a bucket to this stream.
     Move(u32, u16),
-    /// What is due in any bucket is asked for.
+    /// Poll all buckets for due messages.
     Due(u32),
-    /// Retries that were refused are tried again.
+    /// End the backoff after a refused batch of retries.
     ResumeRetries(u32),
-    /// A reader tries again after a refusal.
+    /// Register again after an error reply.
     Resume(u32),
-    /// Dead letters that were refused are tried again.
+    /// End the backoff after a refused batch of dead letters.
     ResumeDeadLetters(u32),
-    /// A lost reader connection may have taken entries until now.
+    /// Recover entries that a lost read connection may have taken until now.
     Recover(u32),
-    /// Keys of another type are looked at again.
+    /// Check the keys of the wrong type again.
     Recheck(u32),
-    /// What is done with is removed.
+    /// Trim the reader's streams.
     Trim(u32),
 }
 
@@ -37,6 +37,7 @@ impl Consumer {
         cx.timers.arm_no_later(self.timers.agenda, at);
     }
 
+    /// Runs the tasks that are due.
     pub(super) fn on_agenda(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         while let Some((at, task)) = self.agenda.first().copied() {
             if at > cx.now.mono {
@@ -52,7 +53,7 @@ impl Consumer {
                     }
                     self.redeliver(delivery, deliveries, cx);
                 }
-                // Done with the next flush.
+                // The next flush polls the lease.
                 Task::Lease(reader) => self.readers.get_mut(reader).into_iter().for_each(Reader::wake_lease),
                 Task::Due(reader) => self.on_due_time(reader, cx),
                 Task::ResumeRetries(reader) => {

@@ -1,4 +1,4 @@
-//! Recounts credit, and what is in hand.
+//! Consistency checks for tests and the simulator: compares the consumer's counters with a recount.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,17 +11,17 @@ use crate::effect::Timer;
 use crate::id::{BrokerId, SubId};
 use crate::timers::TimerSlot;
 
-/// What is in hand of one reader.
+/// Messages in flight, counted for one reader or for all.
 #[derive(Clone, Copy, Default)]
 struct Counts {
     held: usize,
     suspects: usize,
-    /// Behind others of their lines.
+    /// Messages that wait in an ordering queue.
     waiting: usize,
 }
 
 impl Consumers {
-    /// Compares the accounts of credit with what is in hand and asked for.
+    /// Compares the credit counters with the messages in flight and the outstanding reads and claims.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.subs.audit()?;
         same("credit", "deliveries in hand", self.subs.deliveries().len(), self.subs.deliveries().keys().count())?;
@@ -41,7 +41,7 @@ impl Consumers {
         Ok(())
     }
 
-    /// The brokers that any of it is about.
+    /// Every broker that the consumers refer to.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let read = self.subs.iter().flat_map(|(_, consumer)| consumer.readers.attached().map(|(broker, _)| broker));
         self.subs.contacts().into_iter().map(|(broker, _)| broker).chain(read)
@@ -98,7 +98,7 @@ impl Consumer {
         within("credit", format_args!("{id:?} handlers listed"), self.running.len(), 2 * most + 65)
     }
 
-    /// Whether whatever could be read is known to the next flush.
+    /// Checks that the next flush visits every reader that could read.
     fn audit_dirty(&self) -> Result<(), String> {
         let (id, dirty) = (self.id, &self.dirty);
         if dirty.all || self.stop.is_some() {

@@ -1,16 +1,18 @@
-//! What waits for its time: a group's retries and a topic's scheduled messages lie in buckets on the broker, one for each
-//! partition, until somebody moves what is due to the stream where it is read.
+//! Moves due messages from their buckets to the streams that consumers read. A broker has one bucket per partition for
+//! a topic's scheduled messages, and one per partition and group for retries.
 //!
-//! Who put something into a bucket knows when it is due, and moves it then. What others put there is found by asking for
-//! the earliest due time of all buckets: with every survey, and once more about a second after such a time if that comes
-//! before the next survey, by when whoever knew of it should have moved it. So a consumer for which nothing is due asks
-//! once a survey; and what a consumer leaves that dies is late by no more than a survey's period and that second.
+//! A consumer moves its own retries when they are due. It finds those of other consumers by polling for the earliest
+//! due time of all buckets, with every claim scan. If that time comes before the next scan, it polls once more about a
+//! second after it, by when the other consumer should have moved the retry. An idle consumer thus costs one script per
+//! `claim_period`, and the retries of a dead consumer are late by at most that period and a second.
 //!
-//! Scheduled messages are put away by producers, which do not stay. While some are due within a minute, or were, they
-//! are asked for each second: those scheduled for later than a survey's period are late by a few milliseconds, others by
-//! up to that period at first, and by up to a second in a busy time.
+//! Producers store scheduled messages and may then exit, so consumers must poll for them. They poll every second while
+//! a message is due within a minute, and for a minute afterwards. A message scheduled more than a `claim_period` ahead
+//! is late by a few milliseconds. Of the others, the first can be late by up to that period, and later ones by up to a
+//! second.
 //!
-//! A group's retry stream of a partition exists from the first retry on. It is read from when it is known to exist.
+//! A retry stream is created by the first retry that is moved to it, and is read once a move or a poll has shown that
+//! it exists.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -30,48 +32,48 @@ use crate::script::Script;
 use crate::time::Mono;
 use crate::topic::partitions::ENSURE_STREAMS;
 
-/// What is due is moved this much after its due time: the server's clock ticks in milliseconds.
+/// A move runs this long after the due time, because the server's clock has millisecond resolution.
 const SLACK: Duration = Duration::from_millis(5);
-/// Due times are rounded up to multiples of this many microseconds, so that many of them make one move.
+/// Move times are rounded up to a multiple of this, so that retries with similar due times share one move.
 const GRID_US: u64 = 20_000;
-/// How long others have to move what they know of, on average.
+/// The average time that another consumer is given to move its own retries.
 const OWNER_GRACE: Duration = Duration::from_secs(1);
-/// Scheduled messages that are due within this time, or were, are looked after …
+/// A scheduled message that is due within this time starts frequent polling, which lasts equally long.
 const SOON: Duration = Duration::from_secs(60);
-/// … that often.
+/// The period of frequent polling.
 const BUSY_POLL: Duration = Duration::from_secs(1);
-/// How long a refused move waits.
+/// How long a move waits after a transient error.
 const MOVE_BACKOFF: Duration = Duration::from_secs(1);
-/// Entries, and bytes, of one move.
+/// The most entries and bytes in one move.
 const MOVE_ENTRIES: u32 = 100;
 const MOVE_BYTES: u32 = 1 << 20;
-/// Buckets named in one answer.
+/// The most due buckets of each kind that one poll returns.
 const DUE_BUCKETS: u32 = 100;
 
-/// The buckets of one broker, by the stream that what is due goes to.
+/// One reader's buckets, indexed by the stream that their messages move to.
 #[derive(Debug, Default)]
 pub(super) struct Buckets {
     all: Vec<Bucket>,
-    /// The streams that each question under way asks for.
+    /// For each outstanding poll, the absent retry streams that it checks.
     polls: VecDeque<Vec<u16>>,
-    /// When to ask again before the next survey.
+    /// The time of an extra poll before the next claim scan.
     next_poll: Option<Mono>,
-    /// Scheduled messages are asked for each second until then.
+    /// Until this time, the reader polls for scheduled messages every second.
     busy_until: Mono,
-    /// Whether anything waited when it was last said: scheduled messages, retries.
+    /// Whether the broker last reported waiting scheduled messages (index 0) and retries (index 1).
     non_empty: [bool; 2],
-    /// A refusal was told once.
+    /// An error reply has been reported. Later ones are not.
     warned: bool,
 }
 
-/// What is known here of one bucket.
+/// The reader's state for one bucket.
 #[derive(Clone, Copy, Debug, Default)]
 struct Bucket {
-    /// When to move what is due by then.
+    /// The time of the next planned move.
     next: Option<Mono>,
-    /// The latest due time of what this consumer put there.
+    /// The latest due time of the retries that this consumer stored in the bucket.
     own_until: Mono,
-    /// A move is under way.
+    /// A move script awaits its reply.
     moving: bool,
 }
 
@@ -80,12 +82,12 @@ impl Buckets {
         self.all.resize(streams, Bucket::default());
     }
 
-    /// Whether nothing is known to wait there.
+    /// Whether no message is known to wait in any bucket.
     pub(super) fn are_empty(&self) -> bool {
         self.non_empty == [false; 2] && self.all.iter().all(|bucket| bucket.next.is_none() && !bucket.moving)
     }
 
-    /// No answer will come to what is under way.
+    /// Gives up on the outstanding polls and moves.
     pub(super) fn on_detach(&mut self) {
         self.polls.clear();
         self.all.iter_mut().for_each(|bucket| bucket.moving = false);
@@ -93,7 +95,7 @@ impl Buckets {
 }
 
 impl Consumer {
-    /// Asks what is due, and which retry streams there are.
+    /// Polls for due messages, and checks whether absent retry streams exist now.
     pub(super) fn poll_due(&mut self, at: u32, cx: &mut Cx<'_>) {
         self.send_due_poll(at, true, cx);
     }
@@ -123,8 +125,8 @@ impl Consumer {
         }
     }
 
-    /// `{{ms to the next retry, {partitions…}}, {the same of scheduled messages}, {places of streams that exist…}, the
-    /// group's entry in the registry, the server's clock, 1 if its memory is full}`
+    /// Handles the reply `{{ms to the next retry, {due partitions…}}, {the same for scheduled messages}, {indices of
+    /// the retry streams that exist…}, the group's registry entry, the server's time, 1 if its memory is full}`.
     pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(polls) = reader.buckets.polls.pop_front() else { return };
@@ -160,15 +162,15 @@ impl Consumer {
         if !retries {
             return self.plan_scheduled(at, next_ms.map(Duration::from_millis), cx);
         }
-        // Later ones are found by the next survey.
+        // The next claim scan finds retries that are due later.
         if let Some(next) = next_ms.map(Duration::from_millis).filter(|next| *next < self.spec.claim_period) {
             let share = u32::try_from(fnv1a(self.name.as_bytes()) % 100).unwrap_or(0);
             self.plan_due(at, cx.now.mono + next + OWNER_GRACE / 2 + OWNER_GRACE * share / 100, cx);
         }
     }
 
-    /// Nobody here has put scheduled messages away, so nobody knows of new ones: while there are some that are due soon,
-    /// or have been, they are asked for each second.
+    /// Plans the next poll for scheduled messages, if one is due soon or was recently. Consumers are not notified when
+    /// a producer schedules a message.
     fn plan_scheduled(&mut self, at: u32, next: Option<Duration>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if next.is_some_and(|next| next < SOON) {
@@ -176,7 +178,7 @@ impl Consumer {
         }
         if cx.now.mono < reader.buckets.busy_until {
             let wait = next.map_or(BUSY_POLL, |next| (next + SLACK).min(BUSY_POLL));
-            // What is due is being moved; the rest of it follows at once, without being asked for.
+            // Messages that are due now are already being moved, and the move repeats itself without a poll.
             let wait = if next == Some(Duration::ZERO) { BUSY_POLL } else { wait };
             self.plan_due(at, cx.now.mono + wait, cx);
         }
@@ -184,7 +186,7 @@ impl Consumer {
 
     pub(super) fn on_due_orphan(&mut self, at: u32) {
         if let Some(reader) = self.readers.get_mut(at) {
-            // The next contact asks again.
+            // The reader polls again after its next registration.
             reader.buckets.polls.pop_front();
         }
     }
@@ -209,7 +211,7 @@ impl Consumer {
 
     // ---- moving ----
 
-    /// Something of this consumer's waits in the bucket of a partition.
+    /// Plans the move of a retry that this consumer has stored in a partition's bucket.
     pub(super) fn note_retry_scheduled(&mut self, at: u32, partition: u32, due: Mono, cx: &mut Cx<'_>) {
         let Some(stream) = retry_stream_of(partition) else { return };
         let Some(reader) = self.readers.get_mut(at) else { return };
@@ -239,7 +241,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(bucket) = reader.buckets.all.get_mut(stream as usize) else { return };
         if bucket.next.is_some_and(|next| next <= cx.now.mono) {
-            // Where the broker is away, the next contact asks what is due.
+            // If the broker is unavailable, the poll after the next registration finds the due messages.
             bucket.next = None;
             self.move_due(at, stream, cx);
         }
@@ -256,10 +258,10 @@ impl Consumer {
             return;
         }
         if is_retry_stream(stream) && reader.ownership(stream) == Ownership::Foreign {
-            // Its owner sees to it.
+            // Only the partition's owner moves its retries.
             return;
         }
-        // Scheduled messages are everybody's.
+        // Any consumer may move scheduled messages.
         let token = if is_retry_stream(stream) { reader.token(stream) } else { "".into() };
         let Some(bucket) = reader.buckets.all.get_mut(stream as usize) else { return };
         if core::mem::replace(&mut bucket.moving, true) {
@@ -281,7 +283,7 @@ impl Consumer {
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Move(stream), cx);
     }
 
-    /// `{moved, ms to the next or -1, without a body, buckets in which something waits}`
+    /// Handles the reply `{entries moved, ms to the next or -1, entries without a body, non-empty buckets}`.
     pub(super) fn on_moved(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
         self.on_move_orphan(at, stream);
         if let Reply::Error(error) = reply {
@@ -306,7 +308,7 @@ impl Consumer {
         if next_ms == 0 && (moved > 0 || bare > 0) {
             self.move_due(at, stream, cx);
         } else if next <= own_until + SLACK {
-            // Maybe one's own; whose it is nobody else would move it in time.
+            // The next retry may be this consumer's own, and no other consumer would move it in time.
             self.plan_move(at, stream, next + SLACK, cx);
         }
     }
@@ -329,7 +331,7 @@ impl Consumer {
 
     // ---- retry streams ----
 
-    /// A retry stream exists: it is read from now on.
+    /// Starts reading a retry stream that is now known to exist.
     fn open_retry_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if cx.mutant(Mutant::RetryStreamUnread) || !reader.streams.open(stream) {
@@ -337,20 +339,21 @@ impl Consumer {
         }
         reader.fetch.restart_watch();
         if reader.leases.is_some() {
-            // What is pending there is taken over before it is read.
+            // The stream's pending entries must be taken over before it is read.
             return reader.wake_lease();
         }
-        // It was read before: what is pending there under this name may be in nobody's hand.
+        // Entries from earlier reads of the stream may be orphaned.
         if reader.streams.was_read(stream) {
             reader.claims.start_recovery();
         }
-        // Others may have left something pending there, and this consumer may be gone before the next survey.
+        // Other consumers may have left pending entries, and this one may stop before its next claim scan.
         self.scan_stream(at, stream, cx);
-        // The read under way does not name it.
+        // The outstanding read does not include the stream.
         self.wake(at, cx);
     }
 
-    /// Some streams are gone, and any of these may be among them: they are looked for again.
+    /// Marks all retry streams as absent until the next poll finds them. An error such as `NOGROUP` does not reliably
+    /// identify the missing stream.
     pub(super) fn close_retry_streams(&mut self, at: u32) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.streams.close_retry_streams();

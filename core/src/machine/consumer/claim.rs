@@ -1,8 +1,8 @@
-//! Taking over: entries of consumers that died, entries given back, and one's own whose read reply was lost.
+//! Claims pending entries: those of dead consumers, released ones, and this consumer's own after a lost reply.
 //!
-//! A survey lists a group's consumers with what they hold and how long they have been silent; each one worth claiming
-//! from becomes a job. A job runs page by page, within the free credit, one at a time per reader. The script decides
-//! by the server's own idle times and delivery counts, and sends poison to the dead letters before any handler sees it.
+//! The [claim scan](super::scan) queues a [`Job`] for each consumer to claim from. A reader runs one job at a time,
+//! page by page, within the free credit. The script decides by the server's idle times and delivery counts, and
+//! dead-letters entries that have reached the delivery limit before any handler sees them.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -22,34 +22,38 @@ use crate::reply::{EntriesBuilder, ErrorClass, Reply, StreamId, View};
 use crate::script::Script;
 use crate::time::Mono;
 
-/// An entry that has been delivered this often without being settled runs alone among such: when a consumer dies,
-/// its neighbours must not be counted with the one that killed it.
+/// An entry that was delivered this often without being settled is a *suspect*: a suspected poison message, which may
+/// have crashed its consumers.
+///
+/// A subscription has one suspect in flight at a time, over all brokers. If it crashed with two, both would be charged
+/// with the crash, and the harmless one would be dead-lettered too. Other suspects stay pending, and are claimed when
+/// their turn comes.
 pub(super) const SUSPECT_FROM: u32 = 2;
-/// Suspects in hand at once.
+/// The most suspects in flight.
 const SUSPECTS: u32 = 1;
-/// Entries claimed at once, credit permitting.
+/// The most entries in one claim script.
 const PAGE: u32 = 100;
 
-/// Claim from one consumer of one stream.
+/// A claim of one consumer's pending entries in one stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Job {
     stream: u16,
     from: Arc<str>,
     min_idle_ms: u64,
     cursor: Arc<str>,
-    /// Credit reserved while a page is under way.
+    /// The credit reserved for the outstanding page.
     reserved: u32,
-    /// Suspects that the page under way may bring.
+    /// The most suspects that the outstanding page may return.
     suspects: u32,
-    /// It stands before an entry that has to wait, and nothing may pass that.
+    /// The cursor is at an entry that has to wait, and ordering forbids skipping it.
     halted: bool,
-    /// … because that cannot become a dead letter.
+    /// The job halted because the broker refused to dead-letter the entry, and not because it is a suspect.
     refused: bool,
-    /// The partition was lost while a page was under way: what it brings belongs to a time that is over.
+    /// The partition was lost while a page was outstanding, so the reply is ignored.
     void: bool,
 }
 
-/// Everybody: whoever left something pending.
+/// The consumer name that makes the script claim from all consumers.
 const ANY_CONSUMER: &str = "";
 
 impl Job {
@@ -68,7 +72,7 @@ impl Job {
         }
     }
 
-    /// Everything that is pending in a stream, at once: its partition is this consumer's now.
+    /// Claims all pending entries of a stream, regardless of idle time, after this member has acquired its partition.
     pub(super) fn takeover(stream: u16) -> Self {
         Self::new(stream, ANY_CONSUMER.into(), 0)
     }
@@ -81,7 +85,7 @@ impl Job {
         &*self.from == name
     }
 
-    /// Whether it may bring what is pending under a name.
+    /// Whether the job may return entries that are pending under `name`.
     fn concerns(&self, name: &str) -> bool {
         self.is_from(name) || self.is_from(ANY_CONSUMER)
     }
@@ -190,14 +194,14 @@ impl Claims {
 }
 
 impl Consumer {
-    /// While entries may be pending under this name that nobody holds: makes sure that the old connection takes no more,
-    /// and claims them back before anything new is read. However often that is refused or lost, it comes round again.
+    /// While entries may be orphaned, kills the lost read connection so that it takes no more, and queues claims for
+    /// them. Each flush calls this, so a recovery that fails is repeated.
     pub(super) fn recover(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.claims.is_recovering() || !reader.is_live() || self.stop.is_some() {
             return;
         }
-        // A process that has ended took its connections with it, and the next one gives their numbers to others.
+        // After a server restart the connection is gone, and its client id may belong to another client.
         if let Some(client) = reader.session.take_stale_client() {
             if client.is_of(reader.session.identity().run_id()) {
                 self.command(at, Command::Kill(client.id), TopicTag::Kill, cx);
@@ -206,13 +210,13 @@ impl Consumer {
             }
         }
         if self.claim_own(at) {
-            // A read under way comes to its end first: a claim would take what its answer brings.
+            // End the outstanding read first, or the claim would also return the entries in its reply.
             self.wake(at, cx);
         }
     }
 
-    /// Nobody is there any more under the old connection's name; or that is not known, and its read may go on blocking
-    /// on the server, so there is more to look for when it must be over.
+    /// Handles the outcome of `CLIENT KILL`. Unless the kill is `certain`, the old read may still be blocked on the
+    /// server and take entries, so recovery runs again once that read must have timed out.
     pub(super) fn on_killed(&mut self, at: u32, certain: bool, cx: &mut Cx<'_>) {
         if !certain {
             let over = cx.now.mono + cx.config.timing.block + cx.config.timing.block_margin;
@@ -220,7 +224,8 @@ impl Consumer {
         }
     }
 
-    /// Claims back what is pending under one's own name and in nobody's hand. Whether that was not under way already.
+    /// Queues claims for this consumer's own entries in every stream. Returns false if such a claim is already queued
+    /// or running.
     fn claim_own(&mut self, at: u32) -> bool {
         let name = self.name.clone();
         let Some(reader) = self.readers.get_mut(at) else { return false };
@@ -242,8 +247,8 @@ impl Consumer {
         }
     }
 
-    /// What is in hand of a stream, whichever reader of its data set brought it; with those that have lost theirs, if
-    /// asked for.
+    /// The entries of a stream that are in flight, from any reader of the same store. They are not orphans, even if
+    /// they were read at the store's old address. With `detached`, the entries of detached readers are included.
     pub(super) fn held_of(
         &self,
         at: u32,
@@ -257,7 +262,7 @@ impl Consumer {
         held.filter(move |held| is_it(held.reader)).map(|held| held.entry)
     }
 
-    /// Entries of a stream whose verdicts have not been confirmed, whichever reader of its data set has them.
+    /// The entries of a stream with unconfirmed settlements, from any reader of the same store.
     pub(super) fn unsettled(&self, at: u32, stream: u16) -> Vec<StreamId> {
         let readers = self.readers.indexed().filter(|(_, of)| *of == at || self.shares_store(at, *of));
         readers.flat_map(|(reader, _)| reader.outbox.unsettled(stream)).collect()
@@ -272,6 +277,7 @@ impl Consumer {
         self.readers.get(of).is_some_and(Reader::is_detached)
     }
 
+    /// Sends the next page of the first job that can run, unless a page is outstanding.
     pub(super) fn flush_claims(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live()
@@ -282,7 +288,7 @@ impl Consumer {
         {
             return;
         }
-        // One's own entries wait for a read that is out: what it brings would be claimed, and run twice.
+        // Own entries wait for an outstanding read. Otherwise its entries would be claimed too, and handled twice.
         let reading = reader.fetch.is_taking_entries();
         let own = self.name.clone();
         let can_go = |job: &Job| (!reading || !job.is_from(&own)) && !job.halted;
@@ -294,7 +300,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let page = PAGE.min(reader.fetch.limit()).min(free);
         if page == 0 {
-            // The credit may lie with reads that wait for entries which never come.
+            // Blocked reads on idle streams may have reserved all the credit.
             return self.reclaim_credit(true, cx);
         }
         let Some(mut job) = reader.claims.queued.remove(next) else { return };
@@ -320,12 +326,11 @@ impl Consumer {
             if self.spec.order == Order::None { "" } else { "1" }.into()
         ];
         if job.concerns(&own) && !cx.mutant(Mutant::ClaimOwnInHand) {
-            // What came from a data set that cannot be reached may be this one under its earlier name: rather later than
-            // twice at once.
+            // The script skips these ids. A detached reader's store may be this store under an earlier id, so skip its
+            // entries too: a late delivery is better than two concurrent ones.
             let held = self.held_of(at, job.stream, true, deliveries);
-            // Verdicts that are on their way.
             let unsettled = self.unsettled(at, job.stream).into_iter();
-            // What earlier pages brought is not looked at again.
+            // The script does not look before the cursor.
             let passed = job.cursor.strip_prefix('(').and_then(|id| StreamId::parse(id.as_bytes()));
             let ahead = |id: &StreamId| passed.is_none_or(|passed| *id > passed);
             args.extend(held.chain(unsettled).filter(ahead).map(Arg::Id));
@@ -337,15 +342,15 @@ impl Consumer {
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Claim, cx);
     }
 
-    /// How many suspects a claim may bring: none while one is in hand, or asked of any broker. Its holder may die of each,
-    /// and then of all the others, too, as far as brokers can tell.
+    /// How many suspects a claim by reader `at` may return: none while one is in flight or may arrive from any broker.
+    /// A claim of the reader's `own` entries ignores its own orphaned suspect, which it is about to recover.
     fn suspects_allowed(&self, at: u32, own: bool, now: Mono) -> u32 {
         let others = self.readers.indexed().filter(|(_, of)| !(own && *of == at));
         let asked = others.filter(|(reader, _)| reader.claims.may_bring_suspect(now)).map(|_| 1).sum();
         SUSPECTS.saturating_sub(self.suspects).saturating_sub(asked)
     }
 
-    /// Suspects that had to wait may run now, if none is in hand or asked for.
+    /// Resumes the claims of skipped suspects, if no suspect is in flight or requested.
     pub(super) fn resume_suspects(&mut self, cx: &mut Cx<'_>) {
         for at in self.readers.indices() {
             if self.suspects_allowed(at, true, cx.now.mono) == 0 {
@@ -353,9 +358,9 @@ impl Consumer {
             }
             let of_others = self.suspects_allowed(at, false, cx.now.mono) > 0;
             let Some(reader) = self.readers.get_mut(at) else { continue };
-            // One that would bring none would come back at once, for ever.
+            // Resume only jobs that may return a suspect. Any other would halt again at once, in a busy loop.
             reader.claims.resume(|job| !job.refused && (of_others || job.concerns(&self.name)));
-            // What is pending is being gone through, and that may be past them: its end comes here, too.
+            // A pass in progress may already be past the skipped suspects. This method runs again when it ends.
             if !reader.claims.covers_consumer(&self.name) {
                 reader.claims.orphans |= core::mem::take(&mut reader.claims.skipped_own_suspects);
             }
@@ -365,7 +370,7 @@ impl Consumer {
         }
     }
 
-    /// `{cursor, {{id, deliveries, fields}…}, {dead…}, {bodies gone…}}`
+    /// Handles the reply `{cursor, {{id, deliveries, fields}…}, {dead-lettered ids…}, {trimmed ids…}}`.
     pub(super) fn on_claimed(&mut self, at: u32, reply: &Reply, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(job) = self.take_claim(at) else { return };
         if let Some(reader) = self.readers.get_mut(at) {
@@ -383,7 +388,7 @@ impl Consumer {
         }
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
         let [cursor, got, dead, lost] = parts.as_slice() else {
-            // `{fenced}`
+            // The reply is `{fenced}`.
             return self.on_fenced(at, job.stream, cx.now.mono);
         };
         let count = |view: &View<'_>| u32::try_from(view.items().map_or(0, Iterator::count)).unwrap_or(u32::MAX);
@@ -396,7 +401,7 @@ impl Consumer {
         } else {
             cx.stats.misshapen += 1;
         }
-        // Where there was no room for a suspect, some may have been passed over.
+        // If no further suspect was allowed, the script may have skipped some.
         let passed_over = job.suspects == 0 || self.suspects > 0;
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.claims.skipped_own_suspects |= own && passed_over;
@@ -404,7 +409,7 @@ impl Consumer {
         reader.fetch.grow_batch();
         match cursor.as_str() {
             Some(next) if !next.is_empty() => {
-                // An entry itself, and not what comes after one.
+                // An inclusive cursor means that the script stopped at this entry.
                 let halted = !next.starts_with('(');
                 let refused = halted && job.suspects > 0 && self.suspects == 0;
                 if reader.ownership(job.stream) == Ownership::Owned {
@@ -455,14 +460,15 @@ impl Consumer {
         Some(job)
     }
 
-    /// The answer is lost, and with it perhaps entries that are pending under this name now.
+    /// Handles a lost reply. The script may have run, so its entries may be orphaned now.
     pub(super) fn on_claim_orphan(&mut self, at: u32, now: Mono) {
         let Some(job) = self.take_claim(at) else { return };
         let idle = self.spec.claim_idle;
         self.restart_recovery(at);
         if let Some(reader) = self.readers.get_mut(at) {
             if job.suspects > 0 {
-                // Until it is claimed back; but where it cannot be, somebody else may claim it by then.
+                // Wait until the suspect is recovered, but only for `claim_idle`: after that, another consumer can
+                // claim it.
                 reader.claims.orphaned_suspect_until = Some(now + idle);
             }
             reader.fetch.shrink_batch(job.reserved);

@@ -1,4 +1,9 @@
-//! Credit.
+//! Allocates credit among readers, so that the messages in flight and those requested never exceed `in_flight`
+//! together.
+//!
+//! `COUNT` applies per stream, so a read of `n` streams reserves `n` times its count until the reply arrives. Credit is
+//! *ample* if there is at least one unit for every stream of every broker, and *scarce* otherwise.
+//! [`fetch`](super::fetch) describes how a reader reads in each case.
 
 use super::Consumer;
 use super::reader::Reader;
@@ -6,6 +11,7 @@ use crate::effect::Cx;
 use crate::mutant::Mutant;
 
 impl Consumer {
+    /// Starts a read on each idle reader, as far as the credit allows. The first reader rotates, so that none starves.
     pub(super) fn allocate_credit(&mut self, cx: &mut Cx<'_>) {
         let active = self.dirty.active;
         if active == 0 || (self.paused && !cx.mutant(Mutant::PausedReads)) {
@@ -42,7 +48,8 @@ impl Consumer {
         }
     }
 
-    /// Ends reads that wait with more credit than they need while others have none, so that it is dealt anew.
+    /// Unblocks the reads that reserve more credit than they need, so that it can be allocated again. Otherwise a
+    /// blocked read on an idle broker could starve a busy one.
     pub(super) fn reclaim_credit(&mut self, scarce: bool, cx: &mut Cx<'_>) {
         for at in self.readers.indices() {
             let Some(reader) = self.readers.get(at) else { continue };

@@ -1,13 +1,20 @@
-//! A message that is stored twice is handled once: its id is remembered on brokers for a while.
+//! Deduplication: brokers remember message ids for a while, so that a group handles a message once even if it was
+//! stored twice.
 //!
-//! A message has two copies when the answer to a send was lost and the message was placed again on another broker, or when
-//! its sender sent the same id twice. Before a copy is handed out, the two brokers that a rendezvous hash of the message id
-//! names are asked: has another copy been done with, or is one in somebody's hands? The first is acknowledged, the second
-//! put away until that somebody's claim would lapse. A claim lasts as long as an entry is safe from being taken over, and
-//! is renewed with it: if a consumer dies, its own copy comes again, or the other one.
+//! A message has two copies if the reply to a send was lost and the producer sent it again, often to another broker, or
+//! if the application sent the same id twice. Before it delivers a copy, the consumer looks up the id on two *record
+//! brokers*, chosen by a rendezvous hash of the id:
 //!
-//! Two brokers, because the usual reason for a second copy is a broker that was away: among those that are left, the second
-//! of before is the first. What cannot be asked is handed out: a message is rather handled twice than never.
+//! - If another copy has been handled, this one is acknowledged.
+//! - If another copy is in flight and has *locked* the id, this one is postponed until the lock would expire.
+//! - Otherwise this copy takes the lock and is delivered.
+//!
+//! A lock lasts for `claim_idle` and is renewed together with the entry. If the consumer dies, the lock expires, and
+//! one of the copies is delivered again.
+//!
+//! There are two record brokers because the usual cause of a duplicate is an unavailable broker. If that was the first
+//! record broker, the second takes its place. A message that cannot be looked up is delivered, because handling it
+//! twice is better than never.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -33,63 +40,65 @@ use crate::script::Script;
 use crate::time::Mono;
 use crate::topic::expires::has_expired;
 
-/// Message ids in one script.
+/// The most message ids in one script.
 const BATCH_IDS: usize = 500;
 /// The script's answer for an id that a full broker could not record.
 const NOT_RECORDED: i64 = -2;
 /// The shortest time between two warnings about unrecorded ids.
 const WARNING_PAUSE: Duration = Duration::from_secs(300);
 
-/// What one subscription asks and tells about copies.
+/// One subscription's deduplication state.
 #[derive(Debug, Default)]
 pub(super) struct Dedupe {
-    /// Read, and not handed out yet: by reader and stream, in the order in which they were read.
+    /// Messages that were read and not yet delivered, in read order within each reader and stream.
     held_back: BTreeMap<Position, Check>,
     sequence: u64,
-    /// Those nobody has been asked about yet.
+    /// Held-back messages whose lookup has not been sent.
     fresh: Vec<Position>,
-    /// Of which copies an answer is awaited, by the number of the question.
+    /// Outstanding lookups by number, each with the record broker's reader and the messages.
     lookups: BTreeMap<u32, (u32, Vec<Position>)>,
     last_lookup: u32,
-    /// What the application has in hand.
+    /// Messages that passed the lookup and hold their locks.
     delivered: BTreeMap<DeliveryId, StoredCopy>,
-    /// What is to be said to the keepers: of which copy, for how long, and whether the message is done with.
+    /// Updates for the record brokers: the copy, the record's time to live, and whether the message has been handled.
     to_record: Vec<(StoredCopy, Duration, bool)>,
     /// The earliest time for another `dedupe_degraded` warning.
     next_warning: Mono,
 }
 
-/// Reader, stream, and a number that counts up.
+/// The reader, the stream and a sequence number.
 type Position = (u32, u16, u64);
 
 #[derive(Debug)]
 struct Check {
     delivery: Delivery,
-    /// None if nobody can be asked for it, and it only waits for those before it.
+    /// `None` if the message is not deduplicated and only waits for earlier ones.
     copy: Option<StoredCopy>,
-    /// Answers that are still to come; `UNASKED` before anybody is asked.
+    /// The number of outstanding replies, or [`NOT_SENT`] before the lookup.
     awaited: u8,
-    /// The keeper that was asked first.
+    /// The reader of the first record broker.
     best: u32,
-    /// Another copy is claimed for so many milliseconds more: by the best keeper that has answered. Two copies may each
-    /// have been the first at one of the two, and one of them has to win.
+    /// The remaining time of another copy's lock, or 0 if this copy got the lock. The first record broker's reply wins,
+    /// because two copies may each have locked the id on one of the two brokers.
     elsewhere_ms: Option<u64>,
     done: bool,
 }
 
 const NOT_SENT: u8 = u8::MAX;
 
-/// One of the copies of a message.
+/// One stored copy of a message.
 #[derive(Clone, Debug)]
 struct StoredCopy {
     message: MessageId,
-    /// The same for a retry of the copy: where it was stored first.
+    /// The store, partition and entry id where the copy was first stored. Its retries have the same value.
     origin_id: Arc<str>,
 }
 
 impl Dedupe {
-    /// Holds a delivery back until its message has been asked for, and those before it in its stream. Nobody can be asked if it
-    /// has no id that is one, or was sent again by an operator, who knows that it was handled before. False if it need not wait.
+    /// Holds a delivery back until its lookup, and those of earlier messages in its stream, have finished. Returns
+    /// false if it need not wait.
+    ///
+    /// A message is not looked up if it has no valid id, or if an operator replayed it and so wants it handled again.
     fn hold_back(&mut self, delivery: &Delivery, position: (u32, u16), store: &str) -> bool {
         let field = |name: &[u8]| delivery.batch.field(delivery.index as usize, name);
         let text = |name: &[u8]| field(name).and_then(|text| core::str::from_utf8(text).ok());
@@ -126,22 +135,22 @@ impl Dedupe {
             Verdict::Retry { after, .. } => {
                 self.to_record.push((copy, lock_ttl.saturating_add(after.unwrap_or_default()), false));
             }
-            // Until it lies among the dead letters it is not done with; another copy may become one, too. And whoever gets
-            // what is given back claims it by the same name.
+            // The lock stays as it is. A rejected message is not finished until it has been dead-lettered, and another
+            // copy may be dead-lettered too. A released message takes the same lock again on its next delivery.
             Verdict::Reject { .. } | Verdict::Release { .. } => {}
         }
     }
 }
 
 impl Consumer {
-    /// Whether a message that was just read waits until others have been asked for it.
+    /// Holds back a message that was just read, if it must wait for deduplication. Returns whether it must.
     pub(super) fn hold_back(&mut self, delivery: &Delivery, at: u32, stream: u16, cx: &Cx<'_>) -> bool {
         let (Some(dedupe), Some(reader)) = (&mut self.dedupe, self.readers.get(at)) else { return false };
         !cx.mutant(Mutant::CopiesUnasked)
             && dedupe.hold_back(delivery, (at, stream), reader.session.identity().copy_id())
     }
 
-    /// Takes out what waits for an answer: of one partition of a reader, or of all.
+    /// Removes the held-back messages: those `of` one reader and partition, or all.
     pub(super) fn take_held_back(&mut self, of: Option<(u32, u32)>) -> Vec<DeliveryId> {
         let Some(dedupe) = &mut self.dedupe else { return Vec::new() };
         let matches = |at: u32, stream: u16| of.is_none_or(|of| of == (at, partition_of(stream)));
@@ -154,7 +163,7 @@ impl Consumer {
             .collect()
     }
 
-    /// A message that blocks its line until its retry has another number now.
+    /// Moves a lock to the new delivery id of a message that is retried in its ordering queue.
     pub(super) fn move_dedupe_lock(&mut self, id: DeliveryId, again: DeliveryId) {
         if let Some(dedupe) = &mut self.dedupe
             && let Some(copy) = dedupe.delivered.remove(&id)
@@ -163,14 +172,14 @@ impl Consumer {
         }
     }
 
-    /// The application says what became of a message.
+    /// Queues the record update for a verdict.
     pub(super) fn note_verdict(&mut self, id: DeliveryId, verdict: &Verdict) {
         if let (Some(dedupe), Some(window)) = (&mut self.dedupe, self.spec.dedupe) {
             dedupe.on_verdict(id, verdict, window, self.spec.claim_idle);
         }
     }
 
-    /// What is in hand is renewed on its broker, and so are the claims.
+    /// Queues the renewal of the locks of all delivered messages.
     pub(super) fn renew_dedupe_locks(&mut self) {
         let lock_ttl = self.spec.claim_idle;
         if let Some(dedupe) = &mut self.dedupe {
@@ -178,7 +187,7 @@ impl Consumer {
         }
     }
 
-    /// Asks for what was read, and tells what was settled: one script for each broker and kind.
+    /// Sends the record updates and then the lookups, batched by broker.
     pub(super) fn flush_dedupe(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(dedupe) = &mut self.dedupe else { return };
         let (fresh, to_record) = (core::mem::take(&mut dedupe.fresh), core::mem::take(&mut dedupe.to_record));
@@ -240,7 +249,7 @@ impl Consumer {
         cx.effect(Effect::Command { broker, command: Command::Eval(eval.into(), By::Sha1), route });
     }
 
-    /// What a keeper says of some messages, or that it does not say.
+    /// Handles a record broker's reply to a lookup, or `None` if the reply was lost.
     pub(super) fn on_lookup(
         &mut self,
         number: u32,
@@ -281,7 +290,7 @@ impl Consumer {
         cx.report(Diagnostic::warning("dedupe_degraded", message).with_broker(broker).with_remedy(remedy));
     }
 
-    /// Hands out what was decided, in the order in which it was read from its stream.
+    /// Passes on a stream's messages whose lookups have finished, in read order.
     fn pass_decided(&mut self, position: Position, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let (at, stream, _) = position;
         loop {
@@ -298,7 +307,7 @@ impl Consumer {
         let Check { delivery, copy, done, elsewhere_ms, .. } = check;
         let id = delivery.delivery;
         let wait_ms = elsewhere_ms.unwrap_or(0);
-        // It may have expired while others were asked.
+        // The message may have expired during the lookup.
         let expired = !done && self.expired_meanwhile(&delivery, deliveries, cx);
         if self.stop.is_none() && !done && !expired && wait_ms == 0 {
             if let (Some(dedupe), Some(copy)) = (&mut self.dedupe, copy) {
@@ -311,7 +320,7 @@ impl Consumer {
             }
             return;
         }
-        // It may have been given back meanwhile.
+        // The message may have been released during the lookup.
         let Some(held) = deliveries.remove(id) else { return };
         if self.stop.is_some() {
             return self.settle(id, &held, Verdict::Release { started: false }, false, cx);
@@ -333,13 +342,13 @@ impl Consumer {
             && !cx.mutant(Mutant::ExpiredDelivered)
     }
 
-    /// The two brokers that know of a message, the better one first; as many as are there.
+    /// The readers of a message's two record brokers, first choice first. Only ready brokers are considered.
     fn record_brokers(&self, message: MessageId) -> [Option<u32>; 2] {
         let hash = fnv1a(&message.0).rotate_left(32);
         let mut best: [Option<(u64, Reverse<i64>, u32)>; 2] = [None, None];
         for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.session.is_ready()) {
             let share = fnv1a(&(fnv1a(reader.session.identity().store_id().as_bytes()) ^ hash).to_le_bytes());
-            // A clone has its original's share. The older server has the current claims, and must win in every process.
+            // A clone has its original's share. The older server has the current locks, and must win in every process.
             let weight = (share, Reverse(reader.session.started_ms()), at);
             if best[0].is_none_or(|first| weight > first) {
                 best = [Some(weight), best[0]];

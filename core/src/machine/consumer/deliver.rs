@@ -1,4 +1,4 @@
-//! From what a read or a claim has brought to what the application gets.
+//! Turns the entries of a read or claim into deliveries.
 
 use alloc::sync::Arc;
 
@@ -13,7 +13,8 @@ use crate::reply::Entries;
 use crate::topic::expires::has_expired;
 
 impl Consumer {
-    /// Hands a batch to the application: entries of the streams the batch names, or all of those a claim was for.
+    /// Delivers a batch. The entries of a claim are all from the job's stream, while the reply to a read names its
+    /// streams.
     pub(super) fn deliver(
         &mut self,
         at: u32,
@@ -35,9 +36,9 @@ impl Consumer {
             let entry = batch.id(index);
             reader.streams.note_seen(stream, entry);
             match reader.ownership(stream) {
-                // It stays pending: whoever has the partition takes it over.
+                // The entry stays pending until the partition's owner claims it.
                 Ownership::Foreign => {}
-                // It was asked for before what had been pending was taken over, and is taken over with that.
+                // The read was sent before the takeover finished, and the takeover will claim this entry in order.
                 Ownership::Owned if claimed.is_none() && !reader.may_read(stream) => {}
                 Ownership::Owned
                     if self.stop.is_none()
@@ -56,14 +57,14 @@ impl Consumer {
         }
     }
 
-    /// So many messages were acknowledged because they are of no use any more.
+    /// Reports that `count` messages had expired and were acknowledged without being delivered.
     pub(super) fn report_expired(&self, count: u32, cx: &mut Cx<'_>) {
         cx.stats.expired += u64::from(count);
         let (topic, group) = (self.spec.topic.name().into(), self.spec.group.clone());
         cx.event(Event::Warning(Warning::Expired { topic, group, count }.into()));
     }
 
-    /// Takes an entry in hand, and hands it out if nothing is before it.
+    /// Records an entry as in flight, and delivers it unless it must wait for deduplication or in an ordering queue.
     pub(super) fn accept(
         &mut self,
         at: u32,
@@ -75,9 +76,9 @@ impl Consumer {
     ) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(broker) = reader.broker else { return };
-        // A first read does not say; the claim script does.
+        // Only the claim script reports a count. An entry from a read is on its first delivery.
         let count = batch.deliveries(index).max(1);
-        // This delivery is counted in.
+        // The count includes this delivery.
         let suspect = count > claim::SUSPECT_FROM;
         self.suspects += u32::from(suspect);
         self.credit.on_delivered();
@@ -124,7 +125,7 @@ impl Consumer {
     }
 }
 
-/// How often a message had been delivered before its retry was put into the retry stream.
+/// How often a message was delivered before this entry was added to the retry stream.
 fn delivered_before(batch: &Entries, index: usize) -> u32 {
     let attempt = batch.field(index, b"attempt").and_then(|n| core::str::from_utf8(n).ok()?.parse::<u32>().ok());
     attempt.map_or(0, |attempt| attempt.saturating_sub(1))

@@ -1,13 +1,12 @@
-//! Exclusive partitions: what a subscription does with its leases on one broker.
+//! Exclusive partitions: drives a subscription's [`Lease`] on each store.
 //!
-//! [`Lease`] knows which partitions are this member's, and until when it may believe so. This file is what goes with it:
-//! a partition that was acquired is read when everything pending there has been taken over, whoever left it; one that has
-//! to go is not read any more, and released once nothing of it is in hand or on its way; of one that is lost, whatever was
-//! said or will be said about its messages has no effect.
+//! The lease decides which partitions this member owns, and until when. This module sends its ticks, and [`partitions`]
+//! applies its changes to reads, claims and settlements.
 //!
-//! A command that reads cannot be fenced on the server. So a read never blocks for longer than the belief it rests on; a
-//! partition changes hands only when no read that names it is out; and what a read takes all the same, because the network
-//! kept it for longer than a lease lives, is found pending by the next survey and taken over.
+//! Reads are not fenced on the server, because a read inside a script costs two to four times as much per entry.
+//! Instead, a read never blocks for longer than the lease is valid, and a partition is handed over only when no
+//! outstanding read names it. Only a read that the network delays for longer than the lease's lifetime can still take
+//! entries afterwards. The new owner's next claim scan finds and claims them, late.
 
 mod catch_up;
 mod partitions;
@@ -30,52 +29,53 @@ use crate::reply::Reply;
 use crate::time::Mono;
 use crate::topic::lease::{Contact, Fence, Lease, Scope, Terms, Token, Want};
 
-/// What an append-only file can lack after a crash, with the usual `appendfsync everysec`, in milliseconds.
+/// How much an append-only file can lose in a crash, with the usual `appendfsync everysec`.
 const AOF_LOSS_MS: u32 = 3_000;
-/// How long a partition that has to go may wait for a handler that has overrun its time to be ended.
+/// How long a draining partition waits beyond the handler timeout, so that an overdue handler can be cancelled. After
+/// that, the partition is given up even with messages in flight.
 const DRAIN_MARGIN: Duration = Duration::from_secs(5);
 
-/// The leases on one data set.
+/// A subscription's leases on one store.
 #[derive(Debug)]
 pub(super) struct Leases {
     lease: Lease,
     scope: Arc<Scope>,
-    /// The server, while it can be reached.
+    /// The server process, while it is reachable.
     contact: Option<Contact>,
     partitions: BTreeMap<u32, Partition>,
     catch_up: CatchUp,
-    /// Ticks on the present connection that are not answered. The lease waits for the last one only.
+    /// Ticks on the current connection that await a reply. The lease uses only the reply to the last one.
     unanswered: u32,
-    /// When the lease wants to be asked again.
+    /// When the lease must be polled next.
     next: Option<Mono>,
-    /// Something has happened that may concern it.
+    /// An event may have affected the lease, so the next flush polls it.
     needs_poll: bool,
-    /// A refusal was told once.
+    /// An error reply has been reported. Later ones are not.
     warned: bool,
 }
 
-/// A partition that is held.
+/// A partition that this member owns.
 #[derive(Debug)]
 struct Partition {
     token: Token,
-    /// Reads up to this one may name it for another reason than that it is held and wanted.
+    /// The number of the last read sent before the partition's state changed. Takeover and release wait for that read.
     reads: u64,
-    /// What was pending when it was acquired has been taken over: of the partition, of its retry stream.
+    /// Whether the takeover of pending entries is complete, for the partition and for its retry stream.
     taken: [bool; 2],
-    /// Somebody else is to have it.
+    /// The partition is being handed over to another member.
     draining: bool,
-    /// The server said that it is not held. The next tick tells.
+    /// The server fenced a command for the partition. The next tick shows whether this member still owns it.
     disputed: bool,
 }
 
-/// What a subscription may do with a stream.
+/// Whether this member owns a stream's partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ownership {
-    /// Its messages are handled here.
+    /// The member handles the stream's messages.
     Owned,
-    /// It has to go: what still comes is given back.
+    /// The partition is being handed over, so entries that still arrive are released.
     Draining,
-    /// It is somebody else's, or nobody's.
+    /// Another member owns the partition, or no member does.
     Foreign,
 }
 
@@ -88,7 +88,7 @@ impl Leases {
         }
     }
 
-    /// Whether new entries of a stream are read: nothing that came before them is left to take over.
+    /// Whether a stream's takeover is complete and its partition is not draining.
     fn reads(&self, stream: u16) -> bool {
         let partition = self.partitions.get(&partition_of(stream));
         partition.is_some_and(|partition| !partition.draining && partition.taken[usize::from(is_retry_stream(stream))])
@@ -100,7 +100,7 @@ impl Leases {
 }
 
 impl Reader {
-    /// What may be done with a stream: everything, unless partitions are exclusive.
+    /// The ownership of a stream. In competing mode, every stream counts as owned.
     pub(super) fn ownership(&self, stream: u16) -> Ownership {
         match &self.leases {
             Some(leases) => leases.ownership(stream),
@@ -109,12 +109,12 @@ impl Reader {
         }
     }
 
-    /// Whether new entries of a stream may be asked for.
+    /// Whether the reader may read new entries from a stream.
     pub(super) fn may_read(&self, stream: u16) -> bool {
         self.leases.as_ref().map_or(!self.exclusive, |leases| leases.reads(stream) && !self.is_held_back(stream))
     }
 
-    /// What a handler is given to guard what it writes with.
+    /// The fence with which a handler can guard its writes.
     pub(super) fn fence(&self, stream: u16) -> Option<Fence> {
         let leases = self.leases.as_ref()?;
         let partition = partition_of(stream);
@@ -122,10 +122,11 @@ impl Reader {
         Some(Fence { scope: leases.scope.clone(), partition, token })
     }
 
-    /// What a script compares with who owns the partition; it compares nothing where partitions are shared.
+    /// The lease token that a script compares with the partition's owner. In competing mode it is empty, which skips
+    /// the check.
     pub(super) fn token(&self, stream: u16) -> Arg {
         match &self.leases {
-            // What is not held has no token, and none is 0.
+            // No token is 0, so a command for a partition that is not owned is fenced.
             Some(leases) => {
                 let token = leases.partitions.get(&partition_of(stream)).map_or(0, |partition| partition.token.0);
                 Arg::Int(i64::try_from(token).unwrap_or(i64::MAX))
@@ -135,14 +136,14 @@ impl Reader {
         }
     }
 
-    /// Something has happened that may concern the leases: an answer, a verdict, the end of a read.
+    /// Makes the next flush poll the lease, after a reply, a verdict or the end of a read.
     pub(super) fn wake_lease(&mut self) {
         if let Some(leases) = &mut self.leases {
             leases.wake_lease();
         }
     }
 
-    /// How long a read may block: as long as belief lasts.
+    /// How much longer the lease is valid, if the member owns any partition.
     pub(super) fn lease_left(&self, now: Mono) -> Option<Duration> {
         let ends = self.leases.as_ref()?.lease.belief_ends()?;
         Some(ends.since(now))
@@ -159,26 +160,27 @@ impl Reader {
             && self.lease_left(now).is_some_and(|left| !left.is_zero())
     }
 
-    /// Whether it neither has partitions there nor will have any.
+    /// Whether partitions are exclusive and this reader owns none.
     pub(super) fn owns_nothing(&self) -> bool {
         self.leases.as_ref().map_or(self.exclusive, |leases| leases.partitions.is_empty())
     }
 
-    /// The server refused something because somebody else owns its partition.
+    /// Handles a command that the server refused because the token does not match the partition's owner.
     pub(super) fn on_fenced(&mut self, stream: u16, now: Mono) {
         let reads = self.fetch.last_read();
         let Some(leases) = &mut self.leases else { return };
         if let Some(partition) = leases.partitions.get_mut(&partition_of(stream)) {
             partition.disputed = true;
             partition.reads = reads;
-            // If it is this member's all the same, because the server had only forgotten it, then what was refused is pending.
+            // If the server had only forgotten the lease, the refused entries are still pending and must be claimed
+            // again.
             partition.taken = [false; 2];
             leases.lease.on_fenced(now);
             leases.wake_lease();
         }
     }
 
-    /// The group was made anew on its retry streams, or will be: what is pending there is looked for again.
+    /// Repeats the takeover of all retry streams, because the group was or will be recreated on them.
     pub(super) fn restart_retry_takeover(&mut self) {
         let reads = self.fetch.last_read();
         for partition in self.leases.iter_mut().flat_map(|leases| leases.partitions.values_mut()) {
@@ -187,7 +189,7 @@ impl Reader {
         self.wake_lease();
     }
 
-    /// The server can be used, and the group is registered there.
+    /// Tells the lease that the server is reachable.
     fn connect_lease(&mut self, now: Mono) {
         let log_lost_ms = self.session.aof_enabled().then_some(AOF_LOSS_MS);
         let contact = Contact {
@@ -203,7 +205,7 @@ impl Reader {
         }
     }
 
-    /// The server cannot be reached. What is held is believed for as long as it was.
+    /// Tells the lease that the server is unreachable. It stays valid until it expires.
     pub(super) fn disconnect_lease(&mut self, now: Mono) {
         let Some(leases) = &mut self.leases else { return };
         if leases.contact.take().is_some() {
@@ -212,14 +214,14 @@ impl Reader {
         }
     }
 
-    /// Ticks are not answered any more.
+    /// Stops waiting for the replies to outstanding ticks.
     pub(super) fn forget_ticks(&mut self) {
         if let Some(leases) = &mut self.leases {
             leases.unanswered = 0;
         }
     }
 
-    /// Its leases, for a reader that can reach the data set. What was said here is not heard any more.
+    /// Removes the leases, to pass them to a reader that can reach the store.
     fn take_leases(&mut self, now: Mono) -> Option<Leases> {
         self.disconnect_lease(now);
         self.forget_ticks();
@@ -228,13 +230,16 @@ impl Reader {
 }
 
 impl Consumer {
-    /// Whether its partitions are exclusive.
+    /// Whether the subscription uses exclusive partitions.
     pub(super) fn is_exclusive(&self) -> bool {
         self.spec.mode == Mode::Partitioned
     }
 
-    /// A reader is registered: it takes part in the sharing from now on. The lease of a data set outlives the address where
-    /// it was held. As long as that address is good, too, it stays there: another reader of the same data waits.
+    /// Lets a registered reader take part in sharing the store's partitions.
+    ///
+    /// Only one reader holds the leases of a store, or a server known at two addresses would be read twice by the same
+    /// member. A second reader waits while the first one's broker is ready, and otherwise takes over its leases and
+    /// pending entries. Confirmed clones count as separate stores.
     pub(super) fn join_sharing(&mut self, at: u32, cx: &mut Cx<'_>) {
         if !self.is_exclusive() {
             return;
@@ -242,7 +247,8 @@ impl Consumer {
         let Some(reader) = self.readers.get(at) else { return };
         if reader.leases.is_none() {
             if self.stop.is_some() {
-                // Nobody would say goodbye for it, and the others would leave it a share that nobody reads.
+                // A stopping consumer would not leave again, and the other members would reserve an unread share for
+                // it.
                 return;
             }
             if self.readers.iter().any(|old| old.delays_joining(reader, cx.now.mono)) {
@@ -259,7 +265,7 @@ impl Consumer {
             let mut leases = leases.unwrap_or_else(|| self.new_lease(at, cx));
             if let Some(reader) = self.readers.get_mut(at) {
                 for partition in leases.partitions.values_mut() {
-                    // The last read elsewhere may have taken something that nobody has heard of.
+                    // The last read at the old address may have orphaned entries.
                     (partition.reads, partition.taken) = (reader.fetch.last_read(), [false; 2]);
                 }
                 reader.leases = Some(leases);
@@ -280,9 +286,10 @@ impl Consumer {
             partitions: self.count.used(),
             ttl: self.spec.lease_ttl.map_or(timing.lease_ttl, |ttl| ttl.clamp(LEAST_LEASE, LONGEST_LEASE)),
             drain: self.spec.handler_timeout.saturating_add(DRAIN_MARGIN),
-            // Each read ends within its time, if anything is read at all.
+            // Every read ends within the block time. A member whose reads stop ending gives up its partitions, because
+            // its ticks would otherwise keep partitions that no consumer reads.
             deaf: timing.block.saturating_mul(3).saturating_add(timing.block_margin),
-            // The connection has deadlines of its own, and another tick would only come after this one.
+            // The connection has its own timeouts, and a second tick would only queue behind the first.
             patience: None,
             #[cfg(feature = "mutants")]
             mutant: cx.config.mutant,
@@ -300,15 +307,15 @@ impl Consumer {
         }
     }
 
-    /// Lets the leases of every broker go on, where something has happened or their time has come.
+    /// Polls each lease that was woken or whose time has come.
     pub(super) fn drive_leases(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         if !self.is_exclusive() {
             return;
         }
         for at in self.readers.indices() {
             if self.stop.is_some() {
-                // Who leaves registers nothing any more after a reconnect. It has to be heard of all the same: for as long as its
-                // handlers run, and to say goodbye.
+                // A stopping consumer does not register after a reconnect. It must still tick while its handlers run,
+                // and then to leave.
                 self.readers
                     .get_mut(at)
                     .filter(|reader| reader.session.is_ready())
@@ -325,8 +332,8 @@ impl Consumer {
         }
     }
 
-    /// Gives up what is not believed any more, before anything is handed out that rests on it: the process may have stood
-    /// still, and what has arrived meanwhile is heard before any timer.
+    /// Gives up expired leases. This runs before any reply or verdict is processed, because a process that was
+    /// suspended receives its queued input before any timer fires.
     pub(super) fn expire_leases(&mut self, at: u32, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let leases = self.readers.get(at).and_then(|reader| reader.leases.as_ref());
         let has_lapsed = |leases: &Leases| {
@@ -339,13 +346,14 @@ impl Consumer {
 
     fn drive_lease(&mut self, at: u32, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        // Each turn but the last sends a tick, applies changes, or releases something: there is an end to each of these.
+        // Every iteration but the last sends a tick, applies changes or releases a partition, and each of these is
+        // finite.
         loop {
             let Some(reader) = self.readers.get_mut(at) else { return };
             let Some(leases) = &mut reader.leases else { return };
             leases.needs_poll = false;
             if reader.fetch.is_idle() && reader.session.is_read_ready() {
-                // It is not deaf: it has asked for nothing.
+                // No read is outstanding, so none is stuck.
                 leases.lease.on_read(now);
             }
             let want = leases.lease.poll(now);
@@ -356,7 +364,7 @@ impl Consumer {
                     leases.unanswered += 1;
                     self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Tick, cx);
                 }
-                // It has no patience of its own to lose.
+                // With `patience: None`, the lease never asks to hang up.
                 Some(Want::HangUp) | None => {}
             }
             for change in changes {
@@ -385,18 +393,19 @@ impl Consumer {
         }
     }
 
-    /// The answer to a tick.
+    /// Handles the reply to a tick.
     pub(super) fn on_tick(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(leases) = &mut reader.leases else { return };
         leases.wake_lease();
         leases.unanswered = leases.unanswered.saturating_sub(1);
         if leases.unanswered > 0 {
-            // The server was taken for unreachable in between.
+            // This tick was sent before the server was last considered unreachable, and a newer one is outstanding.
             return;
         }
         if !matches!(reply, Reply::Error(_)) {
-            // A refusal does not tell: what was doubted would be claimed, refused and asked for again at once, and again.
+            // An error reply resolves no dispute. Clearing the flag then would cause a busy loop of fenced claims and
+            // ticks.
             leases.partitions.values_mut().for_each(|partition| partition.disputed = false);
         }
         if leases.lease.on_reply(cx.now.mono, reply).is_err() {
@@ -421,16 +430,16 @@ impl Consumer {
         }
     }
 
-    /// The server refused something because the partition is not this member's.
+    /// Calls [`Reader::on_fenced`] on reader `at`.
     pub(super) fn on_fenced(&mut self, at: u32, stream: u16, now: Mono) {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.on_fenced(stream, now);
         }
     }
 
-    // ---- the end ----
+    // ---- stopping ----
 
-    /// It wants nothing more: each partition goes when nothing of it is in hand.
+    /// Stops acquiring partitions, and releases each one once it has no messages in flight.
     pub(super) fn leave_sharing(&mut self, now: Mono) {
         for leases in self.readers.iter_mut().filter_map(|reader| reader.leases.as_mut()) {
             leases.lease.leave(now);
@@ -438,7 +447,7 @@ impl Consumer {
         }
     }
 
-    /// Says the last word, if that has not been said. Whether the server has heard it.
+    /// Requests the lease's final tick. Returns true once the server has confirmed it, or if the reader has no lease.
     pub(super) fn end_lease(&mut self, at: u32, now: Mono) -> bool {
         let Some(leases) = self.readers.get_mut(at).and_then(|reader| reader.leases.as_mut()) else {
             return true;

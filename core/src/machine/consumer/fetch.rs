@@ -2,15 +2,15 @@
 //!
 //! [`credit`](super::credit) chooses between two ways to read:
 //!
-//! - With *ample* credit, one `XREADGROUP` names all streams. A reader that has just found entries asks for all the credit
-//!   it may use. This is self-clocking, because credit accumulates while the read is outstanding. A reader that has
-//!   caught up blocks with a share of the credit, and then with the minimum, so idle brokers reserve almost none.
+//! - With *ample* credit, one `XREADGROUP` names all streams. A reader that has just found entries asks for all the
+//!   credit it may use. This is self-clocking, because credit accumulates while the read is outstanding. A reader that
+//!   has caught up blocks with a share of the credit, and then with the minimum, so idle brokers reserve almost none.
 //! - With *scarce* credit, a blocked `XREADGROUP` would reserve credit that another broker could use. The reader
 //!   waits with `XREAD` instead, which takes no entries. To miss no wake-up, it records the last id of each stream,
 //!   then reads until the group has nothing new, and then waits for entries after those ids.
 //!
-//! When `XREAD` times out, the reader compares the last ids again. A stream that was lost and recreated after the server's
-//! clock was set back continues below the awaited id, and would never wake the reader.
+//! When `XREAD` times out, the reader compares the last ids again. A stream that was lost and recreated after the
+//! server's clock was set back continues below the awaited id, and would never wake the reader.
 
 use alloc::vec::Vec;
 
@@ -157,14 +157,15 @@ impl Fetch {
 }
 
 impl Consumer {
-    /// One read over all streams, if there is credit for it. `others` is the least that the other readers without a read
-    /// need.
+    /// Sends one read of all `own` streams of a reader, leaving the credit that the `others` without a read need at
+    /// least. Returns false if there is not enough credit.
     pub(super) fn read_ample(&mut self, at: u32, own: u32, active: u32, others: u32, cx: &mut Cx<'_>) -> bool {
         let free = self.free();
         if free < own {
             return false;
         }
-        // Half of the credit is for those who have found something: what waits gets the first entry that comes, and no more.
+        // Blocked reads share only half of the credit, because they usually return a single entry. The other half is
+        // for readers with a backlog.
         let share = self.total_credit() / active / 2;
         let Some(backlog) = self.readers.get(at).map(|reader| reader.fetch.backlog) else { return true };
         let (most, blocks) = match backlog {
@@ -183,7 +184,8 @@ impl Consumer {
         true
     }
 
-    /// A non-blocking read of one retry stream that holds back its partition. Returns false if there is no credit for it.
+    /// A non-blocking read of one retry stream that holds back its partition. Returns false if there is no credit for
+    /// it.
     pub(super) fn read_catch_up(&mut self, at: u32, retries: Key, cx: &mut Cx<'_>) -> bool {
         let share = self.free().div_ceil(self.dirty.active);
         let Some(reader) = self.readers.get(at).filter(|_| share > 0) else { return false };
@@ -194,7 +196,7 @@ impl Consumer {
         true
     }
 
-    /// One step of asking, noting or waiting.
+    /// Takes the next step with scarce credit: records the last ids, reads some streams, or waits with `XREAD`.
     pub(super) fn read_scarce(&mut self, at: u32, cx: &mut Cx<'_>) {
         let free = self.free();
         let Some(reader) = self.readers.get_mut(at) else { return };
@@ -204,7 +206,7 @@ impl Consumer {
             Watch::Watching(tails) | Watch::Checking(tails) | Watch::Polling { tails: Some(tails), .. }
                 if tails.len() != keys.len() =>
             {
-                // Streams have come or gone since.
+                // The set of readable streams has changed since the ids were recorded.
                 reader.fetch.watch = Watch::default();
                 self.read_scarce(at, cx);
             }
@@ -225,11 +227,11 @@ impl Consumer {
                 self.read_scarce(at, cx);
             }
             Watch::Polling { next, .. } if free > 0 => {
-                // Streams may have gone since `next` was set.
+                // The number of streams may have shrunk since `next` was set.
                 if *next >= streams {
                     *next = 0;
                 }
-                // One entry of each, of as many as there is credit for.
+                // Read one entry from each of as many streams as the credit allows.
                 let many = u16::try_from(free).unwrap_or(u16::MAX).min(streams.saturating_sub(*next)).max(1);
                 let asked = keys.into_iter().skip(*next as usize).take(many as usize).collect();
                 *next = if *next + many >= streams { 0 } else { *next + many };
@@ -262,7 +264,7 @@ impl Consumer {
         self.read_command(at, Command::ReadGroup(read.into()), TopicTag::Read, cx);
     }
 
-    /// Ends a read that blocks on the server, without losing what it has.
+    /// Ends a blocked read with `CLIENT UNBLOCK`. Unlike closing the connection, this cannot lose entries.
     pub(super) fn wake(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if let (Some(broker), Some(read)) = (reader.broker, &mut reader.fetch.read)
@@ -276,7 +278,7 @@ impl Consumer {
 
     // ---- replies ----
 
-    /// The answer to a read of new entries.
+    /// Handles the reply to `XREADGROUP`.
     pub(super) fn on_read(&mut self, at: u32, reply: &Reply, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(outstanding) = self.take_read(at) else { return };
         if cx.mutant(Mutant::CreditLeaked) {
@@ -302,7 +304,7 @@ impl Consumer {
     fn on_read_refused(&mut self, at: u32, error: &ErrorReply, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         match error.class() {
             ErrorClass::NoGroup => self.rejoin(at, deliveries, cx),
-            // The stream was deleted under a blocked read: look again, which recreates it.
+            // A stream was deleted during a blocked read. Registration recreates it.
             ErrorClass::Unblocked => {
                 self.close_retry_streams(at);
                 self.restore_store_id(at, cx);
@@ -313,17 +315,17 @@ impl Consumer {
         }
     }
 
-    /// What an answered read says about the next one.
+    /// Updates the backlog estimate after a read that returned `found` entries.
     fn after_read(&mut self, at: u32, found: u32, read: Outstanding) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        // There may be more of one stream.
+        // If the reply has `COUNT` entries, one stream may have more.
         let all = found >= read.reserved / reader.read_width();
         let (found, blocked) = (found > 0, read.blocks);
         if found {
             reader.fetch.grow_batch();
         }
         reader.fetch.backlog = match (found, blocked) {
-            // A read that waited ends with the first entry.
+            // A blocked read returns with the first entry, so its size says nothing about the backlog.
             (true, true) => Backlog::Likely,
             (true, false) if all => Backlog::Likely,
             (_, false) => Backlog::CaughtUp,
@@ -337,7 +339,7 @@ impl Consumer {
                 *clean = clean.saturating_add(u16::try_from(read.reserved).unwrap_or(u16::MAX).max(1));
             }
         } else if found {
-            // Left from a time of scarce credit.
+            // The state is left over from a period of scarce credit.
             reader.fetch.watch = Watch::default();
         }
         if !found {
@@ -361,7 +363,7 @@ impl Consumer {
         };
     }
 
-    /// Something is new, or the wait is over.
+    /// Handles the reply to `XREAD`: a stream has a new entry, or the wait has ended.
     pub(super) fn on_watched(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         self.take_read(at);
         let Some(reader) = self.readers.get_mut(at) else { return };
@@ -376,7 +378,7 @@ impl Consumer {
                 self.back_off(at, "waiting for entries (XREAD)", &error, cx);
             }
             _ => {
-                // Begins with the stream that has the new entry: each one before it could cost a round trip.
+                // Start with the stream that has the new entry, because each stream before it could cost a round trip.
                 let woken = reply.entries().ok().and_then(|batch| *reader.streams.numbers_in(&batch).first()?);
                 let next = reader.readable().position(|(_, stream)| Some(stream) == woken);
                 let next = next.and_then(|next| u16::try_from(next).ok()).unwrap_or(0);
@@ -385,7 +387,7 @@ impl Consumer {
         }
     }
 
-    /// A read that has no answer: what it took nobody holds.
+    /// Handles a lost reply on the read connection. Any entries that the read took are orphaned.
     pub(super) fn lose_read(&mut self, at: u32, cx: &Cx<'_>) {
         let Some(read) = self.take_read(at) else { return };
         let forgets = cx.mutant(Mutant::OrphansForgotten) || cx.mutant(Mutant::ReadLossForgotten);
@@ -410,12 +412,12 @@ impl Consumer {
 }
 
 impl Reader {
-    /// How many streams a read names.
+    /// The number of streams in a read, at least one.
     pub(super) fn read_width(&self) -> u32 {
         u32::try_from(self.readable().count()).unwrap_or(u32::MAX).max(1)
     }
 
-    /// Whether there is anything to read, and a connection for it.
+    /// Whether the reader has a read connection, capacity, and a stream to read.
     pub(super) fn is_active(&self) -> bool {
         self.is_live()
             && self.session.is_read_ready()
@@ -423,12 +425,12 @@ impl Reader {
             && (!self.exclusive || self.readable().next().is_some())
     }
 
-    /// Whether a read can be sent.
+    /// Whether the reader is active and has no read outstanding.
     pub(super) fn could_read(&self) -> bool {
         self.fetch.read.is_none() && self.is_active()
     }
 
-    /// How long a read waits. Never for longer than its partitions are believed to be this member's.
+    /// The `BLOCK` time of a read, which never outlasts the lease.
     fn block_ms(&self, cx: &Cx<'_>) -> u32 {
         let block = cx.config.timing.block;
         let block = self.lease_left(cx.now.mono).map_or(block, |left| block.min(left));

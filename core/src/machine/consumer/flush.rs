@@ -1,20 +1,8 @@
-//! Dealing credit: how much each broker may be asked for, so that what is in hand and what is asked for never exceed
-//! `in_flight` together.
+//! The flush, which sends the settlements, claims and reads that a burst of inputs has made possible.
 //!
-//! `COUNT` counts per stream, so a read over s streams reserves s times its count until its answer is in.
-//!
-//! *Ample* credit, at least one for every stream of every broker: each reader has one read outstanding. A reader that
-//! just found entries asks for all the credit it may have, which is self-clocking: while that read is in the air,
-//! credit accumulates. One that has found all there was blocks with a share, then with the least, so that idle brokers tie
-//! up nothing.
-//!
-//! What happens most concerns one reader. So a flush looks at those that something has happened to, and at all of them
-//! only when it may concern any ([`News`]): with many brokers that would be most of what a message costs.
-//!
-//! *Scarce* credit: a blocked read would tie up what another broker could use. Readers wait with a plain `XREAD`, which
-//! takes nothing, and fetch with what credit there is. In the order that loses no wake-up: note the end of the
-//! streams, find that nothing is new for the group, wait for entries after that end. A wait in vain ends with a look at
-//! the ends: a stream that was made anew under a clock that was set back goes on below the one that is waited for.
+//! The most frequent events, reads and acknowledgements, concern one reader. A flush therefore visits only the readers
+//! marked in [`Dirty`]; with many brokers, visiting all of them would be most of the cost of a message. Any event that
+//! might concern other readers marks them all.
 
 use alloc::vec::Vec;
 
@@ -22,16 +10,16 @@ use super::reader::Reader;
 use super::{Consumer, Deliveries};
 use crate::effect::Cx;
 
-/// Which readers a flush has to look at, and what the last look at all of them has found.
+/// The readers that the next flush must visit, and totals from the last flush that visited all of them.
 #[derive(Debug)]
 pub(super) struct Dirty {
-    /// Something has happened that may concern any of them.
+    /// The flush must visit every reader.
     pub(super) all: bool,
-    /// Something has happened to these alone.
+    /// The readers to visit unless `all` is set.
     pub(super) readers: Vec<u32>,
-    /// Those that have no read under way and could have one.
+    /// The active readers that have no read outstanding.
     pub(super) idle: Vec<u32>,
-    /// How many readers take part in reading, and how many streams they name.
+    /// The number of active readers. `streams` is the number of streams that they read together.
     pub(super) active: u32,
     pub(super) streams: u32,
 }
@@ -43,7 +31,7 @@ impl Default for Dirty {
 }
 
 impl Consumer {
-    /// Sends what a burst has made possible: verdicts, claims, reads.
+    /// Sends settlements, then claims, then reads.
     pub(super) fn flush(&mut self, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         self.update_window(cx.now.mono);
         if core::mem::take(&mut self.dirty.all) || self.stop.is_some() {
@@ -67,7 +55,7 @@ impl Consumer {
                 self.dirty.idle.push(at);
             }
         }
-        // Some have to be looked at again.
+        // Keep the readers that were marked again during this flush.
         readers.append(&mut self.dirty.readers);
         self.dirty.readers = readers;
     }
@@ -95,19 +83,19 @@ impl Consumer {
         self.flush_outbox(at, cx);
         self.recover(at, cx);
         self.flush_claims(at, deliveries, cx);
-        // A claim may wait for credit, which comes from anywhere.
+        // A queued claim may be waiting for credit, which any reader can free.
         if self.readers.get(at).is_some_and(|reader| reader.claims.is_recovering() || reader.claims.has_queued()) {
             self.mark_dirty(at);
         }
     }
 
-    /// Something has happened to one reader that concerns no other. In doubt it concerns all of them.
+    /// Marks one reader for the next flush, after an event that concerns no other reader.
     pub(super) fn mark_dirty(&mut self, at: u32) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !core::mem::replace(&mut reader.dirty, true) {
             self.dirty.readers.push(at);
         }
-        // A lease may want something at any time, and copies of a message are asked for elsewhere.
+        // A lease may need attention at any time, and deduplication sends commands to other brokers.
         self.dirty.all |= self.is_exclusive() || self.dedupe.is_some();
     }
 }

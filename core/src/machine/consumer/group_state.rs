@@ -1,7 +1,9 @@
-//! What the registry says of the group that is consumed: paused, resumed, begun anew, deleted.
+//! Applies the group's entry in the topic registry, which records that an operator paused, resumed, reset or deleted
+//! the group.
 //!
-//! An operator says it to every broker that is ready. A consumer asks each one with every survey, so it hears of it within
-//! a claim period, and tells those that have not heard of it.
+//! The operator writes the entry to every ready broker. A consumer reads it from the reply to its poll for due
+//! messages, so a change takes effect within one `claim_period` and costs no extra command. The consumer then passes
+//! the change on to brokers that missed it.
 
 use super::Consumer;
 use crate::effect::Cx;
@@ -9,7 +11,7 @@ use crate::output::{Event, Warning};
 use crate::topic::registry::Heard;
 
 impl Consumer {
-    /// A broker's entry of the group.
+    /// Handles the group's registry entry as one broker reported it.
     pub(super) fn on_group_entry(&mut self, at: u32, entry: Option<&str>, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at).filter(|reader| reader.is_live()) else { return };
         let is_stale = reader.registration.is_stale(cx.now.mono);
@@ -17,18 +19,19 @@ impl Consumer {
             Heard::Same => {}
             Heard::News => {
                 self.apply_group_state(cx);
-                // Here, too: a group that has begun anew is asked for what it has to read.
+                // Include this broker: after a reset, the reader must find out again what there is to read.
                 for at in self.readers.indices() {
                     self.reregister(at, cx);
                 }
             }
-            // One that does not learn is not told more often than the others are asked.
+            // Limit the rate, in case the broker never stores the update.
             Heard::Lags if is_stale => self.ensure(at, cx),
             Heard::Lags => {}
         }
     }
 
-    /// Does as the registry says: a paused group reads and claims nothing, and settles what it has in hand.
+    /// Pauses or resumes the consumer as the registry says. A paused consumer neither reads nor claims, but still
+    /// settles its messages in flight.
     pub(super) fn apply_group_state(&mut self, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.name(), &self.spec.group);
         let paused = self.registry.is_paused(topic, group);
@@ -41,11 +44,11 @@ impl Consumer {
         cx.event(Event::Warning(warning.into()));
         for at in self.readers.indices() {
             if let Some(reader) = self.readers.get_mut(at) {
-                // What came meanwhile is there to be read.
+                // Messages may have arrived during the pause.
                 reader.fetch.restart();
             }
             if paused {
-                // A read that waits on the server would bring what comes next.
+                // A blocked read would take the next message.
                 self.wake(at, cx);
             }
         }

@@ -1,12 +1,17 @@
-//! Consuming: one subscription reads every broker's streams, holds at most its credit, and settles what it held.
+//! The topic consumer. A subscription reads its topic's streams on every broker, keeps at most `in_flight` messages in
+//! flight, and sends their settlements to the brokers they came from.
 //!
-//! This file is the face towards the engine. The parts:
-//! [`reader`] is one subscription's work on one broker, from registration to reading; [`credit`] deals the free credit
-//! to readers; [`exclusive`] is what leases of partitions mean for that; [`order`] hands messages out one after the
-//! other; [`outbox`] carries verdicts to brokers;
-//! [`bucket`] moves what waited for its time; [`claim`] takes
-//! over what others left pending; [`trim`] removes what all have done with; [`group_state`] does what an operator says of
-//! the group; [`stop`] ends a subscription without leaving anything behind.
+//! [`Consumers`] is the interface to the engine. Each subscription is a [`Consumer`] with one
+//! [`Reader`](reader::Reader) per store. A reader consists of parts that own their state, and logic that spans parts or
+//! readers is in methods of `Consumer`.
+//!
+//! | step | modules |
+//! | --- | --- |
+//! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`] |
+//! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`agenda`] |
+//! | get entries | [`fetch`], [`scan`], [`claim`], [`bucket`], [`replies`] |
+//! | deliver messages | [`deliver`], [`dedupe`], [`order`] |
+//! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
 
 #![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
 
@@ -58,12 +63,12 @@ use crate::topic::partitions::Count;
 use crate::topic::registry::Registry;
 use crate::topic::retention::Ruling;
 
-/// All subscriptions, and every message in hand.
+/// All topic subscriptions and their messages in flight.
 #[derive(Debug)]
 pub(crate) struct Consumers {
     subs: Subscriptions<Consumer, Held>,
     jitter: Rng,
-    /// `service.incarnation`: the part of a consumer's name that no other process has.
+    /// `service.incarnation`: the prefix of consumer names, which is unique to this process.
     name: Arc<str>,
     subscriptions: u64,
 }
@@ -74,18 +79,18 @@ struct Consumer {
     id: SubId,
     spec: Sub,
     registry: Registry,
-    /// What is known of the topic's number of partitions.
+    /// The newest known partition count of the topic.
     count: Count,
-    /// What is known of what is kept of its messages.
+    /// The newest known retention of the topic.
     retention: Ruling,
-    /// When it was made: where a group that starts now starts.
+    /// When the subscription was created. With `Start::Now`, a new group starts at this time.
     since: Mono,
-    /// Its name in the group: never reused, never shared.
+    /// The consumer's name in the group. No other subscription ever has the same name.
     name: Arc<str>,
     readers: Readers,
     credit: Credit,
     prefetch: Prefetcher,
-    /// Entries in hand that have been delivered twice before without being settled.
+    /// The number of [suspects](claim::SUSPECT_FROM) in flight.
     suspects: u32,
     dirty: flush::Dirty,
 
@@ -93,10 +98,10 @@ struct Consumer {
     running: Running,
     agenda: BTreeSet<(Mono, Task)>,
     stop: Option<Stop>,
-    /// The group is paused: nothing is read or claimed.
+    /// An operator has paused the group, so the consumer neither reads nor claims.
     paused: bool,
     timers: Timers,
-    /// What is known of messages with several copies, if that is asked for.
+    /// `None` unless the subscription deduplicates messages.
     dedupe: Option<dedupe::Dedupe>,
 }
 
@@ -109,24 +114,28 @@ struct Timers {
     stop: TimerSlot,
 }
 
-/// A message in the application's hands.
+/// A message in flight: fetched and not yet settled.
 #[derive(Debug)]
 struct Held {
     sub: SubId,
     reader: u32,
     stream: u16,
     entry: StreamId,
-    /// Of the entry.
+    /// How often this stream entry has been delivered.
     deliveries: u32,
-    /// Of the message, to this group: those of earlier entries included.
+    /// How often the message has been delivered to this group, including its entries before a retry. Handlers, the
+    /// delivery limit and the backoff all use this count, so a message that sometimes crashes its consumer gets no more
+    /// attempts than one that only fails.
     attempt: u32,
-    /// What a copy of it takes.
+    /// The size of the entry.
     bytes: u32,
     suspect: bool,
     started: bool,
-    /// Its partition is somebody else's by now.
+    /// The consumer lost the partition's lease, so the verdict is discarded: another member may have handled the
+    /// message since. The message keeps its credit until its handler returns, so that `in_flight` still bounds the
+    /// running handlers.
     fenced: bool,
-    /// What waits for it, and it for others.
+    /// The message's ordering queue, if it has one.
     queue: Option<QueueId>,
     location: Location,
 }
@@ -140,11 +149,11 @@ impl InFlight for Held {
     }
 }
 
-/// What an application may ask for at the shortest: a period of nothing would never let an input end.
+/// The shortest `claim_idle` and `claim_period`. With a period of zero, a timer would fire forever within one input.
 const MIN_PERIOD: Duration = Duration::from_millis(10);
 
 impl Consumers {
-    /// The part of the ids of subscriptions and deliveries that are of topics.
+    /// The part of the subscription and delivery id space that belongs to topics.
     const PART: u8 = 0;
 
     pub(crate) fn new(seed: Seed, name: Arc<str>) -> Self {
@@ -166,7 +175,7 @@ impl Consumers {
         }
         let claim_idle = spec.claim_idle.max(MIN_PERIOD);
         let claim_period = spec.claim_period.max(MIN_PERIOD);
-        // Without any, what was lost on its way here would be a dead letter that nobody has seen.
+        // With a limit of zero, a message whose read reply was lost would be dead-lettered without reaching a handler.
         let max_deliveries = spec.max_deliveries.max(1);
         let spec = Sub { claim_idle, claim_period, max_deliveries, ..spec };
         let spec = if cx.mutant(Mutant::GroupPerProcess) {
@@ -191,7 +200,7 @@ impl Consumers {
         Ok(id)
     }
 
-    /// A handler has started: its time runs.
+    /// Records that a handler has started on a delivery, and starts its timeout.
     pub(crate) fn started(&mut self, delivery: DeliveryId, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let sub = self.subs.sub_of(delivery).ok_or(Stale)?;
         let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
@@ -206,7 +215,7 @@ impl Consumers {
         Ok(())
     }
 
-    /// Whatever is in hand has reached a handler, as far as anybody knows.
+    /// Assumes that a handler has started on every message that was delivered to the application.
     pub(crate) fn all_started(&mut self, sub: SubId) {
         for (_, held) in self
             .subs
@@ -233,7 +242,8 @@ impl Consumers {
         let verdict = match verdict {
             Verdict::Retry { reason, after: None } => {
                 let most = u64::try_from(consumer.retry_delay(held.attempt).as_millis()).unwrap_or(u64::MAX);
-                // What failed together must not come again together.
+                // Wait between half of the backoff and all of it, so that messages that failed together, for example
+                // during an outage, do not return together.
                 let after = Duration::from_millis(self.jitter.between(most - most / 2, most));
                 Verdict::Retry { reason, after: Some(after) }
             }
@@ -270,7 +280,7 @@ impl Consumers {
         self.subs.unconfirmed()
     }
 
-    // ---- what brokers do ----
+    // ---- broker events ----
 
     pub(crate) fn on_broker_ready(&mut self, broker: BrokerId, contact: Contact, cx: &mut Cx<'_>) {
         let (consumers, deliveries) = self.subs.split_all_mut();
@@ -291,7 +301,7 @@ impl Consumers {
         self.mark_all();
     }
 
-    /// A broker has left the fleet, or is back.
+    /// Records that a broker has left the fleet or has rejoined it.
     pub(crate) fn set_departed(&mut self, broker: BrokerId, departed: bool) {
         if let Some(contact) = self.subs.contact_mut(broker) {
             contact.set_departed(departed);
@@ -320,8 +330,8 @@ impl Consumers {
         self.mark_all();
     }
 
-    /// Whether no subscription knows of anything left on a broker: the last read found nothing, nothing is in hand, no
-    /// retry is to come.
+    /// Whether every subscription has finished with a broker: the last read found nothing, no message is in flight or
+    /// pending, and no retry or scheduled message waits there.
     pub(crate) fn is_drained(&self, broker: BrokerId) -> bool {
         self.subs.iter().all(|(_, consumer)| consumer.is_drained(broker))
     }
@@ -351,7 +361,7 @@ impl Consumers {
         consumer.expire_leases(at, deliveries, cx);
         let is_simple = matches!(tag, TopicTag::Read | TopicTag::Ack) && !matches!(reply, Reply::Error(_));
         consumer.on_reply(at, tag, &reply, deliveries, cx);
-        // These say what the server's clock says, which whoever subscribes later has to know, too.
+        // These replies carry the server's time, which later subscriptions need too.
         if matches!(tag, TopicTag::Ensure | TopicTag::Due)
             && !matches!(reply, Reply::Error(_))
             && let Some(offset_ms) = consumer.readers.on(broker).map(|reader| reader.session.clock_offset_ms())
@@ -410,7 +420,8 @@ impl Consumers {
         }
     }
 
-    /// Decides acknowledgements, claims and reads, once per burst.
+    /// Sends the settlements, claims and reads of all marked subscriptions. The engine calls this once per burst of
+    /// inputs, before it outputs `Wait`, so a batch is exactly what the burst settled and needs no timer or threshold.
     pub(crate) fn flush(&mut self, cx: &mut Cx<'_>) {
         while let Some(sub) = self.subs.next_marked() {
             if let Some((consumer, deliveries)) = self.subs.split_mut(sub) {
@@ -428,15 +439,14 @@ impl Consumers {
         self.subs.has_marked()
     }
 
-    // ---- inside ----
+    // ---- marking for the next flush ----
 
-    /// Something has happened to a subscription, which may concern any of its readers.
+    /// Marks a subscription and all its readers for the next flush.
     fn mark(&mut self, sub: SubId) {
         self.mark_one(sub, 0, false);
     }
 
-    /// The same, and if it is `simple`, it concerns this reader alone: so most of what happens costs the same however many
-    /// brokers there are.
+    /// Marks a subscription for the next flush: only reader `at` if the event is `simple`, and otherwise all readers.
     fn mark_one(&mut self, sub: SubId, at: u32, simple: bool) {
         match self.subs.mark(sub) {
             Some(consumer) if simple => consumer.mark_dirty(at),
@@ -450,7 +460,7 @@ impl Consumers {
         self.subs.mark_all();
     }
 
-    /// A period ± 20 %, so that consumers started together do not ask together.
+    /// Varies a period by ±20%, so that consumers that started together do not scan together.
     fn jittered(&mut self, period: Duration) -> Duration {
         let us = u64::try_from(period.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.jitter.between(us - us / 5, us.saturating_add(us / 5)))
@@ -493,18 +503,18 @@ impl Consumer {
 
     fn is_drained(&self, broker: BrokerId) -> bool {
         let Some(at) = self.readers.index_of(broker) else { return true };
-        // A paused group does not see what comes.
+        // A paused group does not read, so it cannot know that the broker is empty.
         self.readers.get(at).is_none_or(|reader| reader.is_drained() && !self.paused)
     }
 
-    /// Sends on the broker's command lane.
+    /// Sends a command on the broker's shared command connection.
     fn command(&self, at: u32, command: Command, tag: TopicTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) {
             cx.effect(Effect::Command { broker, command, route: Route::Consumer(self.id, tag) });
         }
     }
 
-    /// Sends on this subscription's own connection.
+    /// Sends a command on this subscription's read connection.
     fn read_command(&self, at: u32, command: Command, tag: TopicTag, cx: &mut Cx<'_>) {
         if let Some(broker) = self.readers.get(at).and_then(|reader| reader.broker) {
             let route = Route::Consumer(self.id, tag);

@@ -1,11 +1,12 @@
-//! The order in which messages are handed out, and how many of one kind at a time.
+//! Ordering queues, which limit how many messages of one key or partition are handled at a time.
 //!
-//! Entries come from a broker in the order of their stream. Where that is to be the order of handling, too, each belongs to a
-//! *line*: that of its key, or of its partition. The first of a line is handed out, the others wait here until it is
-//! settled. What waits is in hand like everything else: it takes credit, and a consumer that ends gives it back.
+//! Entries arrive in stream order. If the subscription is ordered or limits concurrency per key, each message joins the
+//! queue of its key or partition. The head of the queue is delivered, and the rest wait until it is settled. They wait
+//! here and not in the application, so that they count against `in_flight` and can be released when the consumer stops
+//! or hands over the partition.
 //!
-//! A retry that blocks stays in its place: nothing of its line passes it. It is handed out again when its time has come, and
-//! only then is the attempt written down on the broker, so that one that crashes its consumer counts once.
+//! A blocking retry stays at the head of its queue and is delivered again when it is due. Only then is the attempt
+//! recorded on the broker, so a crash during the delay costs no attempt, and a crash in the handler counts once.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -23,8 +24,7 @@ use crate::op::{Order, Retry, Settled, Verdict};
 use crate::output::{Delivery, Event};
 use crate::script::Script;
 
-/// Messages that are handled one after the other, or so many at a time. Two keys of one hash share a line: they wait for
-/// each other, and nothing else comes of it.
+/// Identifies an ordering queue. Keys with equal hashes share a queue, which costs only concurrency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QueueId {
     reader: u32,
@@ -33,57 +33,58 @@ pub(super) struct QueueId {
 }
 
 impl QueueId {
-    /// The same line, where its data set is read now.
+    /// The id of this queue after its store has moved to `reader`.
     pub(super) fn moved_to(self, reader: u32) -> Self {
         Self { reader, ..self }
     }
 }
 
-/// Messages in hand that nobody has been given yet.
+/// The ordering queues of one subscription.
 #[derive(Debug, Default)]
 pub(super) struct OrderingQueues {
     queues: BTreeMap<QueueId, QueueState>,
-    /// Messages that wait in all of these queues.
+    /// The number of waiting messages in all queues.
     waiting: usize,
-    /// Retries that block until their time.
+    /// Messages that block their queues until their retries are due.
     retrying: BTreeMap<DeliveryId, Delivery>,
-    /// What the application has, where a retry must be able to hand it out again.
+    /// Copies of delivered messages, kept if a retry or release may have to deliver them again.
     delivered: BTreeMap<DeliveryId, Delivery>,
 }
 
-/// Where a message in hand is.
+/// Where a message in flight is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Location {
-    /// With the application.
+    /// The application has the message.
     Delivered,
-    /// With nobody until it is known that no other copy of it was handled.
+    /// The message waits for its deduplication lookup, or behind one that does.
     Deduplicating,
-    /// Behind others of its line.
+    /// The message waits behind others in its ordering queue.
     Waiting,
-    /// At the head of its line, until its retry is due.
+    /// The message is at the head of its queue until its retry is due.
     AwaitingRetry,
 }
 
-/// What a retry does to a message whose order matters.
+/// How a message is delivered again, if its verdict calls for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Redelivery {
-    /// It makes room for others.
+    /// The verdict goes to the broker as it is, and the message leaves its queue.
     ViaBroker,
-    /// It is handed out again here.
+    /// The message keeps its position, and this consumer delivers it again.
     InQueue,
-    /// It is handed out again by whoever has the partition next.
+    /// The message is released, and the partition's next owner delivers it again.
     ByNextOwner,
 }
 
 #[derive(Debug, Default)]
 struct QueueState {
-    /// Of the line with the application.
+    /// The number of the queue's messages that were delivered and still occupy it.
     delivered: u32,
     waiting: VecDeque<Delivery>,
 }
 
 impl OrderingQueues {
-    /// Joins the line. What comes back may be handed out at once.
+    /// Adds a message to a queue that allows `limit` concurrent deliveries. Returns the message if it can be delivered
+    /// now.
     fn enter(&mut self, queue: QueueId, delivery: Delivery, limit: u32) -> Option<Delivery> {
         let state = self.queues.entry(queue).or_default();
         if state.delivered < limit {
@@ -95,10 +96,10 @@ impl OrderingQueues {
         None
     }
 
-    /// One that was handed out is done with. The next, if there is one and its turn has come.
+    /// Removes a settled message from a queue. Returns the next message if it can be delivered now.
     fn leave(&mut self, queue: QueueId, limit: u32) -> Option<Delivery> {
         let state = self.queues.get_mut(&queue)?;
-        // Two readers of one data set may have handed out as many each.
+        // After a merge the count can exceed the limit, because both readers may have delivered up to it.
         let next = if state.delivered > limit { None } else { state.waiting.pop_front() };
         self.waiting -= usize::from(next.is_some());
         if next.is_none() {
@@ -110,20 +111,20 @@ impl OrderingQueues {
         next
     }
 
-    /// A data set is read by another reader from now on, which may have read some of it already.
+    /// Merges the queues of reader `from` into those of `to`, after their store has moved.
     pub(super) fn move_all(&mut self, from: u32, to: u32) {
         let moving: Vec<QueueId> = self.queues.keys().filter(|queue| queue.reader == from).copied().collect();
         for queue in moving {
             let Some(mut state) = self.queues.remove(&queue) else { continue };
             let there = self.queues.entry(queue.moved_to(to)).or_default();
             there.delivered += state.delivered;
-            // What was read first goes first.
+            // The old reader's messages were read first, so they go first.
             state.waiting.append(&mut there.waiting);
             there.waiting = state.waiting;
         }
     }
 
-    /// How many wait behind others.
+    /// The number of waiting messages, checked against a recount.
     #[cfg(any(test, feature = "mutants"))]
     pub(super) fn waiting(&self) -> usize {
         assert_eq!(self.waiting, self.queues.values().map(|state| state.waiting.len()).sum::<usize>());
@@ -135,7 +136,7 @@ impl OrderingQueues {
         u32::try_from(self.waiting + self.retrying.len()).unwrap_or(u32::MAX)
     }
 
-    /// Takes out what nobody has been given: of one partition of a reader, or of all.
+    /// Removes the messages that wait for their turn or their retry: those `of` one reader and partition, or all.
     fn take(&mut self, of: Option<(u32, u32)>, deliveries: &Deliveries) -> Vec<DeliveryId> {
         let matches = |reader, partition| of.is_none_or(|of| of == (reader, partition));
         let mut taken = Vec::new();
@@ -156,7 +157,7 @@ impl OrderingQueues {
 }
 
 impl Consumer {
-    /// The line that a message belongs to; none if it waits for nobody.
+    /// The ordering queue of a message, or `None` if the message never waits for others.
     pub(super) fn queue_of(&self, reader: u32, partition: u32, key: Option<&[u8]>) -> Option<QueueId> {
         let key = match (self.spec.order, self.spec.per_key) {
             (Order::Partition, _) => 0,
@@ -166,12 +167,12 @@ impl Consumer {
         Some(QueueId { reader, partition, key })
     }
 
-    /// Whether entries may have to wait for others of their line.
+    /// Whether the subscription uses ordering queues.
     pub(super) fn has_queues(&self) -> bool {
         self.spec.order != Order::None || self.spec.per_key.is_some()
     }
 
-    /// Gives a message to the application, or keeps it until its turn has come. Where it is now.
+    /// Delivers a message, or queues it until its turn. Returns its new location.
     pub(super) fn dispatch(&mut self, delivery: Delivery, queue: Option<QueueId>, cx: &mut Cx<'_>) -> Location {
         let now = match queue {
             Some(queue) => self.queues.enter(queue, delivery, self.queue_concurrency(cx)),
@@ -182,7 +183,7 @@ impl Consumer {
         Location::Delivered
     }
 
-    /// How many of a line may be with the application at once.
+    /// The most messages of one queue that the application may have at a time.
     fn queue_concurrency(&self, cx: &Cx<'_>) -> u32 {
         let one = self.spec.order != Order::None && !cx.mutant(Mutant::NextAtOnce);
         if one { 1 } else { self.spec.per_key.unwrap_or(u32::MAX).max(1) }
@@ -195,7 +196,7 @@ impl Consumer {
         cx.event(Event::Delivery(delivery));
     }
 
-    /// A message that was given to the application is settled: the next of its line goes out.
+    /// Delivers the next message of a queue after one was settled.
     pub(super) fn advance_queue(&mut self, queue: Option<QueueId>, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let limit = self.queue_concurrency(cx);
         while let Some(next) = queue.and_then(|queue| self.queues.leave(queue, limit)) {
@@ -209,7 +210,7 @@ impl Consumer {
         }
     }
 
-    /// What waited for its turn, or for its retry, may have expired meanwhile: then nobody is given it. Whether that is so.
+    /// Acknowledges a message instead of delivering it if it expired while it waited. Returns whether it had expired.
     fn drop_expired(&mut self, delivery: &Delivery, deliveries: &mut Deliveries, cx: &mut Cx<'_>) -> bool {
         let id = delivery.delivery;
         if !self.expired_meanwhile(delivery, deliveries, cx) {
@@ -222,7 +223,8 @@ impl Consumer {
         true
     }
 
-    /// Gives back what nobody was given: of a partition, or of all.
+    /// Releases the messages that the application does not have: those `of` one reader and partition, or all. If the
+    /// partition is `lost`, they are dropped without a command.
     pub(super) fn release_waiting(
         &mut self,
         of: Option<(u32, u32)>,
@@ -245,11 +247,12 @@ impl Consumer {
         }
     }
 
-    /// What a verdict means for the message's place.
+    /// Decides whether a verdict keeps the message in its queue.
     pub(super) fn redelivery(&mut self, id: DeliveryId, held: &Held, verdict: &Verdict, cx: &Cx<'_>) -> Redelivery {
         let blocks = self.spec.retry == Retry::Block && !cx.mutant(Mutant::BlockPasses);
         let retries = matches!(verdict, Verdict::Retry { .. }) && blocks;
-        // Nobody else can have it, and what is behind it must not pass it.
+        // A released message of an ordered queue stays: no other consumer may take it, and later messages must not
+        // overtake it.
         let ordered = held.queue.is_some() && self.spec.order != Order::None;
         let back = matches!(verdict, Verdict::Release { .. }) && ordered;
         let counts = !matches!(verdict, Verdict::Release { started: false });
@@ -267,8 +270,8 @@ impl Consumer {
         if retries { Redelivery::ByNextOwner } else { Redelivery::ViaBroker }
     }
 
-    /// Keeps a message in hand until its retry is due, or for a moment if it was given back: to whoever gives everything back
-    /// it would come at once, and again. Its line waits for it.
+    /// Keeps a message at the head of its queue until its retry is due. A released message waits for `retry_base`, or a
+    /// handler that releases everything would cause a busy loop.
     pub(super) fn retry_in_queue(
         &mut self,
         id: DeliveryId,
@@ -287,7 +290,7 @@ impl Consumer {
         let due = cx.now.mono + after;
         let more = u32::from(counts);
         let (count, attempt) = (held.deliveries.saturating_add(more), held.attempt.saturating_add(more));
-        // Started means here that it has been handled in vain.
+        // While the message waits, `started` means that the last delivery counts as an attempt.
         let again = deliveries.insert(Held {
             deliveries: count,
             attempt,
@@ -305,7 +308,7 @@ impl Consumer {
         }
     }
 
-    /// The time of a retry that blocks has come.
+    /// Delivers a message whose blocking retry is due, and records the attempt on the broker.
     pub(super) fn redeliver(&mut self, id: DeliveryId, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         let Some(delivery) = self.queues.retrying.remove(&id) else { return };
         let queue = deliveries.get(id).and_then(|held| held.queue);

@@ -1,7 +1,7 @@
 //! Settlements on their way to a broker: acknowledgements, retries, dead letters and releases.
 //!
-//! Each reader has one batch of each kind outstanding, and verdicts that arrive meanwhile form the next batch. If a reply is
-//! lost, the batch is queued again, so each of these commands must be safe to run twice.
+//! Each reader has one batch of each kind outstanding, and verdicts that arrive meanwhile form the next batch. If a
+//! reply is lost, the batch is queued again, so each of these commands must be safe to run twice.
 
 mod ack;
 mod copy_queue;

@@ -43,7 +43,7 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// Begins a flush.
+    /// Updates the window at the start of a flush.
     pub(super) fn update_window(&mut self, now: Mono) {
         if let Some(window) = &mut self.prefetch.window {
             window.update(now);

@@ -1,4 +1,4 @@
-//! One subscription's work on one broker: its own connection, reading, recovery, and what is in flight there.
+//! One subscription's state on one broker.
 
 use super::bucket::Buckets;
 use super::claim::Claims;
@@ -15,15 +15,16 @@ use crate::key::Key;
 use crate::session::{Contact, Session};
 use crate::time::Mono;
 
-/// One subscription on one broker, or rather on one data set: it outlives the connection, and the broker's address.
+/// One subscription's state on one store. It outlives connections, and follows the store to a new address.
 #[derive(Debug)]
 pub(super) struct Reader {
-    /// Absent while no member has this data set.
+    /// The broker that has the store, or `None` while the reader is detached.
     pub(super) broker: Option<BrokerId>,
     pub(super) session: Session,
-    /// Partitions are exclusive.
+    /// The subscription uses exclusive partitions.
     pub(super) exclusive: bool,
-    /// Its leases there; none as long as another reader of the same data has them.
+    /// With exclusive partitions, the leases on the store. `None` before the reader has joined, and while another
+    /// reader of the same store has them.
     pub(super) leases: Option<Leases>,
     pub(super) registration: Registration,
     pub(super) streams: Streams,
@@ -31,11 +32,12 @@ pub(super) struct Reader {
     pub(super) claims: Claims,
     pub(super) buckets: Buckets,
     pub(super) scan: Scan,
+    /// The number of messages in flight that came from this store.
     pub(super) held: u32,
     pub(super) outbox: Outbox,
     pub(super) trim: Trim,
     pub(super) membership: Membership,
-    /// It stands in the list of those that something has happened to.
+    /// The reader is listed in [`Dirty::readers`](super::flush::Dirty::readers).
     pub(super) dirty: bool,
 }
 
@@ -79,9 +81,9 @@ impl Reader {
         self.buckets.on_detach();
     }
 
-    /// Whether nothing is known to be left there, as of the last contact.
+    /// Whether the latest replies show no work left on the broker.
     pub(super) fn is_drained(&self) -> bool {
-        // What refuses to be read holds nobody up.
+        // A broker that refuses reads must not delay its own removal.
         let nothing_found = self.fetch.found_nothing() || self.registration.is_backing_off() || self.owns_nothing();
         let nothing_pending = self.claims.is_idle() && !self.scan.found_pending_elsewhere();
         let nothing_waits = self.buckets.are_empty();
@@ -93,23 +95,23 @@ impl Reader {
         self.streams.existing().filter(|(_, stream)| self.may_read(*stream))
     }
 
-    /// Whether its data set cannot be reached: gone, or known under another name now.
+    /// Whether the reader has no broker: the broker was removed, or has a different store now.
     pub(super) fn is_detached(&self) -> bool {
         self.broker.is_none()
     }
 
-    /// Whether another is a reader of the same data set: a broker has come back at another address, and nobody has noticed
-    /// yet that it is gone from the first.
+    /// Whether both readers reach the same store. This happens when a broker returns at a new address before its old
+    /// connection has timed out.
     pub(super) fn shares_store(&self, other: &Self) -> bool {
         self.session.identity().shares_store(other.session.identity())
     }
 
-    /// Whether its data set is no longer where it was, as far as can be told.
+    /// Whether the store appears to have left this reader's address.
     pub(super) fn has_moved(&self, now: Mono) -> bool {
         self.is_detached() || self.session.has_moved(now)
     }
 
-    /// Whether nothing refers to it any more.
+    /// Whether the reader is detached and has no messages or settlements, so that its index can be reused.
     pub(super) fn is_vacant(&self) -> bool {
         self.broker.is_none() && self.held == 0 && self.outbox.is_empty()
     }

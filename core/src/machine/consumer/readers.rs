@@ -1,4 +1,4 @@
-//! A subscription and its readers: brokers that come, go and are found again, reads that end, and reads that are lost.
+//! A subscription's readers, and how they follow stores as brokers appear, disappear and change address.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -11,10 +11,11 @@ use crate::name::reader_name;
 use crate::session::{Contact, Identity, StoreMatch};
 use crate::time::Mono;
 
-/// So many data sets are remembered that cannot be reached and have nothing in hand.
+/// The most detached readers that are kept only for their settlements, in case their stores return.
 const REMEMBERED: usize = 16;
 
-/// A subscription's readers. Deliveries and tasks refer to a reader by its index, which is named `at` in this module tree.
+/// A subscription's readers. Deliveries and tasks refer to a reader by its index, which is named `at` in this module
+/// tree.
 #[derive(Debug, Default)]
 pub(super) struct Readers {
     all: Vec<Reader>,
@@ -98,7 +99,8 @@ impl Readers {
 }
 
 impl Consumer {
-    /// A broker can be used (again). A data set that was known under another address is taken up where it was.
+    /// Attaches a reader to a broker that has become ready. If the store was known at another address, its reader is
+    /// reused.
     pub(super) fn on_broker_ready(
         &mut self,
         broker: BrokerId,
@@ -112,7 +114,7 @@ impl Consumer {
             .is_some_and(|reader| reader.session.identity().compare(contact.identity()) == StoreMatch::Different)
         {
             self.detach(broker, cx);
-            // Its read belongs to the data set that is gone.
+            // The outstanding read belongs to the old store.
             cx.effect(Effect::CloseReader { sub: self.id, broker });
         }
         let known = self.readers.index_of(broker).or_else(|| self.readers.stranded(contact.identity()));
@@ -120,7 +122,7 @@ impl Consumer {
         if let Some(before) = self.readers.get(at).and_then(|reader| reader.broker)
             && before != broker
         {
-            // The data set has moved: its reader moves along and leaves nothing at the old address.
+            // The store has moved, and its reader moves with it.
             self.detach(before, cx);
             cx.effect(Effect::CloseReader { sub: self.id, broker: before });
         }
@@ -139,8 +141,8 @@ impl Consumer {
         self.register(at, deliveries, cx);
     }
 
-    /// The broker is gone, or another data set is behind its address. What was said to it is not answered any more; what
-    /// was settled waits for the data set to come back.
+    /// Detaches the reader of a broker that was removed or has a different store now. Outstanding commands count as
+    /// lost, and settlements stay queued in case the store returns.
     pub(super) fn detach(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(at) = self.readers.by_broker.remove(broker) else { return };
         self.lose_read(at, cx);
@@ -151,7 +153,11 @@ impl Consumer {
         self.abandon_confirmations(at, cx);
     }
 
-    /// What is left with readers whose data set has moved goes to those that read it elsewhere.
+    /// Moves the messages and settlements of each reader whose store has moved to the reader at the new address.
+    ///
+    /// A store counts as moved once its old broker has left the fleet or has been unavailable for 30 s. Two brokers
+    /// that were seen alive together are clones and are never merged, because they give equal entry ids to different
+    /// messages.
     pub(super) fn merge_moved_readers(&mut self, deliveries: &mut Deliveries, now: Mono) {
         for from in self.readers.indices() {
             let is_left = |reader: &&Reader| reader.has_moved(now) && (reader.held > 0 || !reader.outbox.is_empty());

@@ -1,5 +1,4 @@
-//! Registration: the topic, the group and its streams on one broker, created where they are missing and repaired where
-//! somebody removed them.
+//! Registers the topic, the group and its streams on one broker, and recreates them if they were deleted.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,11 +16,11 @@ use crate::script::Script;
 use crate::time::Mono;
 use crate::topic::partitions::{Count, ENSURE_STREAMS, REGISTER_AGAIN, registrations};
 
-/// How long a reader rests after a refusal that will not pass by itself.
+/// How long a reader backs off after an error reply that is not transient.
 const BACKOFF: Duration = Duration::from_secs(5);
-/// How long a key of another type is left alone.
+/// How long a key of the wrong type is skipped before it is checked again.
 const RECHECK: Duration = Duration::from_secs(60);
-/// How long it rests after one that may.
+/// How long a reader backs off after a transient error reply.
 const TRANSIENT_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The progress of one reader's registration.
@@ -94,7 +93,7 @@ impl Registration {
 }
 
 impl Consumer {
-    /// Registers the topic and the group, and creates what is missing.
+    /// Sends the `ensure` script, which registers the topic and the group and creates missing streams.
     pub(super) fn ensure(&mut self, at: u32, cx: &mut Cx<'_>) {
         let topic = self.spec.topic.clone();
         let group = self.spec.group.clone();
@@ -111,14 +110,15 @@ impl Consumer {
         let start = match self.spec.start {
             Start::Oldest if !cx.mutant(Mutant::StartNow) => alloc::string::String::from("0"),
             Start::Oldest | Start::Now => {
-                // In this broker's clock, with a margin where it was met later: a producer may have met it first.
+                // The start is in this broker's clock. A broker that was discovered after the subscription began gets a
+                // margin, because a producer may have discovered it first.
                 let ms = reader.session.server_ms(self.since);
                 let margin = if cx.now.mono == self.since { 0 } else { 1_000 };
                 alloc::format!("{}-0", ms.saturating_sub(margin).max(0))
             }
         };
-        // With every other group that is known of: one whose consumers are away must exist there before anything is
-        // acknowledged.
+        // Register all known groups. A group whose consumers are offline must exist on this broker before any entry is
+        // acknowledged, or trimming would delete entries that it has not read.
         self.registry.claim(topic.name(), &group, &start);
         let mut args = self.count.args();
         args.extend(self.registry.args(topic.name(), Some((&group, &start))));
@@ -132,7 +132,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let was_typed = core::mem::take(&mut reader.registration.types_checked);
         if let Reply::Error(error) = reply {
-            // If it is none of the streams, their types say nothing new.
+            // Check only once: if the error repeats, the offending key is not one of the streams.
             if error.class() == ErrorClass::WrongType && !was_typed {
                 reader.registration.types_checked = true;
                 return self.check_types(at, cx);
@@ -156,13 +156,12 @@ impl Consumer {
         if let Some(ours) = topic.stated().filter(|ours| count.contradicts(*ours))
             && reader.registration.ensures == 0
         {
-            // Nothing is lost by reading all there are: who must not go on is a producer.
+            // A consumer can safely read all partitions, so it only warns. Producers must refuse to send.
             let (topic, broker) = (topic.name().into(), reader.session.endpoint().clone());
             let differ = PartitionsDiffer { topic, broker, ours, theirs: count.used() };
             cx.event(Event::Warning(Warning::Partitions(differ.into()).into()));
         }
-        // A broker that knows more partitions than were just registered: register those too.
-        // Somebody deleted this group: whoever consumes it begins it anew.
+        // Register again if the group was deleted, which recreates it, or if the broker knows more partitions.
         reader.registration.repeat |= deleted | reader.grow(topic.name(), &self.spec.group, count.used() as usize);
         if reader.registration.ensures > 0 || reader.registration.stage != Stage::ExpectEnsure {
             return;
@@ -177,7 +176,7 @@ impl Consumer {
         self.poll_due(at, cx);
     }
 
-    /// Asks how many partitions the topic has by now, if that was long ago: others may have let it grow.
+    /// Queries the partition count if it is stale, because an operator may have added partitions.
     pub(super) fn refresh_partition_count(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.registration.is_stale(cx.now.mono) {
@@ -188,7 +187,7 @@ impl Consumer {
     }
 
     pub(super) fn on_partition_count(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
-        // What is wrong with the key is said by the registration.
+        // Registration reports any problem with the key.
         let Some(count) = Count::read(reply) else { return };
         let Some(reader) = self.readers.get(at).filter(|reader| reader.is_live()) else { return };
         let from = u32::try_from(reader.streams.partitions()).unwrap_or(u32::MAX);
@@ -203,14 +202,14 @@ impl Consumer {
         }
     }
 
-    /// A broker knew of groups, or of what an operator said of one, that the others may not know of.
+    /// Registers again on all brokers but `from`, which reported groups or group changes that the others may lack.
     fn propagate_registry(&mut self, from: u32, cx: &mut Cx<'_>) {
         for at in self.readers.indices().filter(|at| *at != from) {
             self.reregister(at, cx);
         }
     }
 
-    /// Registers again with what is known by now; where a registration is under way, after it.
+    /// Registers again with the current registry, after the outstanding registration if there is one.
     pub(super) fn reregister(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.is_live() {
@@ -220,7 +219,7 @@ impl Consumer {
         }
     }
 
-    /// A key has another type, and the command that met it does not say which: asks each.
+    /// Sends `TYPE` for each stream, because a `WRONGTYPE` error does not name the key.
     pub(super) fn check_types(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.registration.type_checks > 0 {
@@ -284,7 +283,7 @@ impl Consumer {
         }
     }
 
-    /// The group is gone, on one stream at least.
+    /// Recreates the group after a `NOGROUP` error, which may concern any of the streams.
     pub(super) fn rejoin(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         if self.readers.get(at).is_some_and(|reader| reader.registration.stage == Stage::Live) {
             self.close_retry_streams(at);
@@ -293,8 +292,9 @@ impl Consumer {
         }
     }
 
-    /// Whatever removed a stream or its group may have removed the data set's name with it. It goes by that name still:
-    /// under another one, after the next restart, it would be taken for another data set, and what is in hand for lost.
+    /// Writes the store id again if it is missing. The command that deleted a stream or group, such as `FLUSHALL`, may
+    /// have deleted the id too. The broker would then get a new id after its next restart, and the messages in flight
+    /// would be treated as belonging to a lost store.
     pub(super) fn restore_store_id(&self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at).filter(|reader| !reader.session.identity().store_id().is_empty())
         else {
@@ -305,8 +305,8 @@ impl Consumer {
         self.command(at, Command::Raw(words.into()), TopicTag::StoreId, cx);
     }
 
-    /// Registers. Where a stream is still the one that was read and its group is gone, the group goes on where it was; a
-    /// new stream is read from its start.
+    /// Registers, first restoring the group's position. If a stream that was read has lost only its group, the group
+    /// resumes before the oldest unfinished entry. A recreated stream is read from its start.
     pub(super) fn register(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
         for (key, stream, seen) in reader.streams.positions() {
@@ -314,7 +314,7 @@ impl Consumer {
                 .iter()
                 .filter(|(_, held)| held.sub == self.id && held.reader == at && held.stream == stream)
                 .map(|(_, held)| held.entry)
-                // Verdicts other than "done" that are on their way are lost with the group.
+                // Unconfirmed retries, dead letters and releases fail without the group, so read these entries again.
                 .chain(reader.outbox.unfinished(stream))
                 .map(before)
                 .min();
@@ -326,7 +326,7 @@ impl Consumer {
         self.ensure(at, cx);
     }
 
-    /// A refusal: say so, and try again from the registration after a while.
+    /// Backs off after an error reply, and then registers again. Reports the error unless it is transient.
     pub(super) fn back_off(&mut self, at: u32, what: &'static str, error: &ErrorReply, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.registration.stage = Stage::BackingOff;
@@ -347,7 +347,7 @@ impl Consumer {
     }
 }
 
-/// The id directly below: a group that starts there delivers the entry itself.
+/// The id just before `id`. A group that starts there delivers `id` next.
 fn before(id: StreamId) -> StreamId {
     match id.seq.checked_sub(1) {
         Some(seq) => StreamId { ms: id.ms, seq },

@@ -15,7 +15,7 @@ impl Consumer {
     ) {
         match tag {
             TopicTag::Ensure => self.on_ensured(at, reply, cx),
-            // The registration behind it makes what it could not.
+            // If the script did not recreate the group, the `ensure` script after it does.
             TopicTag::Rejoin => {}
             TopicTag::PartitionCount => self.on_partition_count(at, reply, cx),
             TopicTag::Read => self.on_read(at, reply, deliveries, cx),
@@ -40,7 +40,7 @@ impl Consumer {
         }
     }
 
-    /// A command of this reader has no answer.
+    /// Handles a command whose reply will never arrive, because its connection was lost.
     pub(super) fn on_orphan(&mut self, at: u32, tag: TopicTag, cx: &mut Cx<'_>) {
         match tag {
             TopicTag::Read | TopicTag::Tail | TopicTag::Watch => self.lose_read(at, cx),

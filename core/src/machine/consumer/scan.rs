@@ -1,7 +1,8 @@
 //! The claim scan: a periodic `XINFO CONSUMERS` on each stream, which finds pending entries to [claim](super::claim).
 //!
-//! The reply lists the group's consumers with their pending counts and idle times. The scan queues a claim for each consumer
-//! that seems dead, notices entries that are orphaned under this consumer's own name, and deletes long unused names.
+//! The reply lists the group's consumers with their pending counts and idle times. The scan queues a claim for each
+//! consumer that seems dead, notices entries that are orphaned under this consumer's own name, and deletes long unused
+//! names.
 
 use alloc::vec::Vec;
 
@@ -61,11 +62,11 @@ impl Scan {
 }
 
 impl Consumer {
-    /// Asks every broker who holds what.
+    /// Starts a claim scan and a poll for due messages on every broker.
     pub(super) fn scan_all(&mut self, cx: &mut Cx<'_>) {
-        // The time of one that was lost may be over.
+        // The wait for an orphaned suspect may have ended.
         self.resume_suspects(cx);
-        // There may be memory for a dead letter again.
+        // A claim that halted because the broker refused a dead letter may succeed now.
         self.readers.iter_mut().for_each(|reader| reader.claims.resume_all());
         for at in self.readers.indices() {
             self.scan(at, cx);
@@ -86,7 +87,7 @@ impl Consumer {
         self.refresh_partition_count(at, cx);
     }
 
-    /// Asks who holds what of one stream, besides what is asked already.
+    /// Scans one stream, even if a scan is outstanding.
     pub(super) fn scan_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !reader.is_live() || self.stop.is_some() {
@@ -115,7 +116,7 @@ impl Consumer {
             let Some((name, pending, idle_ms)) = read_consumer(consumer) else { continue };
             let count = u64::try_from(pending).unwrap_or(0);
             let sum = if name == &*own { &mut own_pending } else { &mut elsewhere };
-            // Saturating: these are numbers that a peer says.
+            // The counts come from the server, so the sum must not overflow.
             *sum = count.saturating_add(*sum);
             reap |= pending == 0 && name != FREE && name != &*own && idle_ms >= REAP_AFTER_MS;
             if pending == 0 || name == &*own {
@@ -124,9 +125,9 @@ impl Consumer {
             let min_idle_ms = match name {
                 FREE => 0,
                 _ if cx.mutant(Mutant::ClaimAlive) => 0,
-                // Its read was on the way for longer than its lease has lived.
+                // This member owns the partition. A former owner's read arrived after its lease had expired.
                 _ if exclusive => 0,
-                // It answered or renewed lately: alive.
+                // The consumer has read or renewed recently, so it is alive.
                 _ if u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => continue,
                 _ => claim_idle_ms,
             };
@@ -145,14 +146,15 @@ impl Consumer {
         }
     }
 
-    /// Compares what is pending under this name with what is known of. A difference that nothing under way explains, or
-    /// that stands still over two surveys, is entries that nobody holds: they are claimed back.
+    /// Compares the number of entries pending under this consumer's name with those that it knows of. Starts recovery
+    /// if the excess is more than outstanding commands can explain, or if it is unchanged over two scans with nothing
+    /// fetched in between.
     fn find_orphans(&mut self, at: u32, stream: u16, pending: u64, deliveries: &Deliveries) {
         let held = self.held_of(at, stream, false, deliveries).count() as u64;
         let unsettled = self.unsettled(at, stream).len() as u64;
         let Some(reader) = self.readers.get_mut(at) else { return };
         if reader.claims.has_skipped_own_suspects() {
-            // Left on purpose.
+            // The excess may be suspects that were left pending on purpose.
             return;
         }
         let excess = pending.saturating_sub(held).saturating_sub(unsettled);
@@ -182,7 +184,7 @@ impl Consumer {
     }
 }
 
-/// Name, pending entries and idle time of one consumer, whichever protocol and version reported it.
+/// Parses the name, pending count and idle time of one consumer, in RESP2 or RESP3 and from any server version.
 fn read_consumer(view: View<'_>) -> Option<(&str, i64, i64)> {
     let mut name = None;
     let mut pending = None;

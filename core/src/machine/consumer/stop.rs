@@ -1,5 +1,5 @@
-//! Ending a subscription: nothing new is read, what is in hand is settled or given back, the verdicts reach their
-//! brokers, and the consumer's name goes.
+//! Stops a subscription: it stops reading, settles or releases its messages in flight, waits for the brokers to confirm
+//! the settlements, and removes its consumer name from the group.
 
 use core::time::Duration;
 
@@ -31,27 +31,27 @@ impl Membership {
 }
 
 impl Consumers {
-    /// Ends a subscription. Handlers that run have the grace; then their messages are given back.
+    /// Stops a subscription. Running handlers have `grace` to finish, and then their messages are released.
     pub(crate) fn unsubscribe(&mut self, sub: SubId, grace: Duration, cx: &mut Cx<'_>) -> Result<(), Stale> {
         let (consumer, deliveries) = self.subs.split_mut(sub).ok_or(Stale)?;
         if consumer.stop.is_none() {
             consumer.begin_stop(grace, cx);
-            // What nobody was given by now, nobody is.
+            // Messages that have not reached the application are released at once.
             consumer.release_waiting(None, false, deliveries, cx);
         }
         self.mark(sub);
         Ok(())
     }
 
-    /// Ends them all; no new ones.
+    /// Stops all subscriptions and refuses new ones.
     pub(crate) fn stop(&mut self, grace: Duration, cx: &mut Cx<'_>) {
         for sub in self.subs.close() {
-            // It exists: it was just listed.
+            // This cannot fail, because the id was just listed.
             let _ = self.unsubscribe(sub, grace, cx);
         }
     }
 
-    /// The time for last words is over, everywhere.
+    /// Removes all subscriptions at once, without waiting for their settlements.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         self.subs.ids().into_iter().for_each(|sub| self.remove(sub, cx));
     }
@@ -67,7 +67,7 @@ impl Consumers {
                 consumer.release_all(deliveries, cx);
                 self.mark(sub);
             }
-            // Whatever was not said by now stays unsaid: what is pending is claimed by others in time.
+            // Unsent settlements are dropped. Their entries stay pending, and other consumers claim them later.
             Some(Stop::Closing) => consumer.end(cx),
             None => {}
         }
@@ -112,7 +112,7 @@ impl Consumer {
         }
     }
 
-    /// The grace is over.
+    /// Ends the grace period and releases every message in flight.
     fn release_all(&mut self, deliveries: &mut Deliveries, cx: &mut Cx<'_>) {
         self.stop = Some(Stop::Closing);
         cx.timers.arm(self.timers.stop, cx.now.mono + FLUSH_TIMEOUT);
@@ -125,7 +125,7 @@ impl Consumer {
         }
     }
 
-    /// One step towards the end: each reader says goodbye once it has nothing left to say.
+    /// Lets each reader leave the group once it has nothing outstanding, and ends the subscription when all have left.
     pub(super) fn advance_stop(&mut self, cx: &mut Cx<'_>) {
         if self.credit.held() > 0 {
             return;
@@ -153,7 +153,7 @@ impl Consumer {
 
     fn leave(&mut self, at: u32, cx: &mut Cx<'_>) {
         if self.readers.get(at).is_some_and(|reader| reader.trim.is_wanted()) {
-            // Nobody may be left to do it later.
+            // This may be the last consumer that could trim.
             self.trim(at, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };

@@ -1,11 +1,11 @@
-//! Retention: entries that every registered group has done with are removed, or a stream grows for ever; so is what is
-//! beyond the topic's caps.
+//! Trims streams: deletes the entries that every registered group has acknowledged, and those over the topic's limits.
 //!
-//! A trim is planned by each acknowledgement and each poll for due messages, so quiet topics are trimmed too. While the
-//! broker is full, both trim immediately.
-//! The script decides by the registry of groups: one whose consumers are away keeps what it has not read. What is done
-//! with stays for a minute, so that a group that is made a moment later still finds it, unless memory is nearly full.
-//! A retry stream is one group's: nobody else waits for what is in it, and it is trimmed whatever is kept of the messages.
+//! Each acknowledgement and each poll for due messages plans a trim, so quiet topics are trimmed too. While the broker
+//! is full, both trim immediately.
+//!
+//! The script goes by the registry of groups, so a group whose consumers are offline keeps its unread entries. Unless
+//! memory is nearly full, acknowledged entries stay for a minute, so that a group created a moment later still finds
+//! them. A retry stream belongs to one group, and is trimmed regardless of the topic's retention.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -23,9 +23,9 @@ use crate::session::report_trim;
 use crate::time::Mono;
 use crate::topic::retention::{Ruling, Trimmed, YOUNG_MS};
 
-/// Between an acknowledgement and the trim it brings about, on average.
+/// The average time from an acknowledgement to the trim that it causes.
 const PERIOD: Duration = Duration::from_secs(10);
-/// So many acknowledgements do not wait for the period.
+/// After this many acknowledgements, the trim does not wait for the period.
 const EAGER_AFTER: u64 = 10_000;
 /// For this long after the broker was found full, every acknowledgement is followed by a trim.
 const URGENT_FOR: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl Trim {
 }
 
 impl Consumer {
-    /// Entries of this reader are done with: the stream may be trimmed.
+    /// Records that the broker has acknowledged `entries` entries of a stream, and starts or plans a trim.
     pub(super) fn note_acked(&mut self, at: u32, stream: u16, entries: u64, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if entries == 0 || reader.streams.key(stream).is_none() {
@@ -115,7 +115,7 @@ impl Consumer {
     fn plan_trim(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if !core::mem::replace(&mut reader.trim.planned, true) {
-            // Half to one and a half periods, by the consumer's name: the consumers of a group take turns.
+            // Wait 0.5 to 1.5 periods, depending on the consumer's name, so that the consumers of a group take turns.
             let share = u32::try_from(fnv1a(self.name.as_bytes()) % 100).unwrap_or(0);
             self.plan(cx.now.mono + PERIOD / 2 + PERIOD * share / 100, Task::Trim(at), cx);
         }
@@ -134,7 +134,7 @@ impl Consumer {
             return;
         }
         reader.trim.acked = 0;
-        // Who leaves has no partitions any more, and trims what it had.
+        // A stopping consumer has released its partitions, so it trims all streams.
         let is_ours = |stream: &u16| self.stop.is_some() || reader.may_read(*stream);
         let streams: alloc::vec::Vec<u16> =
             reader.streams.existing().map(|(_, stream)| stream).filter(is_ours).collect();
@@ -156,7 +156,7 @@ impl Consumer {
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Trim(stream), cx);
     }
 
-    /// What is known of the topic's retention, unless a fault is planted.
+    /// The topic's versioned retention, as changed by mutants.
     fn ruling(&self, cx: &Cx<'_>) -> Ruling {
         let Ruling { version, retention } = self.retention;
         let retention = match retention.cap() {
@@ -188,7 +188,7 @@ impl Consumer {
         }
         match trimmed {
             Trimmed::Removed { .. } if trimmed.is_unfinished() => self.trim_stream(at, stream, cx),
-            // It must be created first.
+            // A registered group does not exist on the stream. Registering creates it.
             Trimmed::Missing if self.readers.get(at).is_some_and(Reader::is_live) => self.ensure(at, cx),
             Trimmed::Removed { .. } | Trimmed::Missing | Trimmed::Nothing => self.trim_urgent(at, cx),
         }

@@ -1,7 +1,7 @@
 //! An ordered consumer that takes over a partition reads its retry stream to the end first.
 //!
-//! `flota drain --move` puts a group's backlog into the retry stream, while newer messages of the same keys arrive in the
-//! partition. Reading both at once would interleave them.
+//! `flota drain --move` puts a group's backlog into the retry stream, while newer messages of the same keys arrive in
+//! the partition. Reading both at once would interleave them.
 
 use alloc::collections::BTreeSet;
 

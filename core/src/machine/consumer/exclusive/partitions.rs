@@ -1,4 +1,11 @@
-//! Partitions.
+//! Applies a lease's changes to the partitions of one reader.
+//!
+//! - An *acquired* partition is read only after all its pending entries have been claimed, from any consumer and oldest
+//!   first. The messages of a dead owner thus come before new ones, without delay and in order.
+//! - A *draining* partition is no longer read, and its messages that have not reached the application are released, so
+//!   the drain lasts as long as one handler and not the whole backlog in flight. The partition is given up only when
+//!   none of its messages is in flight or unconfirmed, or the next owner would handle them concurrently.
+//! - For a *lost* partition, queued settlements are dropped and messages in flight are fenced.
 
 use alloc::vec::Vec;
 
@@ -22,7 +29,7 @@ impl Consumer {
             Change::Resume(partition) => {
                 if let Some(held) = self.partition_mut(at, partition) {
                     held.draining = false;
-                    // What was given back meanwhile comes before anything new.
+                    // Entries that were released during the drain must be claimed before new ones are read.
                     held.taken = [false; 2];
                 }
                 self.restart_read(at, cx);
@@ -33,7 +40,7 @@ impl Consumer {
     fn acquire(&mut self, at: u32, partition: u32, token: Token, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
         let Some(reader) = self.readers.get_mut(at) else { return };
-        // It may have been shared out before anybody here has heard that the topic has grown.
+        // The lease may grant a partition before this consumer has learned that the topic grew.
         let grown = reader.grow(topic.name(), &group, partition as usize + 1);
         let reads = reader.fetch.last_read();
         if let Some(leases) = &mut reader.leases {
@@ -45,7 +52,7 @@ impl Consumer {
         if grown {
             self.ensure(at, cx);
         }
-        // Retries of the one who had it before may be due, and only its owner moves them.
+        // The previous owner's retries may be due, and only the partition's owner moves them.
         self.poll_due(at, cx);
     }
 
@@ -81,7 +88,7 @@ impl Consumer {
         self.restart_read(at, cx);
     }
 
-    /// The read under way names other streams than the next one will.
+    /// Ends the outstanding read, because the set of readable streams has changed.
     fn restart_read(&mut self, at: u32, cx: &mut Cx<'_>) {
         if let Some(reader) = self.readers.get_mut(at) {
             reader.fetch.restart();
@@ -101,8 +108,8 @@ impl Consumer {
         self.readers.get_mut(at)?.leases.as_mut()?.partitions.get_mut(&partition)
     }
 
-    /// Begins to take over what is pending in partitions that were acquired, whoever left it, if nobody here is busy with
-    /// what came from there before.
+    /// Queues the takeover of each acquired stream, once no fenced message, claim or settlement from it is left in this
+    /// reader.
     pub(super) fn take_over(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
         if !reader.is_live() || self.stop.is_some() {
@@ -129,14 +136,14 @@ impl Consumer {
         let (begun, waiting): (Vec<_>, Vec<_>) = streams.partition(|(_, reads)| reader.fetch.has_finished(*reads));
         let begun: Vec<u16> = begun.into_iter().map(|(stream, _)| stream).filter(|stream| free(*stream)).collect();
         if !waiting.is_empty() {
-            // What the read under way takes comes to its end first.
+            // The outstanding read may still take entries, so it must end first.
             self.wake(at, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
         begun.into_iter().for_each(|stream| reader.claims.enqueue(Job::takeover(stream)));
     }
 
-    /// Everything that was pending in a stream has been taken over: new entries are read.
+    /// Starts reading a stream whose pending entries have all been claimed.
     pub(in crate::machine::consumer) fn on_taken_over(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
         if let Some(held) = self.partition_mut(at, partition_of(stream)) {
             let was_taken = core::mem::replace(&mut held.taken[usize::from(is_retry_stream(stream))], true);
@@ -150,7 +157,7 @@ impl Consumer {
         }
     }
 
-    /// Releases what has to go and nothing is left of here. Whether there was anything.
+    /// Gives up the draining partitions that have no work left. Returns whether there were any.
     pub(super) fn release_drained(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) -> bool {
         let Some(reader) = self.readers.get(at) else { return false };
         let Some(leases) = &reader.leases else { return false };

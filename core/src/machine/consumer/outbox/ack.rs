@@ -1,8 +1,8 @@
 //! Sends acknowledgements in batches.
 //!
-//! In competing mode they are plain `XACK`s, which succeed even if another consumer has claimed the entry: the handler's
-//! work is done either way. Retries, dead letters and releases check the owner instead, because they would take the message
-//! away from it. With exclusive partitions, a script first checks the lease token, once per batch.
+//! In competing mode they are plain `XACK`s, which succeed even if another consumer has claimed the entry: the
+//! handler's work is done either way. Retries, dead letters and releases check the owner instead, because they would
+//! take the message away from it. With exclusive partitions, a script first checks the lease token, once per batch.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -179,7 +179,8 @@ impl Consumer {
     }
 
     /// Sends the batches that fit into one script, and requeues the rest. Only one script may be outstanding: after
-    /// `NOSCRIPT` it is sent again and answered late, so the reply to a second script would be matched to the wrong batches.
+    /// `NOSCRIPT` it is sent again and answered late, so the reply to a second script would be matched to the wrong
+    /// batches.
     fn send_leased_acks(&mut self, at: u32, batches: Vec<Batch>, cx: &mut Cx<'_>) {
         let mut batches = batches.into_iter().peekable();
         let Some(reader) = self.readers.get_mut(at).filter(|_| batches.peek().is_some()) else { return };

@@ -1,7 +1,7 @@
 //! A queue of settlements that copy the message on the broker: retries and dead letters.
 //!
-//! A copy needs memory, so the broker can refuse it. The entry then stays pending, because it must never be acknowledged
-//! before its copy exists, and the queue backs off.
+//! A copy needs memory, so the broker can refuse it. The entry then stays pending, because it must never be
+//! acknowledged before its copy exists, and the queue backs off.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -85,8 +85,8 @@ impl<T> CopyQueue<T> {
         self.queued.iter().map(|entry| (entry.stream, entry.id))
     }
 
-    /// Starts a batch with entries from the stream of the oldest entry, and returns that stream. Returns `None` if nothing
-    /// is queued, a batch awaits its reply, or the queue is backing off.
+    /// Starts a batch with entries from the stream of the oldest entry, and returns that stream. Returns `None` if
+    /// nothing is queued, a batch awaits its reply, or the queue is backing off.
     pub(super) fn next_batch(&mut self) -> Option<u16> {
         let stream = self.queued.first()?.stream;
         if !self.sent.is_empty() || self.is_backing_off() {

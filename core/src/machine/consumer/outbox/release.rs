@@ -1,4 +1,5 @@
-//! Releases unprocessed entries: a script assigns them to the consumer `@free`, from which any consumer may claim at once.
+//! Releases unprocessed entries: a script assigns them to the consumer `@free`, from which any consumer may claim at
+//! once.
 
 use alloc::vec::Vec;
 

@@ -55,7 +55,8 @@ impl Consumer {
         reader.outbox.on_renewal_ended();
         if !matches!(reply, Reply::Error(_)) {
             // The reply lists entries that were settled meanwhile or claimed by another consumer. Their handlers keep
-            // running, because in competing mode an acknowledgement counts regardless of which consumer holds the entry.
+            // running, because in competing mode an acknowledgement counts regardless of which consumer holds the
+            // entry.
             cx.stats.fenced += reply.view().items().map_or(0, |lost| lost.count() as u64);
         }
     }

@@ -1,12 +1,13 @@
 //! Schedules retries: one script copies each entry to the retry bucket of its group and partition, and acknowledges it.
 //!
-//! A scheduled retry is invisible to other groups, uses no credit and does not block trimming, so its delay can be of any
-//! length. When it is due by the server's clock, [`bucket`](crate::machine::consumer::bucket) moves it to the group's retry stream.
+//! A scheduled retry is invisible to other groups, uses no credit and does not block trimming, so its delay can be of
+//! any length. When it is due by the server's clock, [`bucket`](crate::machine::consumer::bucket) moves it to the
+//! group's retry stream.
 //!
-//! On a full broker, the script writes past `maxmemory` up to an overdraft (`scripts/lib/memory.lua`), because unlimited
-//! copies could double the broker's memory. Beyond the overdraft, a failed message stays pending and is retried *in place*:
-//! when its delay is over, it is released and claimed again, which needs no copy. Waiting for memory instead would deadlock,
-//! because a pending entry blocks the trim that frees memory.
+//! On a full broker, the script writes past `maxmemory` up to an overdraft (`scripts/lib/memory.lua`), because
+//! unlimited copies could double the broker's memory. Beyond the overdraft, a failed message stays pending and is
+//! retried *in place*: when its delay is over, it is released and claimed again, which needs no copy. Waiting for
+//! memory instead would deadlock, because a pending entry blocks the trim that frees memory.
 
 use core::time::Duration;
 

@@ -104,7 +104,7 @@ fn credit_that_is_given_back_twice() {
     let mut world = planted(Mutant::CreditFreedTwice).up().subscribe();
     world.answer_read(3 * 256 + 1);
     world.act(Act::Settle(0, 7, false));
-    world.assert_complains("credit: s0.0 in hand: ", "they differ by 1");
+    world.assert_complains("credit: s0.0 in flight: ", "they differ by 1");
 }
 
 #[test]

@@ -24,12 +24,14 @@ impl Consumers {
     /// Compares the credit counters with the messages in flight and the outstanding reads and claims.
     pub(crate) fn audit(&self) -> Result<(), String> {
         self.subs.audit()?;
-        same("credit", "deliveries in hand", self.subs.deliveries().len(), self.subs.deliveries().keys().count())?;
+        same("credit", "deliveries in flight", self.subs.deliveries().len(), self.subs.deliveries().keys().count())?;
         let mut in_flight: BTreeMap<(SubId, u32), Counts> = BTreeMap::new();
         for (delivery, held) in self.subs.deliveries().iter() {
             let readers = self.subs.get(held.sub).map_or(0, |consumer| consumer.readers.len());
             let is_known = (held.reader as usize) < readers;
-            holds("credit", is_known, || format!("{delivery:?} is in hand of {:?}, which is gone", held.sub))?;
+            holds("credit", is_known, || {
+                format!("{delivery:?} is in flight for {:?}, which has no such reader", held.sub)
+            })?;
             let counts = in_flight.entry((held.sub, held.reader)).or_default();
             counts.held += 1;
             counts.suspects += usize::from(held.suspect);
@@ -72,7 +74,7 @@ impl Consumer {
         let (mut all, mut reserved) = (Counts::default(), 0);
         for (reader, at) in self.readers.indexed() {
             let here = in_flight.get(&(id, at)).copied().unwrap_or_default();
-            same("credit", format_args!("{id:?} in hand from reader {at}"), reader.held as usize, here.held)?;
+            same("credit", format_args!("{id:?} in flight from reader {at}"), reader.held as usize, here.held)?;
             all.held += here.held;
             all.suspects += here.suspects;
             all.waiting += here.waiting;
@@ -81,20 +83,24 @@ impl Consumer {
             reader.outbox.audit(id)?;
             if let Some(broker) = reader.broker {
                 let known = self.readers.index_of(broker);
-                holds("credit", known == Some(at), || format!("{id:?} reads {broker:?} by {at}, and knows {known:?}"))?;
+                holds("credit", known == Some(at), || {
+                    format!("{id:?} reader {at} is on {broker:?}, which maps to {known:?}")
+                })?;
             }
         }
         for (broker, at) in self.readers.attached() {
             let reads = self.readers.get(at).and_then(|reader| reader.broker);
-            holds("credit", reads == Some(broker), || format!("{id:?} knows reader {at} of {broker:?}, {reads:?}"))?;
+            holds("credit", reads == Some(broker), || {
+                format!("{id:?} maps {broker:?} to reader {at}, which is on {reads:?}")
+            })?;
         }
         self.audit_dirty()?;
-        same("credit", format_args!("{id:?} in hand"), self.credit.held() as usize, all.held)?;
-        same("credit", format_args!("{id:?} in lines"), self.queues.waiting(), all.waiting)?;
-        same("credit", format_args!("{id:?} suspects in hand"), self.suspects as usize, all.suspects)?;
+        same("credit", format_args!("{id:?} in flight"), self.credit.held() as usize, all.held)?;
+        same("credit", format_args!("{id:?} in ordering queues"), self.queues.waiting(), all.waiting)?;
+        same("credit", format_args!("{id:?} suspects in flight"), self.suspects as usize, all.suspects)?;
         same("credit", format_args!("{id:?} reserved"), self.credit.reserved() as usize, reserved)?;
         let most = self.spec.in_flight as usize;
-        within("credit", format_args!("{id:?} in hand and reserved"), all.held + reserved, most)?;
+        within("credit", format_args!("{id:?} in flight and reserved"), all.held + reserved, most)?;
         within("credit", format_args!("{id:?} handlers listed"), self.running.len(), 2 * most + 65)
     }
 
@@ -106,13 +112,13 @@ impl Consumer {
         }
         for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.could_read()) {
             let known = dirty.idle.contains(&at) || dirty.readers.contains(&at);
-            holds("credit", known, || format!("{id:?} could read by {at}, and nothing will bring it about"))?;
+            holds("credit", known, || format!("{id:?} reader {at} could read, but no flush will visit it"))?;
             holds("credit", reader.dirty == dirty.readers.contains(&at), || {
-                format!("{id:?} has not noted reader {at}")
+                format!("{id:?} reader {at}: its dirty flag and the dirty list disagree")
             })?;
         }
         let reading = self.readers.iter().filter(|reader| reader.is_active());
-        same("credit", format_args!("{id:?} readers that read"), dirty.active as usize, reading.count())
+        same("credit", format_args!("{id:?} active readers"), dirty.active as usize, reading.count())
     }
 }
 

@@ -131,7 +131,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(polls) = reader.buckets.polls.pop_front() else { return };
         if let Reply::Error(error) = reply {
-            return self.bucket_refused(at, "looking for what is due (EVAL)", error, cx);
+            return self.bucket_refused(at, "polling for due messages (EVAL)", error, cx);
         }
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
         let [retries, scheduled, there, entry, server @ ..] = parts.as_slice() else { return };
@@ -290,7 +290,7 @@ impl Consumer {
             if error.class().is_transient_or_oom() {
                 self.plan_move(at, stream, cx.now.mono + MOVE_BACKOFF, cx);
             }
-            return self.bucket_refused(at, "moving what is due (EVAL)", error, cx);
+            return self.bucket_refused(at, "moving due messages (EVAL)", error, cx);
         }
         let mut parts = reply.view().items().into_iter().flatten().map_while(|part| part.as_int());
         let (Some(moved), Some(next_ms)) = (parts.next(), parts.next()) else { return };

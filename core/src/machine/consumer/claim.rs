@@ -383,7 +383,7 @@ impl Consumer {
         if let Reply::Error(error) = reply {
             return match error.class() {
                 ErrorClass::NoGroup => self.rejoin(at, deliveries, cx),
-                _ => self.back_off(at, "claiming (EVAL)", error, cx),
+                _ => self.back_off(at, "claiming pending entries (EVAL)", error, cx),
             };
         }
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();

@@ -350,7 +350,7 @@ impl Consumer {
     pub(super) fn on_tail(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         self.take_read(at);
         if let Reply::Error(error) = reply {
-            return self.back_off(at, "looking for the end of the streams (EVAL)", error, cx);
+            return self.back_off(at, "reading the last entry ids (EVAL)", error, cx);
         }
         let Some(reader) = self.readers.get_mut(at) else { return };
         let ids: Option<Vec<StreamId>> =

@@ -13,7 +13,7 @@
 //! | deliver messages | [`deliver`], [`dedupe`], [`order`] |
 //! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
 
-#![allow(clippy::result_large_err, reason = "a refusal gives the argument back; it is rare, and costs one move")]
+#![allow(clippy::result_large_err, reason = "a refusal returns the argument, which is rare and costs one move")]
 
 mod agenda;
 #[cfg(any(test, feature = "mutants"))]

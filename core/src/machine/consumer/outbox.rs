@@ -245,7 +245,7 @@ impl Consumer {
         awaited.extend(reader.outbox.retries.take_confirmations());
         awaited.extend(reader.outbox.dead_letters.take_confirmations());
         for delivery in awaited {
-            let result = Settled::Lost("its broker, or the data that was there, is gone".into());
+            let result = Settled::Lost("the subscription ended, or the broker left the fleet or lost its data".into());
             cx.event(Event::Settled { delivery, result });
         }
     }

@@ -239,13 +239,13 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         if let Reply::Error(error) = reply {
             reader.registration.type_checks = 0;
-            return self.back_off(at, "asking for the type of a key (TYPE)", error, cx);
+            return self.back_off(at, "checking the type of a key (TYPE)", error, cx);
         }
         let wrong = !matches!(reply.view().as_str(), Some("stream" | "none"));
         if reader.streams.on_type_checked(stream, wrong) {
             let (prefix, key) =
                 reader.streams.key(stream).map_or(("", "a key"), |key| (reader.session.key_prefix(), key.as_str()));
-            let error = alloc::format!("{prefix}{key} is not a stream; it is left out. Delete or rename it");
+            let error = alloc::format!("{prefix}{key} is not a stream and is skipped. Delete or rename it");
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what: "reading (XREADGROUP)", error };
             cx.event(Event::Warning(warning.into()));

@@ -63,7 +63,7 @@ impl Consumer {
         {
             let warning = Warning::Refused {
                 broker: reader.session.endpoint().clone(),
-                what: "moving entries to the dead letters (EVAL)",
+                what: "dead-lettering messages (EVAL)",
                 error: error.text().into(),
             };
             cx.event(Event::Warning(warning.into()));
@@ -91,7 +91,7 @@ impl Consumer {
                 Some("gone") => Settled::Fenced,
                 Some("lost") => {
                     cx.stats.bodies_lost += 1;
-                    Settled::Lost("its body had been trimmed".into())
+                    Settled::Lost("the message was already trimmed from the stream".into())
                 }
                 _ => {
                     dead += 1;

@@ -82,7 +82,7 @@ impl Releases {
     #[cfg(any(test, feature = "mutants"))]
     pub(super) fn audit(&self, sub: crate::id::SubId) -> Result<(), alloc::string::String> {
         let queued = self.queued.iter().map(Vec::len).sum();
-        crate::audit::same("credit", format_args!("{sub:?} entries to give back"), self.queued_len, queued)
+        crate::audit::same("credit", format_args!("{sub:?} entries to release"), self.queued_len, queued)
     }
 
     /// Removes a batch from the first stream that has entries, unless a batch awaits its reply.

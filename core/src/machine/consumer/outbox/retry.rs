@@ -115,7 +115,7 @@ impl Consumer {
             for delivery in sent.into_iter().filter_map(|retry| retry.confirm) {
                 cx.event(Event::Settled { delivery, result: Settled::Lost(text.into()) });
             }
-            let warning = Warning::Refused { broker, what: "putting retries away (EVAL)", error: text.into() };
+            let warning = Warning::Refused { broker, what: "scheduling retries (EVAL)", error: text.into() };
             return cx.event(Event::Warning(warning.into()));
         }
         self.check_fenced(at, sent.first().map(|retry| retry.stream), reply, cx);
@@ -127,7 +127,7 @@ impl Consumer {
             let result = match results.next().and_then(|one| one.as_str()) {
                 Some("lost") => {
                     cx.stats.bodies_lost += 1;
-                    Settled::Lost("its body had been trimmed".into())
+                    Settled::Lost("the message was already trimmed from the stream".into())
                 }
                 Some(due) if due.bytes().all(|b| b.is_ascii_digit()) => {
                     cx.stats.deferred += 1;

@@ -13,7 +13,6 @@ mod homes;
 
 use self::homes::Homes;
 pub(crate) use self::homes::KeyChanges;
-#[cfg(feature = "std")]
 use alloc::sync::Arc;
 
 use bytes::Bytes;

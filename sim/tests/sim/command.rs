@@ -101,11 +101,27 @@ fn a_failure_says_how_to_reproduce_it_and_that_does() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn a_planted_fault_is_hunted_until_it_is_noticed() {
+fn a_mutant_is_run_until_it_is_caught() {
     let output = flota_sim("mutants --only ack-at-delivery --seeds 2 --json");
     assert_eq!(code(&output), 0);
     let row = &lines(&output)[0];
     assert_eq!((row["caught"].as_bool(), row["invariant"].as_u64()), (Some(true), Some(21)), "{row}");
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_hint_is_tried_first_and_a_wrong_one_falls_back_to_the_search() {
+    let path = file("hints.jsonl");
+    let hunt = |hints: &str| {
+        std::fs::write(&path, hints).expect("a writable file");
+        flota_sim(&format!("mutants --only ack-at-delivery --json --hints {}", path.display()))
+    };
+    let row = &lines(&hunt(r#"{"mutant":"ack-at-delivery","scenario":"calm","seed":77}"#))[0];
+    assert_eq!((row["seed"].as_u64(), row["runs"].as_u64()), (Some(77), Some(1)), "{row}");
+    // This scenario has no topic consumers, so it cannot catch the mutant.
+    let row = &lines(&hunt(r#"{"mutant":"ack-at-delivery","scenario":"calls","seed":0}"#))[0];
+    assert!(row["caught"] == true && row["scenario"] != "calls", "{row}");
+    assert_eq!(code(&hunt("ack-at-delivery calm 77")), 2);
 }
 
 #[test]

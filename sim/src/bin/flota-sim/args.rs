@@ -199,6 +199,9 @@ pub(crate) struct MutantArgs {
     /// Check only this mutant; may be repeated
     #[arg(long, value_name = "NAME", value_parser = mutant)]
     pub(crate) only: Vec<Mutant>,
+    /// Try first the runs that caught each mutant in FILE, the output of an earlier --json run
+    #[arg(long, value_name = "FILE")]
+    pub(crate) hints: Option<PathBuf>,
     /// Print one JSON line per mutant, including its description
     #[arg(long)]
     pub(crate) json: bool,

@@ -1,5 +1,7 @@
 //! `flota-sim mutants`: shows that each oracle can fail.
 
+mod hints;
+
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::io::{self, IsTerminal};
@@ -12,6 +14,7 @@ use flota_sim::scenario::{AnyScenario, Scenario};
 use flota_sim::{Report, Trial, World, fidelity, lease};
 use serde::Serialize;
 
+use self::hints::Hints;
 use crate::args::MutantArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::output::{self, Style};
@@ -23,6 +26,7 @@ pub(crate) fn run(args: &MutantArgs) -> Outcome {
         return Err(Failure::usage("this build has no mutants").hint("rebuild with the `mutants` feature"));
     }
     let all: Vec<Mutant> = if args.only.is_empty() { Mutant::ALL.to_vec() } else { args.only.clone() };
+    let hints = args.hints.as_deref().map(Hints::read).transpose()?.unwrap_or_default();
     let stop = pool::interrupt();
     let mut progress = Progress::over(all.len() as u64, "mutants");
     let style = Style::for_stream(io::stdout().is_terminal());
@@ -30,7 +34,7 @@ pub(crate) fn run(args: &MutantArgs) -> Outcome {
     if !args.json {
         output::write(&format!("{}\n", style.dim(HEADING)))?;
     }
-    let work = |n: u64| all.get(n as usize).map(|mutant| hunt(*mutant, args.seeds, &stop));
+    let work = |n: u64| all.get(n as usize).map(|mutant| hunt(*mutant, hints.run_for(*mutant), args.seeds, &stop));
     pool::run(0..all.len() as u64, args.jobs, &stop, work, |row| {
         let Some(row) = row else { return Ok(()) };
         progress.one(row.simulated_us);
@@ -89,8 +93,8 @@ struct Row {
     simulated_us: u64,
 }
 
-/// Runs seeds until the invariant that `mutant` targets is violated.
-fn hunt(mutant: Mutant, seeds: u64, stop: &AtomicBool) -> Row {
+/// Runs seeds until the invariant that `mutant` targets is violated, starting with the run `hint`.
+fn hunt(mutant: Mutant, hint: Option<(AnyScenario, u64)>, seeds: u64, stop: &AtomicBool) -> Row {
     let target = mutant.invariants().first().copied().unwrap_or_default();
     let mut row = Row {
         invariant: target,
@@ -107,34 +111,35 @@ fn hunt(mutant: Mutant, seeds: u64, stop: &AtomicBool) -> Row {
     if mutant.is_in_lease() {
         return hunt_lease(mutant, row);
     }
-    for (at, scenario) in scenarios(mutant).into_iter().enumerate() {
+    let search = scenarios(mutant).into_iter().enumerate().flat_map(|(at, scenario)| {
         let seeds = if at == 0 { seeds.saturating_mul(AT_HOME) } else { seeds };
-        for seed in 0..seeds {
-            if stop.load(Ordering::Relaxed) {
-                return row;
-            }
-            // A drain reports a broker as empty only after every producer must have learned of it, which needs a longer
-            // run.
-            let for_ms = if scenario == Scenario::Operator.into() { 3 * FOR_MS } else { FOR_MS };
-            let mut plan = plans::draw(scenario, seed, Some(for_ms), Some(mutant));
-            if mutant.is_in_driver() {
-                plan.plan.fidelity = Fidelity::Full;
-            }
-            let (report, broken) = if target == AGREE { in_both(plan.plan) } else { in_one(&plan) };
-            row.runs += 1;
-            row.simulated_us += report.simulated_us;
-            if let Some(panic) = report.violations.iter().find(|violation| violation.invariant == PANIC) {
-                row.panic.get_or_insert_with(|| panic.text.clone());
-            }
-            if broken.contains(&target) {
-                row.caught = true;
-                row.scenario = Some(scenario.name());
-                row.seed = Some(seed);
-                row.others = broken.into_iter().filter(|other| *other != target && *other != PANIC).collect();
-                return row;
-            }
-            row.others.extend(broken.into_iter().filter(|other| *other != PANIC));
+        (0..seeds).map(move |seed| (scenario, seed))
+    });
+    for (scenario, seed) in hint.into_iter().chain(search) {
+        if stop.load(Ordering::Relaxed) {
+            return row;
         }
+        // A drain reports a broker as empty only after every producer must have learned of it, which needs a longer
+        // run.
+        let for_ms = if scenario == Scenario::Operator.into() { 3 * FOR_MS } else { FOR_MS };
+        let mut plan = plans::draw(scenario, seed, Some(for_ms), Some(mutant));
+        if mutant.is_in_driver() {
+            plan.plan.fidelity = Fidelity::Full;
+        }
+        let (report, broken) = if target == AGREE { in_both(plan.plan) } else { in_one(&plan) };
+        row.runs += 1;
+        row.simulated_us += report.simulated_us;
+        if let Some(panic) = report.violations.iter().find(|violation| violation.invariant == PANIC) {
+            row.panic.get_or_insert_with(|| panic.text.clone());
+        }
+        if broken.contains(&target) {
+            row.caught = true;
+            row.scenario = Some(scenario.name());
+            row.seed = Some(seed);
+            row.others = broken.into_iter().filter(|other| *other != target && *other != PANIC).collect();
+            return row;
+        }
+        row.others.extend(broken.into_iter().filter(|other| *other != PANIC));
     }
     row
 }

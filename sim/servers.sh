@@ -3,8 +3,8 @@
 # that are already there are kept. Redis 7.0 comes from Debian's redis-server package, through PATH.
 #
 #   sim/servers.sh FOLDER
-#   FLOTA_SERVERS=FOLDER cargo test -p flota-sim --test differential
-#   FLOTA_SERVERS=FOLDER cargo test -p flota-tokio --all-features --test smoke
+#   FLOTA_SERVERS=FOLDER cargo test --workspace --all-features --test sim differential::
+#   FLOTA_SERVERS=FOLDER cargo test --workspace --all-features --test live smoke::
 set -eu
 
 folder=${1:?"usage: $0 FOLDER"}

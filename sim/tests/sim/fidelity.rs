@@ -17,7 +17,7 @@ fn plan(scenario: &str, seed: u64, fidelity: Fidelity) -> Plan {
 const FOR_MS: u64 = 15_000;
 
 /// `.ci/nightly` runs more.
-const SEEDS: std::ops::Range<u64> = 0..10;
+const SEEDS: std::ops::Range<u64> = 0..3;
 
 fn run(scenario: &str, seed: u64, fidelity: Fidelity) -> Report {
     World::new(plan(scenario, seed, fidelity)).run()

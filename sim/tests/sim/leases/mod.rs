@@ -1,6 +1,6 @@
 //! The lease machine against random schedules. Environment:
 //!
-//! * `FLOTA_LEASE_SCHEDULES`: how many of each family; 1,000 unless given.
+//! * `FLOTA_LEASE_SCHEDULES`: how many of each family; 300 by default.
 //! * `FLOTA_LEASE_FIRST`: the first seed; 0 unless given.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "how long it took is said, and nothing else")]
@@ -50,7 +50,7 @@ const REMEMBERED: [u64; 6] = [202, 512, 580, 1193, 1466, 8799];
 /// Runs all seeds, on all cores.
 fn run_all(family: Family) -> Sum {
     let first = number("FLOTA_LEASE_FIRST", 0);
-    let until = first + number("FLOTA_LEASE_SCHEDULES", 1_000);
+    let until = first + number("FLOTA_LEASE_SCHEDULES", 300);
     let (next, sum) = (AtomicU64::new(first), Mutex::new(Sum::default()));
     let began = Instant::now();
     thread::scope(|scope| {

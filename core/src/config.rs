@@ -466,9 +466,9 @@ impl ConfigError {
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.value.is_empty() {
-            write!(f, "configuration: {}: {}", self.field, self.must)
+            write!(f, "invalid setting {}: {}", self.field, self.must)
         } else {
-            write!(f, "configuration: {} = {:?}: {}", self.field, self.value, self.must)
+            write!(f, "{}={:?} is invalid: {}", self.field, self.value, self.must)
         }
     }
 }

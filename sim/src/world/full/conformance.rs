@@ -71,10 +71,10 @@ fn each_flaw_of_a_network_fails_a_check() {
         (Flaw::DeafStream, "every message is stored once and handled once"),
         // Whichever is the first to write more than a stream takes at once.
         (Flaw::StuckStream, ""),
-        (Flaw::DeafSocket, "a broker that is announced is used"),
+        (Flaw::DeafSocket, "an announced broker is used"),
         (Flaw::SilentAlarm, "messages of a key are handled in order"),
         (Flaw::EarlyAlarm, "an idle client sleeps"),
-        (Flaw::EndlessDial, "a closed client refuses"),
+        (Flaw::EndlessDial, "a closed client rejects sends"),
     ];
     let failures = flaws.map(|(flaw, check)| (flaw, check, run(1, Some(flaw), None).expect_err("a flaw")));
     failures.iter().for_each(|(flaw, _, failure)| println!("{flaw:?}: {failure}"));

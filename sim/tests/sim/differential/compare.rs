@@ -147,6 +147,9 @@ pub(crate) struct Known {
     real: BTreeSet<(u64, u64)>,
     model: BTreeSet<(u64, u64)>,
     pairs: BTreeSet<((u64, u64), (u64, u64))>,
+    /// The milliseconds during which a script or transaction ran, if there were several. It may have generated ids that its
+    /// reply does not show, so the model could not be given the server's time for them.
+    pub(crate) uncertain_ms: Vec<std::ops::RangeInclusive<u64>>,
 }
 
 impl Known {
@@ -200,7 +203,9 @@ impl Known {
             (true, true) => self.seen.push((text(a), text(b))),
             _ => self.seen.retain(|(real, model)| *real != text(a) && *model != text(b)),
         }
-        (new.0 || new.1) && a.0.abs_diff(b.0) < TOLERANCE_MS.unsigned_abs()
+        // Both ids can already be known from other streams if the two sides generated them at different times.
+        let uncertain = self.uncertain_ms.iter().any(|span| span.contains(&a.0) && span.contains(&b.0));
+        (new.0 || new.1 || uncertain) && a.0.abs_diff(b.0) < TOLERANCE_MS.unsigned_abs()
     }
 }
 
@@ -490,4 +495,15 @@ mod tests {
         assert!(!same(Rule::SortedPairs, &["a", "1", "b", "2"], &["b", "1", "a", "2"]));
         assert!(!same(Rule::Exact, &["a", "b"], &["b", "a"]));
     }
+}
+
+#[test]
+fn known_ids_pair_differently_only_where_a_script_hid_the_time() {
+    let pairs_again = |uncertain_ms| {
+        let mut known = Known { uncertain_ms, ..Known::default() };
+        assert!(known.learn((404, 0), (404, 0)) && known.learn((405, 0), (405, 0)));
+        known.learn((404, 0), (405, 0))
+    };
+    assert!(pairs_again(vec![404..=405]));
+    assert!(!pairs_again(vec![]) && !pairs_again(vec![403..=404, 405..=406]));
 }

@@ -318,7 +318,11 @@ impl<'b, 'a> Run<'b, 'a> {
         if takes_time_into_data(real) {
             // The server goes first, so that the subject can be told what its clock said.
             let reply = self.read(client)?;
-            let times = times_in(&reply, at_us / 1000..=now_us() / 1000);
+            let span = at_us / 1000..=now_us() / 1000;
+            let times = times_in(&reply, span.clone());
+            if span.start() < span.end() && !real[0].eq_ignore_ascii_case(b"XADD") {
+                self.known.uncertain_ms.push(span);
+            }
             if let Some(ms) = times.first() {
                 at_us = at_us.max(ms * 1000).min(ms * 1000 + 999);
             }

@@ -168,6 +168,14 @@ impl Log {
     }
 }
 
+impl Drop for Log {
+    fn drop(&mut self) {
+        // Closing the file is not enough. While another thread starts a child process, the child briefly shares the
+        // descriptor, and with it the lock.
+        let _ = flock(&self.file, FlockOperation::Unlock);
+    }
+}
+
 /// An error from reading a log.
 #[derive(Debug)]
 enum Fault {

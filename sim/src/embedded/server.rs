@@ -379,3 +379,28 @@ fn run_id() -> io::Result<String> {
     getrandom::fill(&mut bytes).map_err(|why| io::Error::other(format!("cannot generate a run id: {why}")))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // Free the port now. While another thread starts a child process, the child briefly shares the listener and keeps it
+        // open. macOS does not support this call on a listener.
+        let _ = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both);
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::os::fd::AsFd;
+
+    use super::super::control;
+    use super::*;
+
+    #[test]
+    fn a_closed_server_frees_its_port_although_a_child_process_shares_the_listener() {
+        let open = |options| Server::open(options, control::channel().1);
+        let (server, Started { address, .. }) = open(Options::default()).expect("a free port");
+        let _inherited = server.listener.as_fd().try_clone_to_owned().expect("a descriptor");
+        drop(server);
+        open(Options { address, ..Options::default() }).expect("the same port");
+    }
+}

@@ -147,3 +147,13 @@ fn two_brokers_cannot_have_one_folder() {
     drop(log);
     folder.read().unwrap();
 }
+
+#[test]
+fn a_closed_log_is_unlocked_although_a_child_process_shares_its_descriptor() {
+    let folder = Folder::new("inherited");
+    let (log, _) = Log::open(&folder.0, Fsync::No, |_| {}).unwrap();
+    let _inherited = log.file.try_clone().unwrap();
+    assert_eq!(folder.read().unwrap_err().kind(), io::ErrorKind::ResourceBusy);
+    drop(log);
+    folder.read().unwrap();
+}

@@ -24,7 +24,8 @@ struct Line {
 
 impl Hints {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
-        let text = fs::read_to_string(path).map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error))?;
+        let text =
+            fs::read_to_string(path).map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error))?;
         let mut hints = BTreeMap::new();
         for line in serde_json::Deserializer::from_str(&text).into_iter::<Line>() {
             let Line { mutant, scenario, seed } = line.map_err(|error| {

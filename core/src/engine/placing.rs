@@ -9,7 +9,7 @@ use crate::output::{Event, KeysMoved, Output, Warning};
 impl Engine {
     /// Assigns waiting sends to brokers and emits their commands.
     pub(super) fn place_waiting(&mut self) {
-        let mut nobody = false;
+        let mut no_broker = false;
         loop {
             if self.brokers.placement.has_key_changes() || self.producer.has_free_keys() {
                 self.follow_keys();
@@ -22,7 +22,7 @@ impl Engine {
                     self.producer.hold(op);
                     continue;
                 }
-                nobody = true;
+                no_broker = true;
                 break;
             };
             let (producer, mut cx) = self.lend_producer();
@@ -41,7 +41,7 @@ impl Engine {
                 break;
             }
         }
-        if self.producer.take_held() || nobody {
+        if self.producer.take_held() || no_broker {
             let (producer, mut cx) = self.lend_producer();
             producer.wait(&mut cx);
             // Fail the operations whose wait time is zero.

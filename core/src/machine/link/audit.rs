@@ -28,7 +28,7 @@ impl Links {
             same("connections", format_args!("{broker:?} readers"), link.readers.len(), subs.len())?;
         }
         for (id, conn) in self.conns.iter() {
-            holds("connections", owned.contains(&id), || format!("{id:?} to {:?} is nobody's", conn.broker))?;
+            holds("connections", owned.contains(&id), || format!("{id:?} to {:?} has no owner", conn.broker))?;
             conn.audit().map_err(|why| format!("connections: {id:?}: {why}"))?;
         }
         Ok(())

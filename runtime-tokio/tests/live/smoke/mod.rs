@@ -156,10 +156,7 @@ fn a_cluster_node_is_refused_by_name_and_stores_nothing() {
 
 /// A cluster of one node that owns all slots and accepts writes.
 async fn cluster_node(version: &Version, options: &[&str]) -> Redis {
-    let bus = crate::support::free_tcp_port().to_string();
-    // Redis 6.2 has no such setting, and uses its port plus 10,000.
-    let bus = if version.name.contains("v=6.") { Vec::new() } else { vec!["--cluster-port", &bus] };
-    let node = Redis::of(&version.program, &[&["--cluster-enabled", "yes"], &*bus, options].concat());
+    let node = Redis::cluster_node(&version.program, options);
     let slots: Vec<String> = (0..16_384).map(|slot| slot.to_string()).collect();
     let command: Vec<&str> = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect();
     assert_eq!(node.ask(&command), ["OK"]);

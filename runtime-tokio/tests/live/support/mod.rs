@@ -81,6 +81,14 @@ impl Redis {
         Self::spawn_program(program.into(), free_tcp_port(), options).come_up()
     }
 
+    /// Starts a server in cluster mode. It also listens on its port plus 10,000, so that port is reserved too: outgoing
+    /// connections of other tests could take one in the ephemeral range.
+    pub(crate) fn cluster_node(program: &Path, options: &[&str]) -> Self {
+        let candidates = std::iter::repeat_with(free_tcp_port).map(|bus| bus - 10_000);
+        let port = candidates.take(12_000).find(|port| *port < 20_000 && is_free(*port)).unwrap();
+        Self::spawn_program(program.into(), port, &[&["--cluster-enabled", "yes"], options].concat()).come_up()
+    }
+
     /// Starts several at once.
     pub(crate) fn several(count: usize, options: &[&str]) -> Vec<Self> {
         let starting: Vec<_> = (0..count).map(|_| Self::spawn(options)).collect();
@@ -379,7 +387,11 @@ fn ports() -> impl Iterator<Item = u16> {
 }
 
 pub(crate) fn free_tcp_port() -> u16 {
-    ports().take(12_000).find(|port| exclusively(|| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())).unwrap()
+    ports().take(12_000).find(|port| is_free(*port)).unwrap()
+}
+
+fn is_free(port: u16) -> bool {
+    exclusively(|| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
 }
 
 pub(crate) fn free_udp_port() -> u16 {

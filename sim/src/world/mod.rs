@@ -46,6 +46,8 @@ pub struct World {
     phase: Phase,
     /// Goes on after a violation: to see which others follow.
     exhaustive: bool,
+    /// An invariant whose violation ends even an exhaustive run.
+    until: Option<u8>,
     most_events: u64,
     watcher: Option<Box<Watcher>>,
     /// True time at which the present phase must be over.
@@ -68,6 +70,7 @@ impl World {
             tail: Tail::default(),
             phase: Phase::WarmUp,
             exhaustive: false,
+            until: None,
             most_events: u64::MAX,
             watcher: None,
             bound: u64::MAX,
@@ -91,6 +94,12 @@ impl World {
         self.exhaustive = true;
     }
 
+    /// Makes the run continue after other violations, and end when `invariant` is violated.
+    pub fn exhaust_until(&mut self, invariant: u8) {
+        self.exhaustive = true;
+        self.until = Some(invariant);
+    }
+
     /// Ends the run after `events` events, even if it is unfinished. This stops a mutant that loops forever.
     pub fn limit_events(&mut self, events: u64) {
         self.most_events = events;
@@ -108,6 +117,7 @@ impl World {
         while self.phase != Phase::End
             && self.k.events < self.most_events
             && (self.exhaustive || self.judge.violations().is_empty())
+            && self.until.is_none_or(|until| self.judge.violations().iter().all(|found| found.invariant != until))
         {
             let Some(event) = self.k.next() else { break };
             self.dispatch(event);

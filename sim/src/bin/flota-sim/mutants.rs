@@ -126,7 +126,9 @@ fn hunt(mutant: Mutant, hint: Option<(AnyScenario, u64)>, seeds: u64, stop: &Ato
         if mutant.is_in_driver() {
             plan.plan.fidelity = Fidelity::Full;
         }
-        let (report, broken) = if target == AGREE { in_both(plan.plan) } else { in_one(&plan) };
+        // With a hint, only the result matters, and not which other invariants the mutant violates later.
+        let until = hint.map(|_| target);
+        let (report, broken) = if target == AGREE { in_both(plan.plan) } else { in_one(&plan, until) };
         row.runs += 1;
         row.simulated_us += report.simulated_us;
         if let Some(panic) = report.violations.iter().find(|violation| violation.invariant == PANIC) {
@@ -160,8 +162,12 @@ fn hunt_lease(mutant: Mutant, row: Row) -> Row {
 }
 
 /// Runs a plan and returns every invariant that it violates.
-fn in_one(plan: &ExtendedPlan) -> (Report, BTreeSet<u8>) {
-    let report = Trial::extended(plan, to_the_end).report;
+fn in_one(plan: &ExtendedPlan, until: Option<u8>) -> (Report, BTreeSet<u8>) {
+    let prepare = |world: &mut World| {
+        to_the_end(world);
+        until.into_iter().for_each(|invariant| world.exhaust_until(invariant));
+    };
+    let report = Trial::extended(plan, prepare).report;
     let broken = report.violations.iter().map(|violation| violation.invariant).collect();
     (report, broken)
 }

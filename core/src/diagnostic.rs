@@ -102,6 +102,14 @@ impl Diagnostic {
             alloc::format!("{count} diagnostics were discarded because they were not read in time"),
         )
     }
+
+    /// The warning that a grace period ended while handlers were running.
+    #[cfg(feature = "std")]
+    pub(crate) fn handlers_interrupted(messages: usize) -> Self {
+        let message = alloc::format!("{messages} message(s) were still being handled when the grace period ended");
+        Self::warning("handlers_interrupted", message)
+            .with_remedy("they will be delivered again; use a longer grace period")
+    }
 }
 
 impl fmt::Display for Diagnostic {

@@ -242,6 +242,30 @@ async fn the_close_report_counts_interrupted_handlers_and_unconfirmed_settlement
     assert_eq!(within(client.close(Duration::from_millis(100))).await.unwrap().failed, 3);
 }
 
+#[tokio::test]
+async fn a_stopped_runner_reports_the_handlers_that_it_interrupts() {
+    if !redis_is_there() {
+        return;
+    }
+    let servers = [Redis::start()];
+    let (client, started) = (client_of(&servers).await, Counter::default());
+    let mut diagnostics = client.diagnostics();
+    client.topic("t").send_all(["a", "b", "c"]).await;
+    let group = client.topic("t").group("g").concurrency(2).grace(Duration::from_millis(50));
+    let runner = group.run(started.stuck::<_, ()>());
+    let stopper = runner.stopper();
+    let runner = tokio::spawn(runner);
+    started.reaches(2).await;
+    stopper.stop();
+    within(runner).await.unwrap().unwrap();
+    within(client.close(Duration::ZERO)).await.unwrap();
+    let mut reported = Vec::new();
+    while let Some(diagnostic) = within(diagnostics.next()).await {
+        reported.extend((diagnostic.code() == "handlers_interrupted").then(|| diagnostic.message().to_owned()));
+    }
+    assert_eq!(reported, ["2 message(s) were still being handled when the grace period ended"]);
+}
+
 #[derive(Debug)]
 struct ChargeFailed(std::io::Error);
 

@@ -25,6 +25,7 @@ use super::group::{Group, Plan};
 use super::job::{Job, Origin};
 use super::verdict::{IntoVerdict, overdue};
 use super::{Client, Error, Feed};
+use crate::diagnostic::Diagnostic;
 use crate::driver::inbox::Receipt;
 use crate::driver::message::{Completion, Mailbox, Message, Source};
 use crate::id::DeliveryId;
@@ -332,6 +333,15 @@ impl<W, F> Run<W, F> {
         };
     }
 
+    /// Warns about the handlers that are still running after the grace period.
+    fn report_interrupted(&mut self) {
+        let messages = self.handlers.ids().count();
+        if messages > 0 {
+            self.outbox.push(Message::Report(Diagnostic::handlers_interrupted(messages).into()));
+            self.flush();
+        }
+    }
+
     /// Resolves the runner. Any remaining handlers have used up their grace period and are dropped.
     fn finish(&mut self, result: Result<(), Error>) -> Poll<Result<(), Error>> {
         self.phase = Phase::Done;
@@ -377,6 +387,10 @@ impl<W, F> Run<W, F> {
                     if let Poll::Ready(completion) = Pin::new(receipt).poll(cx) {
                         let Phase::Leaving(_, result) = mem::replace(&mut self.phase, Phase::Done) else { continue };
                         let confirmed = matches!(completion, Ok(Completion::Unsubscribed));
+                        // If the client is closing, it reports the interrupted handlers of all runners itself.
+                        if confirmed && result.is_ok() {
+                            self.report_interrupted();
+                        }
                         return self.finish(if confirmed { result } else { Err(Error::Stopped) });
                     }
                     self.shutdown_turn(cx);

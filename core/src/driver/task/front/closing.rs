@@ -1,6 +1,5 @@
 //! Closing a client in stages that share one grace period, so that running handlers keep everything they depend on.
 
-use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -103,9 +102,7 @@ impl Front {
     fn note_interrupted(&mut self, messages: usize) {
         if messages > 0 {
             self.count_failed(messages as u64);
-            let message = format!("{messages} message(s) were still being handled when the grace period ended");
-            let remedy = "they will be delivered again; close with a longer grace period";
-            self.reporter.report(&Diagnostic::warning("handlers_interrupted", message).with_remedy(remedy));
+            self.reporter.report(&Diagnostic::handlers_interrupted(messages));
         }
     }
 

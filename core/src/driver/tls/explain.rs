@@ -69,7 +69,7 @@ impl Context {
                 )
             }
             (CertificateError::UnknownIssuer | CertificateError::BadSignature, None) => {
-                "is not signed by a CA that the system trusts; set the CA file (--tls-ca)".into()
+                "is not signed by a CA that the system trusts; set the CA file (FLOTA_TLS_CA or --tls-ca)".into()
             }
             (CertificateError::NotValidForNameContext { expected, presented }, _) if presented.is_empty() => {
                 format!("has no subjectAltName; issue it again with one for {}", expected.to_str())

@@ -91,7 +91,8 @@ impl Material {
                 Verifier::new(certificates(file)?, algorithms).ok_or_else(|| file.error("the certificates are damaged"))
             }
             None => Verifier::new(rustls_native_certs::load_native_certs().certs, algorithms).ok_or_else(|| {
-                let must = "the system has no root certificates; install ca-certificates, or set a CA file (--tls-ca)";
+                let must =
+                    "the system has no root certificates; install ca-certificates, or set FLOTA_TLS_CA or --tls-ca";
                 ConfigError::new("tls.ca_file", "", must)
             }),
         }

@@ -52,7 +52,7 @@ impl Failures {
     pub(super) fn summarise(&mut self) -> impl Iterator<Item = Diagnostic> + use<> {
         let sources = core::mem::take(self).sources.into_iter().filter(|(_, recent)| recent.suppressed > 0);
         sources.map(|(source, Recent { suppressed, last, .. })| {
-            let message = format!("handler of {source} failed on {suppressed} more message(s), last with: {last}");
+            let message = format!("handler of {source} failed {suppressed} more time(s), last with: {last}");
             Diagnostic::warning(CODE, message)
         })
     }
@@ -70,7 +70,7 @@ mod tests {
         assert!(note("b", 0));
         let summary: Vec<_> = failures.summarise().collect();
         assert_eq!(summary.len(), 1);
-        assert_eq!(summary[0].message(), "handler of a failed on 95 more message(s), last with: e49");
+        assert_eq!(summary[0].message(), "handler of a failed 95 more time(s), last with: e49");
         assert_eq!(failures.deadline(), None);
     }
 }

@@ -29,6 +29,8 @@ struct Script {
     settled: Vec<Vec<String>>,
     started: Vec<Vec<u32>>,
     timers: Vec<(Duration, Ticket)>,
+    /// The codes of the diagnostics that the runner reported.
+    reported: Vec<&'static str>,
     leaving: Vec<(Duration, Option<Ticket>)>,
     in_flight: u32,
     wakes: Arc<Wakes>,
@@ -46,6 +48,7 @@ fn script() -> (Script, Group) {
         settled: Vec::new(),
         started: Vec::new(),
         timers: Vec::new(),
+        reported: Vec::new(),
         leaving: Vec::new(),
         in_flight: 0,
         wakes,
@@ -94,6 +97,7 @@ impl Script {
                 Message::Started(ids) => self.started.push(ids.into_iter().map(Id::index).collect()),
                 Message::WakeAt { after, ticket } => self.timers.push((after, ticket)),
                 Message::Unsubscribe { grace, ticket, .. } => self.leaving.push((grace, ticket)),
+                Message::Report(diagnostic) => self.reported.push(diagnostic.code()),
                 other => panic!("{other:?}"),
             }
         }
@@ -359,6 +363,7 @@ fn a_stopped_run_lets_handlers_finish_and_releases_the_rest() {
     script.left();
     assert_eq!(script.poll(&mut run), Poll::Ready(Ok(())));
     assert!(script.take_settled().is_empty());
+    assert_eq!(script.reported, ["handlers_interrupted"]);
 }
 
 #[test]

@@ -1,0 +1,163 @@
+{{- include "flota.checks" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "flota.metadata" . | nindent 2 }}
+spec:
+  {{- if not .Values.autoscaling.enabled }}
+  replicas: {{ .Values.replicaCount }}
+  {{- end }}
+  serviceName: {{ include "flota.name" . | quote }}
+  # Brokers are independent. With OrderedReady, one that cannot start would block scaling and the return of the others.
+  podManagementPolicy: Parallel
+  # In a rolling update, clients return to the restarted broker before the next one drains.
+  minReadySeconds: 15
+  selector:
+    matchLabels:
+      {{- include "flota.selectorLabels" . | nindent 6 }}
+  template:
+    metadata:
+      # The chart's version is left out, because a change here restarts and drains every broker.
+      labels:
+        {{- include "flota.selectorLabels" . | nindent 8 }}
+        {{- include "flota.fleetLabel" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      annotations:
+        kubectl.kubernetes.io/default-container: broker
+        {{- with .Values.serverConfig }}
+        checksum/config: {{ sha256sum . | quote }}
+        {{- end }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      serviceAccountName: {{ include "flota.serviceAccount" . | quote }}
+      automountServiceAccountToken: true
+      # Otherwise each Service of the namespace adds variables, which can collide with FLOTA_*, IMQ_* and REDIS_*.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ include "flota.gracePeriod" . }}
+      securityContext:
+        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- range $field := list "imagePullSecrets" "priorityClassName" "nodeSelector" "affinity" "tolerations" "topologySpreadConstraints" }}
+      {{- with index $.Values $field }}
+      {{- dict $field . | toYaml | nindent 6 }}
+      {{- end }}
+      {{- end }}
+      {{- if not .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "flota.selectorLabels" $ | nindent 14 }}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: broker
+          image: {{ include "flota.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext:
+            {{- toYaml .Values.securityContext | nindent 12 }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          env:
+            {{- include "flota.env" . | nindent 12 }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - name: redis
+              containerPort: {{ .Values.port }}
+              protocol: TCP
+            - name: announce
+              containerPort: {{ .Values.discovery.port }}
+              protocol: UDP
+          {{- range $probe, $check := dict "startupProbe" "alive" "livenessProbe" "alive" "readinessProbe" "health" }}
+          {{ $probe }}:
+            exec:
+              command: [/usr/local/bin/entrypoint.sh, {{ $check }}]
+            {{- with index $.Values $probe }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- end }}
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: tmp
+              mountPath: /tmp
+            {{- range $name, $used := dict "auth" .Values.auth.enabled "signing" .Values.signing.enabled "tls" .Values.tls.enabled "config" .Values.serverConfig }}
+            {{- if $used }}
+            - name: {{ $name }}
+              mountPath: /etc/flota/{{ $name }}
+              readOnly: true
+            {{- end }}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      volumes:
+        - name: tmp
+          emptyDir:
+            medium: Memory
+            sizeLimit: 16Mi
+        {{- if not .Values.persistence.enabled }}
+        - name: data
+          emptyDir: {}
+        {{- end }}
+        {{- if .Values.auth.enabled }}
+        - name: auth
+          secret:
+            secretName: {{ include "flota.authSecret" . | quote }}
+            items:
+              - {key: {{ .Values.auth.secretKey | quote }}, path: password}
+        {{- end }}
+        {{- if .Values.signing.enabled }}
+        - name: signing
+          secret:
+            secretName: {{ include "flota.signingSecret" . | quote }}
+            items:
+              - {key: {{ .Values.signing.secretKey | quote }}, path: keys}
+        {{- end }}
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret:
+            secretName: {{ include "flota.tlsSecret" . | quote }}
+            items:
+              - {key: tls.crt, path: tls.crt}
+              - {key: tls.key, path: tls.key}
+              - {key: ca.crt, path: ca.crt}
+        {{- end }}
+        {{- if .Values.serverConfig }}
+        - name: config
+          configMap:
+            name: {{ include "flota.name" . | quote }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  {{- if .Values.persistence.enabled }}
+  persistentVolumeClaimRetentionPolicy:
+    whenScaled: {{ .Values.persistence.whenScaled }}
+    whenDeleted: {{ .Values.persistence.whenDeleted }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ ternary "" . (eq . "-") | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size | quote }}
+  {{- end }}

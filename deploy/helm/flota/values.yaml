@@ -1,0 +1,185 @@
+# docs/kubernetes.md explains how these settings work together.
+
+# No image is published. Build deploy/Dockerfile, push it to your registry, and name it here.
+image:
+  repository: flota-broker
+  # Default: the chart's appVersion.
+  tag: ""
+  # sha256:..., used instead of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+# For example [{name: my-registry}].
+imagePullSecrets: []
+
+# The name of the chart's objects. Default: RELEASE-flota, or RELEASE if that contains "flota".
+fullnameOverride: ""
+
+# The number of brokers. Ignored if autoscaling.enabled is true.
+replicaCount: 3
+
+# The TCP port of each broker, with or without TLS.
+port: 6379
+# The family of the pods' primary addresses: IPv4 or IPv6.
+ipFamily: IPv4
+
+# A broker has no CPU limit by default, because throttling delays every client of a single-threaded server.
+resources:
+  requests:
+    cpu: 500m
+  # Kubernetes also uses the memory limit as the request, unless you set one.
+  limits:
+    memory: 1Gi
+# The server refuses new messages above this size, such as 600Mi. Default: half of the memory limit; at most 80% of it.
+# The rest is for the rewrite of the append-only file, client buffers and the announcer.
+maxmemory: ""
+# More lines for the server's configuration file, such as "appendfsync always".
+serverConfig: ""
+
+discovery:
+  # Brokers announce themselves to the pods of their namespace that have this label, and accept connections from them.
+  label:
+    key: flota-fleet
+    # Default: the name of the chart's objects.
+    value: ""
+  # The fleet's name and the UDP port of announcements. Services must use the same values.
+  name: imq-broker
+  port: 63000
+  # More destinations as HOST:PORT, such as the headless Service of pods in another namespace.
+  extraTargets: []
+
+drain:
+  # A stopping broker first moves its messages to the other brokers. Without this they stay on its volume.
+  enabled: true
+  # The time limit of the drain. The pod's termination grace period is 30 s longer.
+  timeoutSeconds: 120
+
+persistence:
+  # If false, the data is in an emptyDir: it survives a restart of the container, but not the deletion of the pod.
+  enabled: true
+  # At least four times maxmemory. Kubernetes does not allow changes to size or storageClass after the installation.
+  size: 8Gi
+  # Default: the cluster's default class. "-" selects volumes that have no class.
+  storageClass: ""
+  # Retain or Delete. Kubernetes does not know whether a drain succeeded, so Delete can delete messages.
+  whenScaled: Retain
+  whenDeleted: Retain
+
+# auth, signing and tls each generate a Secret unless existingSecret names one. `helm upgrade` keeps the generated
+# values. `helm template` and Argo CD cannot read them back, so set existingSecret if you deploy that way.
+auth:
+  # Require a password.
+  enabled: true
+  existingSecret: ""
+  # The Secret's entry that holds the password.
+  secretKey: password
+
+signing:
+  # Sign announcements. Services without the key, including @imqueue services, still read them.
+  enabled: true
+  existingSecret: ""
+  # The Secret's entry that holds the keys, one hexadecimal key a line. The first signs, and all verify.
+  secretKey: keys
+
+tls:
+  # Accept only TLS connections.
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt. Brokers also use the certificate as clients of each other.
+  existingSecret: ""
+  # The DNS name in the brokers' certificate. Default: NAME.NAMESPACE.svc.
+  serverName: ""
+  # Require a client certificate that ca.crt has signed.
+  authClients: true
+
+serviceAccount:
+  create: true
+  # Default: the name of the chart's objects. Required if create is false.
+  name: ""
+  annotations: {}
+
+rbac:
+  # Create a Role that lets brokers list and watch the pods of their namespace.
+  create: true
+  # If false, the Role grants only list. Brokers then poll, so new pods hear them later.
+  watch: true
+
+networkPolicy:
+  enabled: true
+  # More peers that may connect to brokers, besides the pods with discovery.label. For example:
+  #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: billing}}
+  extraClients: []
+  # A policy that selects a pod changes all of the pod's ingress, so each service chooses with this pod label:
+  #   isolated  The pod accepts announcements from brokers, and whatever your own policies allow.
+  #   open      The pod accepts announcements only from brokers, and all other traffic from anywhere.
+  # No policy of this chart selects a service pod without the label.
+  serviceLabel: flota-ingress
+  egress:
+    # Limit brokers to each other, the pods with discovery.label, DNS and the Kubernetes API.
+    # Also turn this on in a namespace that denies egress by default.
+    enabled: false
+    # The addresses (CIDR) and ports in `kubectl get endpointslice kubernetes -n default`. No address means any.
+    apiServer:
+      cidrs: []
+      ports: [443, 6443]
+    # More peers that receive announcements. Required with discovery.extraTargets.
+    extraListeners: []
+
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+autoscaling:
+  enabled: false
+  minReplicas: 2
+  maxReplicas: 8
+  # The average CPU use of a broker to aim for. A server runs commands on one core, so stay well below 1000m.
+  # Memory is a poor signal: a new broker takes over no stored messages, and a server returns freed memory slowly.
+  targetCPU: 600m
+  # More entries for the autoscaler's spec.metrics.
+  extraMetrics: []
+  # The load must stay low for this long before a broker is removed.
+  scaleDownAfterSeconds: 900
+
+# Timing of the probes. Startup and liveness also pass while the server loads its data or runs a long script.
+startupProbe:
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 150
+readinessProbe:
+  periodSeconds: 5
+  timeoutSeconds: 5
+  failureThreshold: 3
+livenessProbe:
+  periodSeconds: 20
+  timeoutSeconds: 10
+  failureThreshold: 6
+
+# These meet the restricted pod security level. If the platform assigns user ids, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# Default: prefer different nodes and zones.
+topologySpreadConstraints: []
+affinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+
+# More variables for the broker container, such as [{name: FLOTA_ALLOW, value: 10.0.0.0/8}].
+extraEnv: []
+# More containers and volumes for the pod, such as a metrics exporter.
+extraContainers: []
+extraVolumes: []
+extraVolumeMounts: []

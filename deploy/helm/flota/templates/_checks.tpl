@@ -7,6 +7,14 @@
 {{- if regexMatch "[:@][^/]*$" .Values.image.repository -}}
 {{- fail (printf "image.repository=%q includes a tag or digest: move that to image.tag or image.digest" .Values.image.repository) -}}
 {{- end -}}
+{{- range .Values.discovery.extraTargets -}}
+{{- if not (regexMatch "^([-._A-Za-z0-9]+|\\[[0-9A-Fa-f:.]+\\]):[0-9]{1,5}$" .) -}}
+{{- fail (printf "discovery.extraTargets has %q: write each target as HOST:PORT, such as listeners.billing.svc:63000" .) -}}
+{{- end -}}
+{{- end -}}
+{{- if and .Values.persistence.enabled (not (regexMatch "^[0-9.]+[MGT]i?$" .Values.persistence.size)) -}}
+{{- fail (printf "persistence.size=%q is not a size: write it like 8Gi" .Values.persistence.size) -}}
+{{- end -}}
 {{- if and .Values.drain.enabled (lt (int .Values.drain.timeoutSeconds) 30) -}}
 {{- fail (printf "drain.timeoutSeconds=%v is too short, because messages are moved only after 20 s: use at least 30, or set drain.enabled=false" .Values.drain.timeoutSeconds) -}}
 {{- end -}}
@@ -34,6 +42,10 @@
 {{- if gt (int .Values.autoscaling.minReplicas) (int .Values.autoscaling.maxReplicas) -}}
 {{- fail (printf "autoscaling.minReplicas=%v is more than autoscaling.maxReplicas=%v: raise the maximum" .Values.autoscaling.minReplicas .Values.autoscaling.maxReplicas) -}}
 {{- end -}}
+{{- $cpu := toString .Values.autoscaling.targetCPU -}}
+{{- if not (regexMatch "^([1-9][0-9]{0,2}m|0\\.[0-9]*[1-9][0-9]*)$" $cpu) -}}
+{{- fail (printf "autoscaling.targetCPU=%s must be a part of the one core that a server uses, not a percentage: write it like 600m" $cpu) -}}
+{{- end -}}
 {{- if gt (include "flota.gracePeriod" . | int) 1800 -}}
 {{- fail (printf "drain.timeoutSeconds=%v is longer than an autoscaler can wait between two removals: use at most 1770" .Values.drain.timeoutSeconds) -}}
 {{- end -}}
@@ -50,7 +62,7 @@
 {{- fail (printf "discovery.label.key=%q is a label that the chart uses for another purpose: choose another key" .Values.discovery.label.key) -}}
 {{- end -}}
 {{- range $key := keys $labels | concat (list .Values.discovery.label.key .Values.networkPolicy.serviceLabel) -}}
-{{- if hasKey $.Values.podLabels $key -}}
+{{- if hasKey ($.Values.podLabels | default dict) $key -}}
 {{- fail (printf "podLabels sets %q, which the chart's selectors use: remove it" $key) -}}
 {{- end -}}
 {{- end -}}

@@ -38,7 +38,7 @@ labels:
 
 {{/* The label of every pod that receives announcements: services and brokers. */}}
 {{- define "flota.fleetLabel" -}}
-{{ .Values.discovery.label.key }}: {{ include "flota.fleetLabelValue" . | quote }}
+{{ .Values.discovery.label.key | quote }}: {{ include "flota.fleetLabelValue" . | quote }}
 {{- end -}}
 
 {{- define "flota.serviceAccount" -}}

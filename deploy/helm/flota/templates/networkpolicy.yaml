@@ -63,7 +63,7 @@ spec:
   podSelector:
     matchLabels:
       {{- include "flota.fleetLabel" $ | nindent 6 }}
-      {{ $policy.serviceLabel }}: {{ $choice }}
+      {{ quote $policy.serviceLabel }}: {{ $choice }}
   policyTypes: [Ingress]
   ingress:
     - from:

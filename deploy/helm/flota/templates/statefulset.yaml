@@ -103,6 +103,8 @@ spec:
         {{- with .Values.extraContainers }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- /* Secret files belong to root and to fsGroup. Without that group, the server reads them as any user. */}}
+      {{- $mode := ternary 0440 0444 (hasKey (.Values.podSecurityContext | default dict) "fsGroup") }}
       volumes:
         - name: tmp
           emptyDir:
@@ -116,6 +118,7 @@ spec:
         - name: auth
           secret:
             secretName: {{ include "flota.authSecret" . | quote }}
+            defaultMode: {{ $mode }}
             items:
               - {key: {{ .Values.auth.secretKey | quote }}, path: password}
         {{- end }}
@@ -123,6 +126,7 @@ spec:
         - name: signing
           secret:
             secretName: {{ include "flota.signingSecret" . | quote }}
+            defaultMode: {{ $mode }}
             items:
               - {key: {{ .Values.signing.secretKey | quote }}, path: keys}
         {{- end }}
@@ -130,6 +134,7 @@ spec:
         - name: tls
           secret:
             secretName: {{ include "flota.tlsSecret" . | quote }}
+            defaultMode: {{ $mode }}
             items:
               - {key: tls.crt, path: tls.crt}
               - {key: tls.key, path: tls.key}

@@ -1,0 +1,39 @@
+# shellcheck shell=bash
+# The health checks. They use a Unix socket, so they need no client certificate and do not fail when one expires.
+
+readonly PROBE_SECONDS=4
+
+# The name depends on the settings, because brokers outside containers share /tmp.
+probe_socket() {
+  local sum
+  sum=$(printf '%s\n' "${FLOTA_LISTEN:-}" "${FLOTA_DATA_DIR:-}" | cksum)
+  echo "${TMPDIR:-/tmp}/flota-broker-${sum%% *}.sock"
+}
+
+# probe health|alive: exits 0 or 1, because Docker reserves other statuses.
+probe() {
+  local reply
+  reply=$(ping_server "$1" 2>&1) || true
+  [[ $reply != PONG && $reply != *$'\n'PONG ]] || exit 0
+  if [[ $1 == alive && $reply =~ LOADING|BUSY|MISCONF|NOAUTH|WRONGPASS|NOPERM|max\ number\ of\ clients ]]; then exit 0; fi
+  log "the server is not ready: ${reply:-no reply to PING within $PROBE_SECONDS s}"
+  if [[ $reply == *WRONGPASS* ]]; then log "if the password has changed, restart the broker"; fi
+  exit 1
+}
+
+ping_server() {
+  local secret='' user=()
+  unset REDISCLI_AUTH VALKEYCLI_AUTH
+  # Any reply shows that the server is alive, so liveness does not depend on the password.
+  if [[ $1 == health ]]; then
+    read_password secret
+    if [[ -z $secret ]]; then
+      # With IMQ_ACL=off, the operator may have given the announcer a user of its own.
+      read_secret_file secret FLOTA_PASSWORD_FILE
+      secret=${secret:-${FLOTA_PASSWORD:-}}
+      [[ -z ${FLOTA_USER:-} ]] || user=(--user "$FLOTA_USER")
+    fi
+  fi
+  [[ -z $secret ]] || export REDISCLI_AUTH=$secret
+  timeout "$PROBE_SECONDS" "$(first_program redis-cli valkey-cli)" -s "$(probe_socket)" "${user[@]}" PING
+}

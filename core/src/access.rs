@@ -36,6 +36,11 @@ impl Access {
         Self { login, database }
     }
 
+    #[cfg(feature = "std")]
+    pub(crate) fn with_database(self, database: u32) -> Self {
+        Self { database, ..self }
+    }
+
     pub(crate) fn database(&self) -> u32 {
         self.database
     }

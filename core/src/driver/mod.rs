@@ -31,8 +31,8 @@ mod tls;
 
 pub use admin::{
     Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
-    GroupReport, GroupState, GroupStatus, Grown, Left, LeftKind, Letters, PartitionReport, Retained, Seen, Sweep,
-    Swept, Tail, TopicOnBroker, TopicReport,
+    GroupReport, GroupState, GroupStatus, Grown, KeySpace, Left, LeftKind, Letters, PartitionReport, Retained, Seen,
+    Sweep, Swept, Tail, TopicOnBroker, TopicReport,
 };
 pub use alarm::{Alarm, Timer};
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};

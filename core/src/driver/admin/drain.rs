@@ -14,6 +14,7 @@ mod inventory;
 mod moving;
 mod preview;
 mod queues;
+mod shutdown;
 mod targets;
 
 use alloc::collections::BTreeSet;
@@ -69,6 +70,8 @@ pub struct Drain {
     address: Endpoint,
     /// Prefixes under which every list is a queue.
     prefixes: Vec<String>,
+    /// Whether the targets may be shutting down too: see [`Admin::drain_for_shutdown`].
+    is_for_shutdown: bool,
     history: Mutex<History>,
     unrecognized: Mutex<Vec<String>>,
     namespaces: Mutex<Vec<String>>,
@@ -201,6 +204,7 @@ impl Drain {
             admin: admin.clone(),
             address: address.clone(),
             prefixes: [PREFIX.into()].into(),
+            is_for_shutdown: false,
             history: Mutex::new(History::default()),
             unrecognized: Mutex::new(Vec::new()),
             namespaces: Mutex::new(Vec::new()),
@@ -246,8 +250,7 @@ impl Drain {
     async fn look_once(&self) -> Result<Drained, Error> {
         let broker = self.source().await?;
         let now_ms = broker.now_ms().await?;
-        let marked = |reply: &Reply| Some(reply.view().as_str().and_then(|text| text.parse::<u64>().ok()));
-        let Some(since) = broker.read(words(["GET", key::DRAINING]), marked).await? else {
+        let Some(since) = broker.marked_at_ms().await? else {
             return Err(Error::NotDraining(self.address.clone()));
         };
         let known_for = Duration::from_millis(now_ms.saturating_sub(since));
@@ -317,10 +320,7 @@ impl Drain {
     }
 
     async fn source(&self) -> Result<Broker, Error> {
-        self.admin.wait_for_fleet().await?;
-        let ready = self.admin.ready_in(&self.admin.client.fleet());
-        let found = ready.into_iter().find(|broker| broker.info.address == self.address);
-        found.ok_or_else(|| Error::NoSuchBroker(self.address.clone()))
+        self.admin.broker_at(&self.address).await
     }
 
     fn note_namespaces(&self, names: Vec<String>) {
@@ -349,6 +349,12 @@ fn handled_of(partition: &PartitionReport) -> u64 {
 impl Broker {
     async fn now_ms(&self) -> Result<u64, Error> {
         self.read(crate::command::Command::Time, parse::time).await
+    }
+
+    /// When the drain mark was set, by the broker's clock.
+    async fn marked_at_ms(&self) -> Result<Option<u64>, Error> {
+        let time = |reply: &Reply| Some(reply.view().as_str().and_then(|text| text.parse().ok()));
+        self.read(words(["GET", key::DRAINING]), time).await
     }
 
     pub(super) async fn is_draining(&self) -> Result<bool, Error> {

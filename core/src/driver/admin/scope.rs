@@ -111,6 +111,13 @@ impl Admin {
         .await
     }
 
+    /// Waits for the fleet and returns the ready broker with this address.
+    pub(super) async fn broker_at(&self, address: &Endpoint) -> Result<Broker, Error> {
+        self.wait_for_fleet().await?;
+        let found = self.ready_in(&self.client.fleet()).into_iter().find(|broker| broker.info.address == *address);
+        found.ok_or_else(|| Error::NoSuchBroker(address.clone()))
+    }
+
     pub(super) fn ready_in(&self, fleet: &[BrokerInfo]) -> Vec<Broker> {
         fleet.iter().filter(|info| info.ready).map(|info| Broker { admin: self.clone(), info: info.clone() }).collect()
     }

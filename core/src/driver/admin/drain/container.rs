@@ -5,7 +5,7 @@ use core::slice::from_ref;
 
 use bytes::Bytes;
 
-use super::{Broker, SILENT_MS};
+use super::Broker;
 use crate::command::Arg;
 use crate::driver::admin::{PAGE, PAGE_BYTES, SCRIPT_VALUES, lua, on, parse, word};
 use crate::driver::client::Error;
@@ -22,7 +22,8 @@ const MARGIN_MS: u32 = 5_000;
 #[derive(Clone, Copy)]
 pub(super) enum Container<'a> {
     /// A group's unfinished entries, of which `pending` were delivered. They go to its retry stream, hidden from other groups.
-    Backlog { from: &'a Key, to: &'a Key, group: &'a str, pending: u64 },
+    /// A delivered entry is taken once it has been idle for `min_idle_ms`.
+    Backlog { from: &'a Key, to: &'a Key, group: &'a str, pending: u64, min_idle_ms: u32 },
     /// A stream without groups.
     Stream(&'a Key),
     /// Scheduled messages or retries. `store` is the store id of the draining broker.
@@ -73,10 +74,10 @@ impl Container<'_> {
     pub(super) async fn read(self, source: &Broker, skipped: &Skipped) -> Result<Vec<Item>, Error> {
         let after = skipped.last.unwrap_or(StreamId::MIN);
         match self {
-            Self::Backlog { from, group, pending, .. } => {
+            Self::Backlog { from, group, pending, min_idle_ms, .. } => {
                 // Pending entries that were trimmed produce empty pages.
                 for _ in 0..=pending.div_ceil(PAGE as u64) {
-                    let args = [word(group), word(MOVER), word(PAGE), word(SILENT_MS), word(PAGE_BYTES), word(after)];
+                    let args = [word(group), word(MOVER), word(PAGE), word(min_idle_ms), word(PAGE_BYTES), word(after)];
                     let page =
                         source.eval(Script::Take, from_ref(from), args.map(Arg::Bytes).into(), parse::range).await?;
                     if !page.is_empty() {

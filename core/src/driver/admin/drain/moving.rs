@@ -1,4 +1,4 @@
-//! Moving the messages that no consumer will handle soon to other brokers.
+//! Moving messages from a draining broker to other brokers.
 //!
 //! A backlog is taken the way a consumer takes it, so a consumer that returns meanwhile does not handle the same entries.
 
@@ -13,7 +13,7 @@ use super::container::{Container, Item, MOVER, Skipped};
 use super::inventory::{Inventory, Topic};
 use super::queues::Queue;
 use super::targets::{Failures, Targets, is_full};
-use super::{Broker, Drain};
+use super::{Broker, Drain, SILENT_MS};
 use crate::command::Arg;
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{cause, is_outage};
@@ -35,6 +35,17 @@ const REFUSALS: usize = 16;
 /// The interval and number of checks whether a target has recovered from an oversized message.
 const RECOVERY_PAUSE: Duration = Duration::from_millis(250);
 const RECOVERY_CHECKS: u32 = 20;
+/// A drain for shutdown looks at its broker for longer than this after it has set the mark. A copy that arrived within
+/// this time of the mark is therefore seen, and moved on or reported.
+const FRESH_MARK_MS: u64 = 1_000;
+
+/// Which messages a call moves. Each variant includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Selection {
+    Idle,
+    Undelivered,
+    All,
+}
 
 impl Drain {
     /// Moves the messages that will not be consumed here soon to other brokers: the backlog of groups and list queues without
@@ -49,12 +60,39 @@ impl Drain {
     /// When nothing could be moved because a broker is unavailable, full or refuses a message. A key that is partly moved
     /// waits for its target; a new [`Drain`] sends the rest elsewhere. No message is lost, but the last page may be duplicated.
     pub async fn move_idle(&self) -> Result<u64, Error> {
+        self.move_selected(Selection::Idle).await
+    }
+
+    /// Like [`move_idle`](Self::move_idle), but also moves the backlog of groups and list queues that have consumers.
+    /// Messages in flight stay, as do retries and scheduled messages that are due within five seconds.
+    ///
+    /// A list consumer can take a message while it is being copied, and that message is then handled twice.
+    ///
+    /// # Errors
+    ///
+    /// As for [`move_idle`](Self::move_idle).
+    pub async fn move_undelivered(&self) -> Result<u64, Error> {
+        self.move_selected(Selection::Undelivered).await
+    }
+
+    /// Like [`move_undelivered`](Self::move_undelivered), but leaves nothing to the consumers. Messages in flight are
+    /// delivered again on another broker, so they can be handled twice. Use it when the server is about to be stopped.
+    ///
+    /// # Errors
+    ///
+    /// As for [`move_idle`](Self::move_idle).
+    pub async fn move_all(&self) -> Result<u64, Error> {
+        self.move_selected(Selection::All).await
+    }
+
+    async fn move_selected(&self, selection: Selection) -> Result<u64, Error> {
         let source = self.source().await?;
         let targets = Targets::find(self, &source).await?;
         let (store, now_ms) = (source.store().await?, source.now_ms().await?);
         let inventory = Inventory::take(&source, &self.prefixes, now_ms).await?;
         let mut mover = Mover {
             drain: self,
+            selection,
             source: &source,
             store: &store,
             now_ms,
@@ -87,6 +125,7 @@ impl Drain {
 /// The state of one call of [`Drain::move_idle`].
 struct Mover<'a> {
     drain: &'a Drain,
+    selection: Selection,
     source: &'a Broker,
     store: &'a str,
     now_ms: u64,
@@ -127,18 +166,20 @@ impl Mover<'_> {
             for group in &report.groups {
                 let has_consumer = live.contains(&group.group);
                 let has_backlog = group.pending.saturating_add(group.lag) > 0;
-                if has_backlog && !has_consumer && source.is_registered(name, &group.group).await? {
+                let is_selected = !has_consumer || self.selection >= Selection::Undelivered;
+                if has_backlog && is_selected && source.is_registered(name, &group.group).await? {
                     let result = self.backlog(partition, group).await;
                     self.defer(result);
                 }
                 if group.retrying > 0 {
                     let bucket = &key::retry_bucket(name, partition, &group.group);
+                    let has_consumer = has_consumer && self.selection < Selection::All;
                     self.transfer(Container::Bucket { bucket, partition, has_consumer, store }).await?;
                 }
             }
         }
         if topic.has_scheduled {
-            let has_consumer = source.is_read(name, topic).await?;
+            let has_consumer = self.selection < Selection::All && source.is_read(name, topic).await?;
             for partition in source.partitions_with_scheduled(name).await? {
                 let bucket = &key::delay_bucket(name, partition);
                 self.transfer(Container::Bucket { bucket, partition, has_consumer, store }).await?;
@@ -155,8 +196,9 @@ impl Mover<'_> {
         let to = &key::retry_stream(topic, partition, group);
         // The retry stream comes first: its entries are older, and may be the backlog of an earlier drain.
         let streams = [to.clone(), key::partition(topic, partition)];
+        let min_idle_ms = if self.selection == Selection::All { 0 } else { SILENT_MS };
         for from in &streams {
-            self.transfer(Container::Backlog { from, to, group, pending: report.pending }).await?;
+            self.transfer(Container::Backlog { from, to, group, pending: report.pending, min_idle_ms }).await?;
         }
         self.source.eval(Script::Leave, &streams, [Arg::Text(group.into()), MOVER.into()].into(), parse::any).await
     }
@@ -167,7 +209,7 @@ impl Mover<'_> {
         if queue.counts.rejected > 0 {
             self.transfer(Container::List(&spec.rejected())).await?;
         }
-        if queue.has_consumer {
+        if queue.has_consumer && self.selection == Selection::Idle {
             return Ok(());
         }
         // Expired leases return to the front of the queue, newest first, which restores their order.
@@ -175,7 +217,7 @@ impl Mover<'_> {
             .leases
             .iter()
             .rev()
-            .filter(|(_, until_ms)| *until_ms <= self.now_ms)
+            .filter(|(_, until_ms)| *until_ms <= self.now_ms || self.selection == Selection::All)
             .map(|(key, _)| key.clone())
             .collect();
         for leases in expired.chunks(PAGE) {
@@ -229,7 +271,8 @@ impl Mover<'_> {
             let batch: Vec<Item>;
             (batch, items) = items.into_iter().partition(|item| self.pick(item.key, &self.failed) == Ok(index));
             match self.copy(container, index, &batch).await {
-                Ok(()) => self.remove(container, &batch).await?,
+                Ok(()) if self.is_safe_on(index).await? => self.remove(container, &batch).await?,
+                Ok(()) => items.extend(batch),
                 Err(error) if is_full(&error) || is_outage(&error) => {
                     self.exclude(index, error);
                     items.extend(batch);
@@ -249,7 +292,11 @@ impl Mover<'_> {
                 Err(error) => break error,
             };
             let Err(error) = self.copy(container, index, items).await else {
-                return self.remove(container, items).await.map(|()| true);
+                if self.is_safe_on(index).await? {
+                    return self.remove(container, items).await.map(|()| true);
+                }
+                failed.clone_from(&self.failed);
+                continue;
             };
             if !self.targets.at(index).broker.recovers().await? {
                 self.exclude(index, error.clone());
@@ -265,6 +312,18 @@ impl Mover<'_> {
         self.current.refused.push(item.key);
         self.defer(Err(error));
         Ok(false)
+    }
+
+    /// Whether copies that were just written to a target may be removed from the source. They may not if the target began
+    /// to drain so long before that it could have been found empty. A draining target gets no further copies.
+    async fn is_safe_on(&mut self, index: usize) -> Result<bool, Error> {
+        if !self.drain.is_for_shutdown {
+            return Ok(true);
+        }
+        let target = &self.targets.at(index).broker;
+        let Some(marked_at_ms) = target.marked_at_ms().await? else { return Ok(true) };
+        self.failed.insert(index, Error::NoSuchBroker(target.info.address.clone()));
+        Ok(target.now_ms().await?.saturating_sub(marked_at_ms) < FRESH_MARK_MS)
     }
 
     fn exclude(&mut self, index: usize, error: Error) {

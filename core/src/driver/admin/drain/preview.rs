@@ -1,9 +1,9 @@
-//! The dry run of a drain.
+//! Listing the contents of a broker without draining it.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Admin, Drain, Drained, HEARD, Targets};
+use super::{Admin, Broker, Drain, Drained, HEARD, Targets};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 
@@ -27,7 +27,24 @@ impl Admin {
         let drain = prefixes.iter().fold(Drain::new(self, broker), Drain::with_prefix);
         let source = drain.source().await?;
         Targets::find(&drain, &source).await?;
-        let contents = drain.contents(&source, source.now_ms().await?, HEARD).await?;
-        Ok(DrainPreview { contents, unrecognized_keys: drain.unrecognized_keys() })
+        drain.preview(&source).await
+    }
+
+    /// Lists the unprocessed messages on a broker. Unlike [`preview_drain`](Self::preview_drain), this needs no other
+    /// broker.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, and when it does not respond.
+    pub async fn broker_contents(&self, broker: &Endpoint) -> Result<DrainPreview, Error> {
+        let drain = Drain::new(self, broker);
+        drain.preview(&drain.source().await?).await
+    }
+}
+
+impl Drain {
+    async fn preview(&self, source: &Broker) -> Result<DrainPreview, Error> {
+        let contents = self.contents(source, source.now_ms().await?, HEARD).await?;
+        Ok(DrainPreview { contents, unrecognized_keys: self.unrecognized_keys() })
     }
 }

@@ -103,6 +103,8 @@ impl Targets {
 impl Target {
     async fn check(drain: &Drain, source: &Broker, broker: Broker) -> Result<Option<Self>, Error> {
         if broker.is_draining().await? {
+            // Its own drain moves the keys that went there, so the rest of those keys need a new target.
+            drain.history.lock().targets.retain(|_, (address, _)| *address != broker.info.address);
             return Ok(None);
         }
         let is_strict = drain.admin.client.admin_shared().placement == Placement::Strict;

@@ -6,6 +6,7 @@
 mod broadcast;
 mod brokers;
 mod dlq;
+mod drain_on_stop;
 mod fleet;
 mod groups;
 mod help;
@@ -24,7 +25,7 @@ use clap_complete::Shell;
 pub(crate) use self::broadcast::{PublishArgs, SubscribeArgs};
 pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, DevArgs, DrainArgs, WatchArgs};
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
-pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, with_discover_joined};
+pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, Urls, with_discover_joined};
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
 pub(crate) use self::help::examples;
 pub(crate) use self::lines::LineArgs;

@@ -8,6 +8,7 @@ use clap::Args;
 use flota_core::config::{ConfigError, Endpoint};
 use flota_tokio::BrokerUrl;
 
+use super::drain_on_stop::DrainOnStopArgs;
 use super::examples;
 use super::fleet::{ConnectionArgs, FleetArgs, Urls};
 use super::values::seconds;
@@ -25,6 +26,7 @@ use super::values::seconds;
 #[command(after_help = examples(&[
     ("Announce the local server to the local network", "flota announce --advertise 10.0.0.5"),
     ("Announce to two hosts on a network without broadcast", "flota announce --advertise 10.0.0.5 --to 10.0.1.7:63000 --to 10.0.1.8:63000"),
+    ("Move the messages to the other brokers on SIGTERM", "flota announce --advertise 10.0.0.5 --drain-on-stop 60s"),
 ]))]
 pub(crate) struct AnnounceArgs {
     /// The server to announce: HOST[:PORT] or a redis:// or rediss:// URL
@@ -43,6 +45,8 @@ pub(crate) struct AnnounceArgs {
     /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(long)]
     pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) drain: DrainOnStopArgs,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
     /// Write errors and logs as JSON

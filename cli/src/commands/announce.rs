@@ -1,5 +1,12 @@
 //! `flota announce`: announces one broker.
 
+mod contents;
+mod drain;
+mod monitor;
+mod peers;
+mod server;
+mod shutdown;
+
 use std::env;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,6 +16,7 @@ use flota_core::config::{Announce, Endpoint};
 use flota_core::options::AnnouncePort;
 use flota_tokio::{Client, Diagnostic, Options};
 
+use self::shutdown::Shutdown;
 use crate::args::AnnounceArgs;
 use crate::error::{Failure, Outcome};
 use crate::interfaces;
@@ -37,6 +45,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         None => AnnouncePort::Any,
     };
     let mut signals = Signals::new()?;
+    let shutdown = Shutdown::prepare(args, &options, &what).await?;
     let client = start(options.announce_port(port), what.clone()).await?;
     let mut diagnostics = client.diagnostics();
     let end = loop {
@@ -45,8 +54,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
             next = diagnostics.next() => log_diagnostic(args, &what, &next.ok_or(flota_tokio::Stopped)?),
         }
     };
-    client.close(CLOSE).await?;
-    Ok(end)
+    shutdown.run(end, client, &mut signals).await
 }
 
 /// Starts the announcer of one broker. Closing the client announces `down`.

@@ -3,11 +3,12 @@
 //! Each flag takes the place of its variable, so the library's parser reads both.
 
 use std::env;
+use std::net::SocketAddr;
 
-use flota_core::config::ConfigError;
+use flota_core::config::{ConfigError, Network};
 use flota_tokio::Options;
 
-use crate::args::{ConnectionArgs, FleetArgs};
+use crate::args::{ConnectionArgs, FleetArgs, Urls};
 use crate::error::Failure;
 
 /// The most brokers that a command tracks. Monitoring a larger fleet is a job for a service.
@@ -23,26 +24,17 @@ impl FleetArgs {
     }
 
     fn options_in(&self, environment: impl Fn(&str) -> Option<String>) -> Result<Options, Failure> {
-        let by_flag = !self.brokers.is_empty() || self.discover.is_some();
-        let brokers: Vec<&str> = self.brokers.iter().map(|list| list.as_str()).collect();
-        let discover = self.discover.map(|listen| listen.to_string());
-        let fleet = vec![
-            ("FLOTA_BROKERS", "--broker", by_flag.then(|| brokers.join(","))),
-            ("FLOTA_DISCOVER", "--discover", by_flag.then(|| discover.unwrap_or_default())),
-            ("REDIS_BROADCAST_NAME", "--name", self.name.clone()),
-            ("FLOTA_ALLOW", "--allow", (!self.allow.is_empty()).then(String::new)),
-        ];
-        let mut options = self.connection.options_in(fleet, environment)?;
+        let mut options = self.connection.options_for_fleet(
+            &self.brokers,
+            self.discover,
+            self.name.clone(),
+            &self.allow,
+            environment,
+        )?;
         let config = options.config_mut();
-        if let Some(discovery) = &mut config.discovery
-            && !self.allow.is_empty()
-        {
-            discovery.allow.clone_from(&self.allow);
-        }
         if let Some(wait) = self.wait {
             config.timing.send_init = wait;
         }
-        config.limits.brokers = BROKERS_MAX;
         Ok(options)
     }
 }
@@ -53,6 +45,35 @@ impl ConnectionArgs {
         let fleet =
             vec![("FLOTA_BROKERS", "--redis", Some(url.to_string())), ("FLOTA_DISCOVER", "", Some(String::new()))];
         self.options_in(fleet, |name| env::var(name).ok())
+    }
+
+    /// The options for the fleet that the flags `--broker`, `--discover`, `--name` and `--allow` select.
+    pub(crate) fn options_for_fleet(
+        &self,
+        brokers: &[Urls],
+        discover: Option<SocketAddr>,
+        name: Option<String>,
+        allow: &[Network],
+        environment: impl Fn(&str) -> Option<String>,
+    ) -> Result<Options, Failure> {
+        let by_flag = !brokers.is_empty() || discover.is_some();
+        let brokers: Vec<&str> = brokers.iter().map(Urls::as_str).collect();
+        let discover = discover.map(|listen| listen.to_string());
+        let fleet = vec![
+            ("FLOTA_BROKERS", "--broker", by_flag.then(|| brokers.join(","))),
+            ("FLOTA_DISCOVER", "--discover", by_flag.then(|| discover.unwrap_or_default())),
+            ("REDIS_BROADCAST_NAME", "--name", name),
+            ("FLOTA_ALLOW", "--allow", (!allow.is_empty()).then(String::new)),
+        ];
+        let mut options = self.options_in(fleet, environment)?;
+        let config = options.config_mut();
+        if let Some(discovery) = &mut config.discovery
+            && !allow.is_empty()
+        {
+            discovery.allow = allow.to_vec();
+        }
+        config.limits.brokers = BROKERS_MAX;
+        Ok(options)
     }
 
     fn options_in(

@@ -15,6 +15,7 @@ mod demo;
 mod dev;
 mod dlq;
 mod drain;
+mod drain_on_stop;
 mod dry_run;
 mod exclusive;
 mod foreign;

@@ -1,0 +1,126 @@
+//! Follows the announced server in the background: returns it to service after an earlier drain, and counts its messages.
+//!
+//! A server that has stopped cannot be asked how many messages it holds, so the last count is reported instead.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use flota_tokio::Endpoint;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+
+use super::contents::Contents;
+use super::log;
+use super::server::Server;
+
+/// The shortest time between two counts.
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
+/// A count scans all keys. The pause after it is this many times as long, which limits the load on the server.
+const PAUSE_FACTOR: u32 = 200;
+/// The longest time between two counts, in case one was slow because the server was stalled.
+const COUNT_INTERVAL_MAX: Duration = Duration::from_secs(600);
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(super) struct Monitor {
+    counter: Arc<Counter>,
+    counting: AbortHandle,
+    resuming: AbortHandle,
+}
+
+impl Monitor {
+    /// `name` is the announced address.
+    pub(super) fn start(server: Arc<Server>, name: Endpoint, json: bool) -> Self {
+        let resuming = tokio::spawn(return_to_service(server.clone(), name.clone(), json)).abort_handle();
+        let counter = Arc::new(Counter { server, name, last: watch::Sender::new(Count::None) });
+        Self { counting: tokio::spawn(counter.clone().run()).abort_handle(), counter, resuming }
+    }
+
+    /// Gives up returning the broker to service, because a new drain is about to start.
+    pub(super) fn keep_drain_marks(&self) {
+        self.resuming.abort();
+    }
+
+    /// Takes the final count.
+    pub(super) async fn count_now(&self) -> Result<Contents, String> {
+        self.counting.abort();
+        if !self.counter.server.is_reachable() {
+            return Err("the server is unavailable".into());
+        }
+        self.counter.server.count().await.map_err(|failure| failure.in_one_line())
+    }
+
+    /// Logs the last count in place of one that failed with `error`.
+    pub(super) fn report_last_count(&self, error: &str) {
+        if matches!(*self.counter.last.borrow(), Count::None) {
+            tracing::warn!("cannot count the messages on {}: {error}", self.counter.name);
+        }
+        self.counter.report(error);
+    }
+}
+
+enum Count {
+    None,
+    Taken(Contents),
+    /// The last count has been logged, and the server has not been counted since.
+    Reported,
+}
+
+struct Counter {
+    server: Arc<Server>,
+    name: Endpoint,
+    last: watch::Sender<Count>,
+}
+
+impl Counter {
+    async fn run(self: Arc<Self>) {
+        while self.server.until_ready(true).await.is_ok() {
+            let begun = Instant::now();
+            match self.server.count().await {
+                Ok(contents) => {
+                    self.last.send_replace(Count::Taken(contents.clone()));
+                    tracing::debug!("counted {contents}");
+                }
+                Err(failure) => tracing::debug!("cannot count messages: {}", failure.in_one_line()),
+            }
+            let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(COUNT_INTERVAL, COUNT_INTERVAL_MAX);
+            if timeout(pause, self.server.until_ready(false)).await.is_ok() {
+                // A connection that is merely reset, or closed for being idle, is back by then.
+                if timeout(RETRY, self.server.until_ready(true)).await.is_err() {
+                    self.report("the server is unavailable");
+                }
+            }
+        }
+    }
+
+    fn report(&self, why: &str) {
+        if let Count::Taken(contents) = self.last.send_replace(Count::Reported) {
+            let (name, age) = (&self.name, contents.counted_at().elapsed().as_secs());
+            tracing::warn!(code = "messages_stranded", "{name} held {contents} when last counted, {age} s ago; {why}");
+        }
+    }
+}
+
+/// Ends the drain of an earlier shutdown, which the server has restored with its data.
+async fn return_to_service(server: Arc<Server>, name: Endpoint, json: bool) {
+    let mut is_reported = false;
+    while server.until_ready(true).await.is_ok() {
+        match server.return_to_service().await {
+            Ok(true) => return log(&format!("{name} was drained at its last shutdown and is back in service"), json),
+            Ok(false) => return,
+            // An announcer that may not run scripts cannot have drained the broker either.
+            Err(error) if is_denied(&error) => return,
+            Err(error) if !std::mem::replace(&mut is_reported, true) => {
+                tracing::warn!("cannot check whether {name} is still marked as draining: {error}; retrying");
+            }
+            Err(_) => {}
+        }
+        sleep(RETRY).await;
+    }
+}
+
+fn is_denied(error: &flota_tokio::Error) -> bool {
+    use flota_core::op::OpError;
+    use flota_core::reply::ErrorClass::{NoPerm, UnknownCommand};
+    matches!(error, flota_tokio::Error::Op(OpError::Refused(refused)) if matches!(refused.error.class(), NoPerm | UnknownCommand))
+}

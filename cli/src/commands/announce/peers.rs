@@ -1,0 +1,96 @@
+//! The other brokers, which receive the messages of a drain.
+//!
+//! They are tracked from the start, so that a wrong password or key is logged long before the drain needs them.
+
+use std::env;
+
+use flota_core::config::Announce;
+use flota_tokio::{BrokerUrl, Client, Endpoint, Options};
+
+use super::server::Server;
+use super::variable;
+use crate::args::AnnounceArgs;
+use crate::error::Failure;
+use crate::fleet::why_unready;
+
+#[derive(Debug)]
+pub(super) struct Peers {
+    client: Client,
+    /// The settings for the server and the configured brokers, without discovery.
+    options: Options,
+    /// The addresses of the announced server.
+    own: [Endpoint; 2],
+}
+
+impl Peers {
+    /// `port` is the port that announcements are sent to.
+    pub(super) async fn connect(
+        args: &AnnounceArgs,
+        server: &Server,
+        what: &Announce,
+        port: u16,
+    ) -> Result<Self, Failure> {
+        let (flags, name) = (&args.drain, Some(what.name.clone()));
+        let environment = |name: &str| env::var(name).ok();
+        let mut options =
+            args.connection.options_for_fleet(&flags.brokers, flags.discover, name, &flags.allow, environment)?;
+        check_databases(args, server.url())?;
+        let has_address = flags.discover.is_some() || variable("FLOTA_DISCOVER").is_some_and(|text| text.contains(':'));
+        if let Some(discovery) = options.config_mut().discovery.as_mut().filter(|_| !has_address) {
+            discovery.listen.set_port(port);
+        }
+        let client = flota_tokio::connect_with(options.clone()).await?;
+
+        if !options.config().brokers.contains(server.address()) {
+            options = options.brokers([server.url().clone()])?;
+        }
+        let config = options.config_mut();
+        config.discovery = None;
+        // A server that is listed under two addresses keeps the first.
+        config.brokers.sort_by_key(|broker| broker != server.address());
+        Ok(Self { client, options, own: [server.address().clone(), what.advertise.clone()] })
+    }
+
+    /// The other brokers that are being announced.
+    pub(super) fn announced(&self) -> Vec<Endpoint> {
+        let fleet = self.client.fleet();
+        let others = fleet.iter().filter(|broker| !broker.is_static && !broker.leaving);
+        others.map(|broker| broker.address.clone()).filter(|address| !self.own.contains(address)).collect()
+    }
+
+    /// The options for a fixed fleet of the server, the configured brokers and `announced`. A drain cannot use discovery
+    /// itself, because it has a client for each key space and only one socket receives a unicast announcement.
+    pub(super) fn fleet(&self, announced: &[Endpoint]) -> Options {
+        let mut options = self.options.clone();
+        let brokers = &mut options.config_mut().brokers;
+        brokers.extend(announced.iter().filter(|address| !self.options.config().brokers.contains(address)).cloned());
+        options
+    }
+
+    /// Explains why no broker can take messages.
+    pub(super) fn explain_absence(&self) -> String {
+        let fleet = self.client.fleet();
+        let others: Vec<_> = fleet.iter().filter(|broker| !self.own.contains(&broker.address)).collect();
+        let state = |broker: &&flota_tokio::BrokerInfo| match broker.leaving || broker.ready {
+            true => format!("{} is stopping or draining", broker.address),
+            false => format!("{} is not ready ({})", broker.address, why_unready(broker)),
+        };
+        match others.iter().map(state).collect::<Vec<_>>().join(", ") {
+            states if states.is_empty() => "it is the last broker that this announcer knows".into(),
+            states => format!("no other broker can take messages: {states}"),
+        }
+    }
+}
+
+/// Messages are moved to the database with the same number. In any other, the services would not find them.
+fn check_databases(args: &AnnounceArgs, own: &BrokerUrl) -> Result<(), Failure> {
+    let mut lists: Vec<String> = args.drain.brokers.iter().map(|urls| urls.as_str().into()).collect();
+    if lists.is_empty() && args.drain.discover.is_none() {
+        lists.extend(variable("FLOTA_BROKERS"));
+    }
+    let urls = BrokerUrl::parse_list(&lists.join(","))?;
+    let Some(other) = urls.iter().find(|url| ![0, own.database()].contains(&url.database())) else { return Ok(()) };
+    let (address, database) = (other.endpoint(), other.database());
+    Err(Failure::usage(format!("the URL of {address} has database {database}, but --redis has {}", own.database()))
+        .hint("remove the number: a drain moves every database to the database with the same number"))
+}

@@ -1,0 +1,111 @@
+//! Administrative connections to the announced server, one for each database and namespace.
+//!
+//! They are separate from the announcer's connection, so that counting never delays its `PING` and can continue after the
+//! `down` announcement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use flota_core::driver::{Error, KeySpace};
+use flota_tokio::{BrokerUrl, Client, Endpoint, Options};
+use tokio::sync::Mutex;
+
+use super::contents::Contents;
+use crate::error::Failure;
+use crate::fleet::any_ready;
+
+/// How long an administrative call waits for a connection.
+const CONNECT: Duration = Duration::from_secs(2);
+/// The longest pause between attempts to connect.
+const RECONNECT: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(super) struct Server {
+    url: BrokerUrl,
+    options: Options,
+    /// The client for the database and namespace that the announcer was given.
+    own: Client,
+    others: Mutex<BTreeMap<KeySpace, Client>>,
+}
+
+impl Server {
+    /// `options` must have `url` as their only broker.
+    pub(super) async fn connect(url: BrokerUrl, options: Options) -> Result<Self, Failure> {
+        let own = connect_quietly(options.clone()).await?;
+        Ok(Self { url, options, own, others: Mutex::default() })
+    }
+
+    pub(super) fn url(&self) -> &BrokerUrl {
+        &self.url
+    }
+
+    pub(super) fn address(&self) -> &Endpoint {
+        self.url.endpoint()
+    }
+
+    pub(super) fn is_reachable(&self) -> bool {
+        any_ready(&self.own.fleet())
+    }
+
+    /// Waits until the server is reachable, or unreachable.
+    pub(super) async fn until_ready(&self, is_ready: bool) -> Result<(), Error> {
+        Ok(self.own.until(|fleet| any_ready(fleet) == is_ready).await?)
+    }
+
+    /// Ends the drain of an earlier shutdown. Returns `false` if there was none.
+    pub(super) async fn return_to_service(&self) -> Result<bool, Error> {
+        self.own.admin().cancel_shutdown_drain(self.address()).await
+    }
+
+    /// The key spaces on the server, each with its database number.
+    pub(super) async fn key_spaces(&self) -> Result<BTreeSet<KeySpace>, Error> {
+        let mut spaces = self.own.admin().key_spaces(self.address()).await?;
+        spaces.iter_mut().for_each(|space| space.database = space.database.or(Some(self.url.database())));
+        // The server does not list the announcer's own key space if it was too full to accept the store id.
+        Ok(spaces.into_iter().chain([self.own_key_space()]).collect())
+    }
+
+    pub(super) async fn count(&self) -> Result<Contents, Failure> {
+        let fail = |error: Error| Failure::new("count", error.to_string());
+        let spaces = self.key_spaces().await.map_err(fail)?;
+        self.others.lock().await.retain(|space, _| spaces.contains(space));
+        let mut contents = Contents::new();
+        for space in spaces {
+            let admin = self.client_in(space).await?.admin();
+            let found = admin.broker_contents(self.address()).await.map_err(fail)?;
+            contents.add(&found.contents, &admin.take_coverage(), found.unrecognized_keys);
+        }
+        Ok(contents)
+    }
+
+    fn own_key_space(&self) -> KeySpace {
+        let mut space = KeySpace::default();
+        (space.database, space.namespace) = (Some(self.url.database()), self.own.namespace().map(String::from));
+        space
+    }
+
+    async fn client_in(&self, space: KeySpace) -> Result<Client, Failure> {
+        if space == self.own_key_space() {
+            return Ok(self.own.clone());
+        }
+        let mut others = self.others.lock().await;
+        if let Some(client) = others.get(&space) {
+            return Ok(client.clone());
+        }
+        let client = connect_quietly(in_key_space(self.options.clone(), &space)).await?;
+        others.insert(space, client.clone());
+        Ok(client)
+    }
+}
+
+pub(super) fn in_key_space(options: Options, space: &KeySpace) -> Options {
+    let options = space.database.into_iter().fold(options, Options::database);
+    space.namespace.iter().fold(options, Options::namespace)
+}
+
+/// Starts a client that logs nothing, because the announcer's own client already reports the same outages.
+pub(super) async fn connect_quietly(mut options: Options) -> Result<Client, Failure> {
+    let timing = &mut options.config_mut().timing;
+    (timing.send_init, timing.backoff_cap) = (CONNECT, RECONNECT.max(timing.backoff_base));
+    Ok(flota_tokio::connect_with(options.tracing(false)).await?)
+}

@@ -1,0 +1,310 @@
+//! Stopping an announcer: `--drain-on-stop`, the return to service, and the report of messages that stay.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::TcpStream;
+
+use serde_json::Value;
+
+use crate::support::{
+    Folder, Redis, Running, Said, eventually, everybody, free_tcp_port, free_udp_port, redis_is_there, run, stream_of,
+};
+
+const MARK: &str = "streaming:mq:draining";
+
+/// Announcers on one UDP port, and a watcher that sees them.
+struct Network {
+    to: String,
+    watcher: Running,
+}
+
+impl Network {
+    fn new() -> Self {
+        let to = everybody(free_udp_port());
+        Self { watcher: Running::start(&["watch", "--json", "--discover", &to]), to }
+    }
+
+    fn announce(&self, server: &Redis, flags: &[&str]) -> Running {
+        let address = server.address();
+        let announcer = Running::start(
+            &[&["announce", "--redis", &address, "--advertise", &address, "--to", &self.to], flags].concat(),
+        );
+        self.wait_for("announced", server);
+        announcer
+    }
+
+    fn announce_with_drain(&self, server: &Redis, limit: &str) -> Running {
+        self.announce(server, &["--drain-on-stop", limit, "--discover", &self.to])
+    }
+
+    fn wait_for(&self, event: &str, server: &Redis) {
+        self.watcher.until(|change| change["event"] == event && change["address"] == server.address().as_str());
+    }
+
+    /// Waits in two steps, because a full drain takes almost as long as one wait allows.
+    fn drained(&self, server: &Redis, announcer: Running) -> Said {
+        self.wait_for("withdrawn", server);
+        announcer.ended()
+    }
+}
+
+fn on(server: &str, args: &[&str], input: &str) -> Said {
+    run(&[args, &["--broker", server]].concat(), input.as_bytes()).succeeded()
+}
+
+fn numbered(prefix: &str, count: usize) -> String {
+    (0..count).map(|n| format!("{prefix}{n}\n")).collect()
+}
+
+fn distinct(text: &str) -> BTreeSet<String> {
+    text.lines().map(String::from).collect()
+}
+
+fn topic(server: &str, name: &str) -> Value {
+    on(server, &["topics", name, "--json"], "").json().remove(0)
+}
+
+/// Stores 30 messages in backlog, 7 scheduled messages, 5 dead letters and 11 list messages.
+fn fill(server: &str) {
+    on(server, &["send", "t"], &numbered("dead", 5));
+    on(server, &["consume", "t", "-g", "g", "--max", "5", "--max-deliveries", "1", "--exec", "false"], "");
+    on(server, &["send", "t"], &numbered("m", 30));
+    on(server, &["send", "t", "--delay", "1h"], &numbered("later", 7));
+    on(server, &["push", "mail"], &numbered("", 11));
+}
+
+fn assert_filled(server: &str) {
+    let report = topic(server, "t");
+    assert_eq!([&report["lag"], &report["scheduled"], &report["dead"]], [30, 7, 5], "{report}");
+    let bodies = on(server, &["consume", "t", "-g", "g", "--max", "30"], "").text();
+    assert_eq!(distinct(&bodies), distinct(&numbered("m", 30)));
+    assert_eq!(on(server, &["pop", "mail", "--max", "11"], "").text().lines().count(), 11);
+}
+
+const FILLED: &str = "53 messages (30 in backlog, 7 scheduled, 5 dead letters, 11 in list queues)";
+
+#[test]
+fn sigterm_moves_every_kind_of_message_and_a_restart_returns_the_broker_to_service() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, volume, port) = (Network::new(), Folder::new(), free_tcp_port());
+    let from_volume = || Redis::with(port, &["--dir", volume.path().to_str().unwrap(), "--appendonly", "yes"]);
+    let (leaving, staying) = (from_volume(), Redis::start());
+    fill(&leaving.address());
+    let announcer = network.announce_with_drain(&leaving, "60s");
+    let _other = network.announce(&staying, &[]);
+
+    announcer.signal("TERM");
+    announcer.until_said("draining");
+    announcer.signal("TERM");
+    let said = network.drained(&leaving, announcer).succeeded();
+    assert!(said.err.contains("is empty (53 messages moved)"), "{said:?}");
+    assert_filled(&staying.address());
+
+    drop(leaving);
+    let restarted = from_volume();
+    assert_eq!(restarted.ask(&["EXISTS", MARK]), "1");
+    let announcer = network.announce(&restarted, &[]);
+    announcer.until_said("back in service");
+    on(&restarted.address(), &["send", "new", "x"], "");
+    assert_eq!(restarted.ask(&["XLEN", &stream_of("new")]), "1");
+}
+
+#[test]
+fn brokers_that_stop_together_move_everything_to_the_one_that_stays() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, staying) = (Network::new(), Redis::start());
+    let servers = [Redis::start(), Redis::start(), Redis::start()];
+    on(&staying.address(), &["consume", "t", "-g", "g", "--idle", "0.1"], "");
+    let mut sent = String::new();
+    for (server, prefix) in servers.iter().zip(["a", "b", "c"]) {
+        on(&server.address(), &["consume", "t", "-g", "g", "--idle", "0.1"], "");
+        on(&server.address(), &["send", "t", "--key", prefix], &numbered(prefix, 3_000));
+        sent += &numbered(prefix, 3_000);
+    }
+    let announcers = servers.each_ref().map(|server| network.announce_with_drain(server, "60s"));
+    let _other = network.announce(&staying, &[]);
+
+    // The first has started to move messages to the others when they stop.
+    announcers[0].signal("TERM");
+    eventually(|| topic(&servers[0].address(), "t"), |report| report["lag"] != 3_000);
+    announcers[1..].iter().for_each(|announcer| announcer.signal("TERM"));
+    for (server, announcer) in servers.iter().zip(announcers) {
+        network.drained(server, announcer).succeeded();
+    }
+    drop(servers);
+    let received = on(&staying.address(), &["consume", "t", "-g", "g", "--idle", "3"], "").text();
+    assert_eq!(distinct(&received), distinct(&sent));
+}
+
+#[test]
+fn the_last_brokers_keep_their_messages_and_say_how_many() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server) = (Network::new(), Redis::start());
+    fill(&server.address());
+    let announcer = network.announce_with_drain(&server, "1h");
+    announcer.signal("TERM");
+    let said = announcer.ended();
+    assert_eq!(said.code(), 1, "{said:?}");
+    assert!(said.err.contains(FILLED) && said.err.contains("last broker"), "{said:?}");
+
+    // The mark of the stopped broker keeps the next one from moving messages to it.
+    let next = Redis::start();
+    on(&next.address(), &["send", "t", "x"], "");
+    let announcer = network.announce(&next, &["--drain-on-stop", "1h", "--broker", &server.address()]);
+    announcer.signal("TERM");
+    let said = announcer.ended();
+    assert_eq!(said.code(), 1, "{said:?}");
+    assert!(said.err.contains("stops with 1 message ") && said.err.contains("is stopping or draining"), "{said:?}");
+    assert_filled(&server.address());
+}
+
+#[test]
+fn messages_of_stuck_consumers_are_moved_before_the_time_limit() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, leaving, staying) = (Network::new(), Redis::start(), Redis::start());
+    let address = leaving.address();
+    on(&address, &["send", "t"], &numbered("m", 500));
+    on(&address, &["push", "mail"], &numbered("", 500));
+    on(&address, &["push", "mail", "0", "--delay", "1h"], "");
+    let consumer = Running::start(&["consume", "t", "-g", "g", "--exec", "sleep 60", "--broker", &address]);
+    // A list consumer that holds one message, and takes no more.
+    let mut list_consumer = TcpStream::connect(leaving.address).unwrap();
+    let take = "CLIENT SETNAME imq:mail:reader:1\r\nLMOVE imq:mail imq:mail:worker:1:99999999999999 RIGHT LEFT\r\n";
+    list_consumer.write_all(take.as_bytes()).unwrap();
+    eventually(|| leaving.ask(&["LLEN", "imq:mail"]), |length| length == "499");
+    eventually(|| leaving.pending("t", "g"), |pending| *pending > 0);
+    let announcer = network.announce(&leaving, &["--drain-on-stop", "16s", "--broker", &staying.address()]);
+    announcer.until_said("allow at least 30s");
+
+    announcer.signal("TERM");
+    announcer.ended().succeeded();
+    drop((consumer, list_consumer, leaving));
+    let received = on(&staying.address(), &["consume", "t", "-g", "g", "--max", "500"], "").text();
+    assert_eq!(distinct(&received), distinct(&numbered("m", 500)));
+    assert_eq!([["LLEN", "imq:mail"], ["ZCARD", "imq:mail:delayed"]].map(|words| staying.ask(&words)), ["500", "1"]);
+}
+
+#[test]
+fn every_namespace_and_database_is_drained_and_returned_to_service() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, leaving, staying) = (Network::new(), Redis::start(), Redis::start());
+    let spaces = [("0", "shop"), ("0", "shop:prod"), ("3", "shop"), ("5", "")];
+    let in_space = |server: &Redis, (database, namespace): (&str, &str), args: &[&str]| {
+        let flags: &[&str] = if namespace.is_empty() { &[] } else { &["--namespace", namespace] };
+        on(&format!("redis://{}/{database}", server.address()), &[args, flags].concat(), "").text()
+    };
+    for space in spaces {
+        in_space(&leaving, space, &["send", "t", &format!("{space:?}")]);
+    }
+    leaving.ask(&["EVAL", "redis.call('SELECT', 9); redis.call('SET', 'cache', 1)", "0"]);
+    // The list names the server itself by another address.
+    let list = format!("{},{}", leaving.address().replace("127.0.0.1", "localhost"), staying.address());
+    let announcer = network.announce(&leaving, &["--drain-on-stop", "10s", "--broker", &list]);
+    announcer.signal("TERM");
+    let said = announcer.ended().succeeded();
+    assert!(said.err.contains("4 messages moved"), "{said:?}");
+    assert!(leaving.ask(&["INFO", "keyspace"]).contains("db9:keys=1,"), "another application's database was changed");
+
+    let announcer = network.announce(&leaving, &[]);
+    announcer.until_said("back in service");
+    for space in spaces {
+        assert_eq!(in_space(&staying, space, &["consume", "t", "-g", "g", "--max", "1"]), format!("{space:?}\n"));
+        in_space(&leaving, space, &["send", "t", "again", "--wait", "5s"]);
+    }
+}
+
+#[test]
+fn a_restart_does_not_cancel_an_operators_drain() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server, other) = (Network::new(), Redis::start(), Redis::start());
+    server.ask(&["SET", MARK, "1"]);
+    server.ask(&["SET", "shop:streaming:mq:store", "x"]);
+    let announcer = network.announce(&server, &["--drain-on-stop", "10s", "--broker", &other.address()]);
+    announcer.signal("TERM");
+    announcer.ended().succeeded();
+    network.announce(&server, &[]).until_said("back in service");
+    assert_eq!([MARK, &format!("shop:{MARK}")].map(|key| server.ask(&["EXISTS", key])), ["1", "0"]);
+}
+
+#[test]
+fn a_drain_that_cannot_finish_fails_at_the_limit_and_loses_nothing() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server, full) = (Network::new(), Redis::start(), Redis::start());
+    fill(&server.address());
+    full.ask(&["CONFIG", "SET", "maxmemory", "1"]);
+    let announcer = network.announce(&server, &["--drain-on-stop", "5s", "--broker", &full.address(), "--json"]);
+    announcer.signal("TERM");
+    let said = announcer.ended();
+    let error: Value = serde_json::from_str(said.err.lines().last().unwrap()).unwrap();
+    assert_eq!((said.code(), &error["error"]["code"]), (1, &"not_empty".into()), "{said:?}");
+    assert!(said.err.contains(FILLED) && said.err.contains("OOM"), "{said:?}");
+}
+
+#[test]
+fn sigint_ends_a_drain() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server, other) = (Network::new(), Redis::start(), Redis::start());
+    let announcer = network.announce(&server, &["--drain-on-stop", "1h", "--broker", &other.address()]);
+    announcer.signal("TERM");
+    eventually(|| server.ask(&["EXISTS", MARK]), |marked| marked == "1");
+    announcer.signal("INT");
+    assert_eq!(network.drained(&server, announcer).code(), 130);
+}
+
+#[test]
+fn an_announcer_without_a_drain_reports_the_messages_that_stay() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server) = (Network::new(), Redis::start());
+    fill(&server.address());
+    let announcer = network.announce(&server, &[]);
+    announcer.signal("TERM");
+    let said = announcer.ended().succeeded();
+    assert!(said.err.contains(FILLED), "{said:?}");
+}
+
+#[test]
+fn the_last_count_is_reported_when_the_server_stops_first() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server) = (Network::new(), Redis::start());
+    fill(&server.address());
+    let announcer = network.announce(&server, &["--drain-on-stop", "1h", "--discover", &network.to, "-vv"]);
+    announcer.until_said("counted 53 messages");
+    drop(server);
+    announcer.until_said(&format!("held {FILLED} when last counted"));
+    announcer.signal("TERM");
+    let said = announcer.ended();
+    assert!(said.code() == 1 && said.err.contains("the server is unavailable"), "{said:?}");
+}
+
+#[test]
+fn flags_that_cannot_work_are_refused() {
+    let announce = ["announce", "--redis", "127.0.0.1:1", "--advertise", "127.0.0.1:1", "--to", "127.255.255.255:1"];
+    for (flags, expected) in [
+        (&["--broker", "127.0.0.1:2"][..], "--drain-on-stop"),
+        (&["--drain-on-stop", "0"], "greater than 0"),
+        (&["--drain-on-stop", "30s", "--broker", "redis://127.0.0.1:2/4"], "has database 4"),
+    ] {
+        let said = run(&[&announce[..], flags].concat(), b"");
+        assert!(said.code() == 2 && said.err.contains(expected), "{said:?}");
+    }
+}

@@ -8,6 +8,8 @@
 //! A datagram holds one record of TAB-separated fields, without a terminator. The format grows by appending fields, so
 //! unknown trailing fields are ignored. Datagrams are untrusted: [`parse`] accepts any bytes, never allocates, and
 //! returns a reason if they are invalid.
+//!
+//! An announcer with [`Keys`] appends a [`Signature`] as the seventh field, which [`parse`] ignores.
 
 use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
@@ -22,8 +24,12 @@ use nom::{IResult, Parser};
 use uuid::Uuid;
 
 mod json;
+mod keys;
+mod signature;
 
 pub(crate) use self::json::Escaped;
+pub use self::keys::{KeyError, Keys};
+pub use self::signature::{SIGNATURE_WINDOW, Signature};
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -64,8 +64,8 @@ impl FromStr for Network {
 
 /// Settings for discovering brokers through their UDP announcements.
 ///
-/// Announcements are not authenticated, so any host on the network segment can send one. These settings restrict the
-/// addresses that an announcement can make this process connect to.
+/// Without [keys](crate::options::Options::announce_keys), any host on the network segment can send an announcement. These
+/// settings restrict the addresses that an announcement can make this process connect to.
 #[derive(Clone, Debug)]
 pub struct Discovery {
     /// The UDP address to listen on. Default `0.0.0.0:63000`.

@@ -3,11 +3,13 @@
 mod convert;
 mod queue;
 pub(crate) mod remedy;
+mod signatures;
 
 use alloc::string::String;
 use core::fmt;
 
 pub(crate) use queue::Queue;
+pub use signatures::{SignatureFault, SignatureRefusals};
 
 use crate::config::Endpoint;
 

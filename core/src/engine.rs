@@ -18,6 +18,7 @@ mod placing;
 pub(crate) mod property;
 mod routing;
 mod shutdown;
+mod signatures;
 mod subscriptions;
 mod timing;
 #[cfg(any(test, fuzzing))]
@@ -59,7 +60,7 @@ use crate::machine::stalls::Stalls;
 use crate::mutant::Mutant;
 use crate::namespace::Namespace;
 use crate::op::{Listen, Op, Reject, Rejected, Stale, Sub, Verdict};
-use crate::options::Options;
+use crate::options::{KeySource, Options};
 #[cfg(doc)]
 use crate::output::Event;
 use crate::output::{Closed, Output, Unready, WaitReason};
@@ -176,6 +177,7 @@ impl Engine {
         let namespace = options.settings().namespace.as_deref().map(Namespace::new).transpose()?;
         let access = options.settings().access.clone();
         let announce_port = options.settings().announce_port;
+        let announce_keys = options.key_source().map(KeySource::for_engine).transpose()?;
         let config = options.into_config();
         config.validate()?;
         let service = config.service.as_deref().unwrap_or("flota");
@@ -213,6 +215,9 @@ impl Engine {
             access,
             config,
         };
+        if let Some(keys) = announce_keys {
+            engine.set_announce_keys(keys);
+        }
         engine.with(now, |engine, _| {
             let (fleet, mut cx) = engine.lend_fleet();
             fleet.start(&mut cx);

@@ -1,11 +1,13 @@
 //! [`Options`]: a [`Config`] plus the settings that `Config` cannot hold.
 
+mod announce_keys;
 mod announce_port;
 #[cfg(feature = "std")]
 mod connection;
 
 use core::time::Duration;
 
+pub(crate) use self::announce_keys::KeySource;
 pub use self::announce_port::AnnouncePort;
 #[cfg(feature = "std")]
 pub(crate) use self::connection::Connection;
@@ -38,6 +40,7 @@ pub(crate) struct Settings {
     pub(crate) namespace: Option<alloc::string::String>,
     pub(crate) access: AccessTable,
     pub(crate) announce_port: AnnouncePort,
+    pub(crate) announce_keys: Option<KeySource>,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
     #[cfg(feature = "std")]
@@ -52,6 +55,7 @@ impl Options {
             namespace: None,
             access: AccessTable::default(),
             announce_port: AnnouncePort::default(),
+            announce_keys: None,
             #[cfg(feature = "std")]
             tracing: true,
             #[cfg(feature = "std")]

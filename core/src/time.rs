@@ -5,7 +5,7 @@
 //!
 //! [`Mono`] decides all deadlines. Read it from a clock that keeps running while the machine is suspended
 //! (`CLOCK_BOOTTIME` on Linux), so that a lease held across a suspend is seen as expired. [`Wall`] is used only for
-//! timestamps and for the per-minute request lists.
+//! timestamps, for the per-minute request lists and for the age of signed announcements.
 
 use core::ops::{Add, Sub};
 use core::time::Duration;
@@ -46,6 +46,13 @@ impl Sub<Duration> for Mono {
 /// A reading of the wall clock, in milliseconds since the Unix epoch. It may jump in either direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Wall(pub i64);
+
+impl Wall {
+    /// Microseconds since the Unix epoch, or 0 before it.
+    pub(crate) fn as_micros(self) -> u64 {
+        u64::try_from(self.0).unwrap_or(0).saturating_mul(1000)
+    }
+}
 
 /// Times before the Unix epoch become 0, and times out of range saturate.
 #[cfg(feature = "std")]

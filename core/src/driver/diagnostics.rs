@@ -11,7 +11,7 @@ use futures_core::Stream;
 
 use super::client::{Client, Stopped};
 use super::message::{Completion, Events, FleetEvent, Message, Skipped, Watcher};
-use crate::diagnostic::{Diagnostic, Level};
+use crate::diagnostic::{Diagnostic, Level, SignatureRefusals};
 use crate::engine::Engine;
 use crate::output::Warning;
 use crate::sync::Arc;
@@ -45,6 +45,19 @@ impl Client {
     pub async fn stalls(&self) -> Result<Vec<Diagnostic>, Stopped> {
         match self.inbox().push_with_ticket(Message::Stalls).await {
             Ok(Completion::Stalls(stalls)) => Ok(stalls),
+            _ => Err(Stopped),
+        }
+    }
+
+    /// The announcements refused because of their signature since the client started, with one item per fault that has
+    /// occurred. It is empty without [keys](crate::options::Options::announce_keys).
+    ///
+    /// # Errors
+    ///
+    /// When the driver has stopped.
+    pub async fn signature_refusals(&self) -> Result<Vec<SignatureRefusals>, Stopped> {
+        match self.inbox().push_with_ticket(Message::SignatureRefusals).await {
+            Ok(Completion::SignatureRefusals(refusals)) => Ok(refusals),
             _ => Err(Stopped),
         }
     }

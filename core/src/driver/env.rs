@@ -26,6 +26,7 @@ impl Options {
     /// | `DISABLE_CLUSTER_MANAGER`, `REDIS_CLUSTER` | if the first is a non-zero number, the second is the fixed fleet (default `localhost:6379`) |
     /// | `REDIS_BROADCAST_NAME` | the fleet name to accept in announcements; `*` accepts any |
     /// | `FLOTA_ALLOW` | the networks that announced addresses must be in, separated by commas |
+    /// | `FLOTA_ANNOUNCE_KEY_FILE` | a [file of keys](Self::announce_key_file) that sign and verify announcements |
     /// | `FLOTA_USER`, `FLOTA_PASSWORD` | the credentials for brokers whose URL has none |
     /// | `FLOTA_PASSWORD_FILE` | a [password file](Self::password_file); overrides `FLOTA_PASSWORD` |
     /// | `FLOTA_NAMESPACE` | a [prefix](Self::namespace) for every key |
@@ -53,6 +54,9 @@ impl Options {
         let env = Env(&lookup);
         let mut options = tls::apply(credentials(fleet(env)?, env)?, env)?;
         options.config_mut().timing.send_init = send_init(env.get("IMQ_SEND_INIT_TIMEOUT").as_deref());
+        if let Some(file) = env.get("FLOTA_ANNOUNCE_KEY_FILE") {
+            options = options.announce_key_file(file);
+        }
         Ok(match env.get("FLOTA_NAMESPACE") {
             Some(name) => options.namespace(name),
             None => options,
@@ -62,7 +66,7 @@ impl Options {
 
 impl Config {
     /// Reads the variables of [`Options::from_env`] that a `Config` can hold. Prefer that function: it also supports TLS,
-    /// database numbers, per-broker passwords, password files and namespaces.
+    /// database numbers, per-broker passwords, password files, signed announcements and namespaces.
     ///
     /// # Errors
     ///

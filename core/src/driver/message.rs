@@ -11,7 +11,7 @@ use super::client::broadcast::ListenerQueue;
 use super::client::{BrokerInfo, CloseReport, Inspection};
 use super::inbox::{Inbox, Ticket, refresh, wake};
 use crate::call::{Answer, Ask, CallError, Serve};
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::id::{DeliveryId, ListenerId, SubId};
 use crate::list::ListSub;
 use crate::op::{Listen, Op, OpError, Outcome, Prefetch, Reject, Settled, Sub, Verdict};
@@ -65,6 +65,8 @@ pub(crate) enum Message {
     Report(Box<Diagnostic>),
     /// Answered with `Stalls`.
     Stalls(Ticket),
+    /// Answered with `SignatureRefusals`.
+    SignatureRefusals(Ticket),
     /// Answered with `Inspected`.
     Inspect(Ticket),
     /// Answered with `Closed` when the engine has stopped.
@@ -133,6 +135,8 @@ pub(crate) enum Completion {
     Inspected(Box<Inspection>),
     /// The current stalls.
     Stalls(Vec<Diagnostic>),
+    /// The announcements refused because of their signature.
+    SignatureRefusals(Vec<SignatureRefusals>),
     /// The engine has stopped.
     Closed(CloseReport),
     /// The driver is gone: it was closed, dropped, or it panicked.

@@ -74,7 +74,7 @@ pub mod app {
     pub use crate::call::{Answer, CallError, Content};
     pub use crate::command::Command;
     pub use crate::config::{Config, Endpoint};
-    pub use crate::diagnostic::Diagnostic;
+    pub use crate::diagnostic::{Diagnostic, SignatureFault, SignatureRefusals};
     pub use crate::id::BrokerId;
     pub use crate::op::{Order, Policy, Retention, Retry, Settled, Start, Stored, Verdict};
     pub use crate::options::Options;

@@ -117,6 +117,7 @@ impl Options {
 
     /// The equivalent [`Config`], if dropping the other settings would not change what is connected to or how.
     pub(crate) fn into_plain(self) -> Result<Config, ConfigError> {
+        let has_keys = self.key_source().is_some();
         let Self { mut config, settings } = self;
         let access = || config.brokers.iter().filter_map(|broker| settings.access.get(broker));
         let mut logins: Vec<_> = access().map(|access| access.credentials(config.credentials.as_ref())).collect();
@@ -125,6 +126,7 @@ impl Options {
         let unsupported = [
             ("TLS", settings.connection.uses_any_tls()),
             ("FLOTA_PASSWORD_FILE", settings.connection.password_file.is_some()),
+            ("FLOTA_ANNOUNCE_KEY_FILE", has_keys),
             ("FLOTA_NAMESPACE", settings.namespace.is_some()),
             ("a database number", access().any(|access| access.database() != 0)),
             ("a password per broker", logins.len() > 1),

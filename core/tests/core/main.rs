@@ -7,4 +7,5 @@ mod packages;
 mod public_paths;
 mod resp_corpus;
 mod runtime_crates;
+mod signed_announcements;
 mod wire_vectors;

@@ -1,5 +1,6 @@
 //! The test vectors in `docs/wire.md` match the code.
 
+use flota_core::announce::{Keys, Signature, parse};
 use flota_core::topic::{MessageId, fnv1a};
 
 #[test]
@@ -19,6 +20,22 @@ fn message_ids_match_the_documented_vectors() {
     assert!(rows.len() >= 2, "{rows:?}");
     for row in rows {
         assert_eq!(MessageId::of(row[0].as_bytes()).to_string(), row[1], "{}", row[0]);
+    }
+}
+
+#[test]
+fn signatures_match_the_documented_vectors() {
+    let keys = Keys::new([(0..32).collect::<Vec<u8>>()]).expect("a valid key");
+    let rows = table("| bytes before the MAC | MAC |");
+    assert!(rows.len() >= 2, "{rows:?}");
+    for row in rows {
+        let expected = row.concat().replace('⇥', "\t").into_bytes();
+        let signature = Signature::parse(&expected).expect("a signature");
+        assert_eq!(keys.verify(&signature), Some(0), "{}", row[0]);
+        let mut datagram = Vec::new();
+        parse(&expected).expect("an announcement").encode(&mut datagram).expect("a short announcement");
+        keys.sign(&mut datagram, signature.time_us());
+        assert_eq!(datagram, expected, "{}", row[0]);
     }
 }
 

@@ -2,6 +2,8 @@
 
 #[path = "naive_announce.rs"]
 pub mod naive_announce;
+#[path = "signature_check.rs"]
+mod signature_check;
 
 use flota_core::announce::{Announcement, parse};
 
@@ -13,6 +15,7 @@ const LONGEST: usize = 255;
 /// Panics unless both parsers say the same of `datagram`, and an accepted one survives being written and read again.
 /// Returns the line they agree on.
 pub fn check(datagram: &[u8]) -> String {
+    signature_check::check(datagram);
     let line = first_opinion(datagram);
     let second = to_json_line(&naive_parse(datagram));
     assert_eq!(

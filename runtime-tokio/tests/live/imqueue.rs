@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use flota_core::announce::Transport;
+use flota_core::announce::{Keys, Transport};
 use flota_tokio::config::Announce;
 use flota_tokio::topic::When;
 use flota_tokio::{Client, Config, List, Mail, Options, connect, connect_with};
@@ -117,6 +117,31 @@ impl Drop for Peer {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn imqueue_reads_signed_announcements() {
+    if !redis_is_there() || !node_is_there() {
+        return;
+    }
+    let (brokers, port) = (Redis::several(1, &[]), free_udp_port());
+    let address = brokers[0].address;
+    let announce = Announce {
+        name: "imq-broker".into(),
+        advertise: address.into(),
+        interval: Duration::from_millis(200),
+        to: vec![(Ipv4Addr::new(127, 255, 255, 255), port).into()],
+        transport: Transport::Plain,
+    };
+    let config = Config { announce: Some(announce), ..Config::brokers([address.to_string()]).unwrap() };
+    let announcer = connect_with(Options::new(config).announce_keys(Keys::new([[7; 32]]).unwrap())).await.unwrap();
+    let mut node = Command::new("node");
+    let mut process =
+        node.arg(folder().join("discover.mjs")).arg(port.to_string()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut peer = Peer { lines: BufReader::new(process.stdout.take().unwrap()), process };
+    assert_eq!(peer.hear(), json!({ "add": address.port() }));
+    within(announcer.close(Duration::from_secs(2))).await.unwrap();
+    assert_eq!(peer.hear(), json!({ "remove": address.port() }));
 }
 
 /// Our side, and the options of theirs.

@@ -178,6 +178,9 @@ impl Front {
             Message::Stalls(ticket) => {
                 self.completions.push(ticket, Completion::Stalls(engine.stalls().cloned().collect()))
             }
+            Message::SignatureRefusals(ticket) => self
+                .completions
+                .push(ticket, Completion::SignatureRefusals(engine.signature_refusals().cloned().collect())),
             Message::Inspect(ticket) => {
                 let inspection = Inspection {
                     fleet: fleet_of(engine),

@@ -5,6 +5,7 @@ pub(super) mod conn;
 pub(super) mod conns;
 pub(super) mod dialler;
 pub(super) mod front;
+mod key_file;
 pub(super) mod password;
 pub(super) mod resolver;
 pub(super) mod routes;

@@ -20,6 +20,7 @@ use super::announce_socket::AnnounceSocket;
 use super::conns::Conns;
 use super::dialler::{Dialler, Target};
 use super::front::Front;
+use super::key_file::KeyFile;
 use super::password::PasswordFile;
 use super::resolver::Resolver;
 use crate::config::{Config, ConfigError};
@@ -77,6 +78,7 @@ pub struct Driver<N: Net> {
     conns: Conns<N>,
     resolver: Option<Box<Resolver<N>>>,
     password: Option<Box<PasswordFile>>,
+    key_file: Option<Box<KeyFile>>,
     udp: Option<AnnounceSocket<N::Socket>>,
     alarm: N::Alarm,
     /// The earliest deadline of the engine and the handles.
@@ -117,7 +119,7 @@ impl<N: Net> Driver<N> {
     ///
     /// # Errors
     ///
-    /// When a setting is invalid, or a password or TLS file cannot be used.
+    /// When a setting is invalid, or a password, key or TLS file cannot be used.
     pub fn with_options(
         options: impl Into<Options>,
         net: N,
@@ -128,6 +130,7 @@ impl<N: Net> Driver<N> {
     ) -> Result<(Self, Client), ConfigError> {
         let mut options = options.into();
         let password = PasswordFile::open(&mut options)?;
+        let key_file = KeyFile::open(&mut options)?;
         let dialler = Dialler::new(net, &options)?;
         let client = Client::new(&options, seed);
         let front = Front::new(&client, Reporter::new(options.settings().tracing));
@@ -145,6 +148,7 @@ impl<N: Net> Driver<N> {
                 conns,
                 resolver,
                 password,
+                key_file,
                 udp,
                 alarm,
                 deadline,
@@ -254,6 +258,9 @@ impl<N: Net> Driver<N> {
 
     fn receive_announcements(&mut self, now: Now, late: bool) -> bool {
         let Some(udp) = &mut self.udp else { return false };
+        if let Some(file) = &mut self.key_file {
+            file.poll(&mut self.engine, now.mono);
+        }
         if late {
             // Timeouts are about to run, so read the socket even if it was not woken.
             udp.receive(&mut self.engine, now)

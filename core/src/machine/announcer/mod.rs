@@ -4,6 +4,7 @@
 //! so it changes exactly when the server restarts. If the run id is unavailable, the GUID is derived from the address.
 
 mod listeners;
+mod signer;
 
 use alloc::string::ToString;
 use core::time::Duration;
@@ -11,7 +12,8 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use self::listeners::Listeners;
-use crate::announce::{Guid, Status};
+use self::signer::Signer;
+use crate::announce::{Guid, Keys, Status};
 use crate::command::Command;
 use crate::config::{Announce, Endpoint};
 use crate::diagnostic::Diagnostic;
@@ -37,6 +39,7 @@ pub(crate) struct Announcer {
     /// The announcement settings, with the port and transport of the chosen listener.
     what: Announce,
     listeners: Listeners,
+    signer: Signer,
     /// Whether the server has a listener that may be advertised.
     has_listener: bool,
     timer: TimerSlot,
@@ -57,6 +60,7 @@ impl Announcer {
         Self {
             what,
             listeners,
+            signer: Signer::default(),
             has_listener: true,
             timer,
             broker: None,
@@ -66,6 +70,10 @@ impl Announcer {
             misses: 0,
             stopped: false,
         }
+    }
+
+    pub(crate) fn set_keys(&mut self, keys: Keys) {
+        self.signer.set_keys(keys);
     }
 
     /// Starts announcing a server that has become ready. The first `PING` is sent immediately.
@@ -184,11 +192,11 @@ impl Announcer {
         }
     }
 
-    fn broadcast(&self, status: Status, times: usize, cx: &mut Cx<'_>) {
+    fn broadcast(&mut self, status: Status, times: usize, cx: &mut Cx<'_>) {
         let Some(guid) = self.guid else { return };
         // Validation has already rejected any configuration that cannot be encoded.
         let Ok(text) = self.what.datagram(guid, status) else { return };
-        let payload = Bytes::from(text);
+        let payload = Bytes::from(self.signer.sign(text, cx.now.wall));
         for _ in 0..times {
             for to in &self.what.to {
                 cx.out.push_back(Output::Datagram { to: *to, payload: payload.clone() });

@@ -1,7 +1,7 @@
 //! Decides which announcements are accepted.
 //!
-//! Announcements are unauthenticated. These checks limit what a forged one can cause: dials to addresses that the
-//! configuration allows, at a limited rate, up to a limited number of brokers.
+//! Without keys, announcements are unauthenticated. These checks limit what a forged one can cause: dials to addresses
+//! that the configuration allows, at a limited rate, up to a limited number of brokers.
 //!
 //! Rejecting a datagram is as cheap as accepting it: no memory is retained, and each reason is reported at most once
 //! per second.

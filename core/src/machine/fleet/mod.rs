@@ -14,8 +14,9 @@ use core::time::Duration;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::announce::{self, Announcement, Interval, Status};
-use crate::config::{Config, Endpoint};
+use crate::announce::{self, Announcement, Interval, Keys, Status};
+use crate::config::{Config, Endpoint, Limits};
+use crate::diagnostic::SignatureRefusals;
 use crate::effect::{Cx, Effect, Timer};
 use crate::id::{BrokerId, Slab};
 use crate::mutant::Mutant;
@@ -26,6 +27,7 @@ use crate::time::Mono;
 use admission::{Reports, Sources};
 use index::{AddressKey, HashKey, Index};
 use member::{ColdFields, GuidRecord, Location, Removed, State, Step};
+use verifier::{Received, Verifier};
 
 pub(crate) use member::Member;
 
@@ -38,6 +40,7 @@ mod member;
 mod names;
 #[cfg(test)]
 mod tests;
+mod verifier;
 
 /// Membership and liveness of every broker.
 pub(crate) struct Fleet {
@@ -46,6 +49,8 @@ pub(crate) struct Fleet {
     names: names::Names,
     sources: Sources,
     reports: Reports,
+    /// Present if announcements must be signed.
+    verifier: Option<Box<Verifier>>,
     /// A logical clock that orders events with the same timestamp.
     sequence: u64,
 }
@@ -59,6 +64,7 @@ impl Fleet {
             names: names::Names::default(),
             sources: Sources::new(key, &config.limits),
             reports: Reports::new(),
+            verifier: None,
             sequence: 0,
         }
     }
@@ -70,6 +76,18 @@ impl Fleet {
                 self.join(Location::new(address.clone(), true), cx);
             }
         }
+    }
+
+    /// Requires announcements to be signed with one of these keys from now on.
+    pub(crate) fn set_keys(&mut self, keys: Keys, limits: &Limits) {
+        match &mut self.verifier {
+            Some(verifier) => verifier.set_keys(keys),
+            None => self.verifier = Some(Box::new(Verifier::new(keys, limits))),
+        }
+    }
+
+    pub(crate) fn signature_refusals(&self) -> impl Iterator<Item = &SignatureRefusals> {
+        self.verifier.iter().flat_map(|verifier| verifier.refusals())
     }
 
     /// Handles a datagram. A rejected datagram is counted and reported, but does not affect membership.
@@ -93,6 +111,14 @@ impl Fleet {
             Err(NotAdmitted::Network) if cx.mutant(Mutant::NetworkUnchecked) => {}
             Err(NotAdmitted::HostName) if cx.mutant(Mutant::HostNameDialled) => {}
             checked => checked?,
+        }
+        // The rules above keep no state. They come first so that other fleets on the segment cause no signature warnings.
+        if let Some(verifier) = &mut self.verifier {
+            let broker = self.index.by_address(announcement.address.into(), &self.members);
+            let member = broker.and_then(|broker| self.members.get(broker));
+            if !verifier.admit(&Received { from, datagram, announcement: &announcement, member }, cx)? {
+                return Ok(());
+            }
         }
         match announcement.status {
             Status::Up { interval, .. } => self.on_up(from, &announcement, interval, cx),

@@ -139,6 +139,7 @@ impl From<ConfigError> for Failure {
             "tls.ca_file" => file("CA file"),
             "tls.cert_file" => file("client certificate file"),
             "tls.key_file" => file("client key file"),
+            "announce_key_file" => file("announcement key file"),
             "password_file" => {
                 Self::new("io", format!("cannot read the password from {}: {}", error.value, error.must))
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use flota_core::announce::Reject;
 use flota_core::config::Config;
+use flota_core::diagnostic::SignatureRefusals;
 use flota_core::id::BrokerId;
 use flota_core::output::UnreadyReason;
 use flota_core::stats::Stats;
@@ -20,6 +21,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::loopback;
 use crate::output::one_line;
 use crate::signal::Signals;
+use crate::signatures;
 
 /// Discovery counts as complete when no new broker has appeared for this long. The default announcement interval is 1
 /// s.
@@ -94,7 +96,7 @@ impl Fleet {
         let is_ready = self.until(deadline, |fleet| any_ready(fleet) || is_hopeless(fleet)).await?;
         if is_hopeless(&self.client.fleet()) {
             let failure = Failure::new("no_broker", "no broker can be used with these settings");
-            return Err(explain(failure, &self.config, &self.client.inspect().await?));
+            return Err(explain(failure, &self.config, &self.client.inspect().await?, &[]));
         }
         Ok(is_ready)
     }
@@ -131,7 +133,7 @@ impl Fleet {
     pub(crate) async fn no_broker_error(&self, waited: Duration) -> Result<Failure, Failure> {
         let inspection = self.client.inspect().await?;
         let failure = Failure::new("no_broker", format!("no broker was ready after {}", rounded(waited)));
-        Ok(explain(failure, &self.config, &inspection))
+        Ok(explain(failure, &self.config, &inspection, &self.client.signature_refusals().await?))
     }
 
     /// How long to wait for a broker.
@@ -193,11 +195,12 @@ impl Addresses {
     }
 }
 
-fn explain(mut failure: Failure, config: &Config, inspection: &Inspection) -> Failure {
+fn explain(mut failure: Failure, config: &Config, inspection: &Inspection, refusals: &[SignatureRefusals]) -> Failure {
     if let Some(discovery) = &config.discovery {
         let name = discovery.name.as_ref().map_or("any name".to_string(), |name| format!("the name {name:?}"));
         failure = failure.detail(format!("listened on UDP {} for announcements with {name}", discovery.listen));
-        failure = failure.detail(datagram_summary(&inspection.stats));
+        failure = failure.detail(datagram_summary(&inspection.stats, refusals));
+        failure = refusals.iter().fold(failure, |failure, refused| failure.detail(refused.diagnostic().message()));
         if let Some(dropped) = inspection.socket.and_then(|socket| socket.dropped).filter(|dropped| *dropped > 0) {
             failure = failure
                 .detail(format!("the operating system dropped {dropped} more because the receive buffer was full"));
@@ -206,8 +209,8 @@ fn explain(mut failure: Failure, config: &Config, inspection: &Inspection) -> Fa
     for broker in inspection.fleet.iter().filter(|broker| !broker.ready) {
         failure = failure.detail(format!("{} is not ready: {}", broker.address, why_unready(broker)));
     }
-    let hint = remedy(config, inspection);
-    failure.hint(hint)
+    let signature_hint = signatures::remedy(refusals).filter(|_| inspection.fleet.iter().all(|broker| broker.leaving));
+    failure.hint(signature_hint.unwrap_or_else(|| remedy(config, inspection)))
 }
 
 /// Formats a duration as `12 ms`, `1.5 s` or `30 s`.
@@ -221,7 +224,7 @@ fn rounded(time: Duration) -> String {
 
 /// Summarizes the datagrams, such as `received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet
 /// name`.
-fn datagram_summary(stats: &Stats) -> String {
+fn datagram_summary(stats: &Stats, refusals: &[SignatureRefusals]) -> String {
     let mut parts = Vec::new();
     let malformed: u64 = stats.malformed.iter().sum();
     if malformed > 0 {
@@ -239,6 +242,7 @@ fn datagram_summary(stats: &Stats) -> String {
             parts.push(format!("{count} {what}"));
         }
     }
+    parts.extend(refusals.iter().map(signatures::summary));
     let plural = if stats.datagrams == 1 { "" } else { "s" };
     let colon = if parts.is_empty() { "" } else { ": " };
     format!("received {} datagram{plural}{colon}{}", stats.datagrams, parts.join(", "))
@@ -304,9 +308,9 @@ mod tests {
         stats.malformed[Reject::TooLong.index()] = 1;
         stats.malformed[Reject::BadGuid.index()] = 2;
         assert_eq!(
-            datagram_summary(&stats),
+            datagram_summary(&stats, &[]),
             "received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet name"
         );
-        assert_eq!(datagram_summary(&Stats::default()), "received 0 datagrams");
+        assert_eq!(datagram_summary(&Stats::default(), &[]), "received 0 datagrams");
     }
 }

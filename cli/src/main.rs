@@ -18,6 +18,7 @@ mod printer;
 mod receipts;
 mod secrets;
 mod signal;
+mod signatures;
 mod sink;
 mod terminal;
 mod timestamp;

@@ -84,6 +84,9 @@ pub(crate) struct DevArgs {
     /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(long)]
     pub(crate) name: Option<String>,
+    /// Sign announcements with the first key in FILE [default: no signatures] [env: FLOTA_ANNOUNCE_KEY_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) announce_key_file: Option<PathBuf>,
     /// Print one JSON object per event
     #[arg(long)]
     pub(crate) json: bool,
@@ -115,6 +118,9 @@ pub(crate) struct WatchArgs {
 /// Reads one datagram per line from standard input and prints one JSON object for each: the announcement, or the reason
 /// why it is rejected. An empty line is an empty datagram. The supported escapes are `\t`, `\n`, `\r`, `\0`, `\\` and
 /// `\xNN`.
+///
+/// A signed announcement also has `signature`, with the time of signing. Given keys, every announcement has `verified`.
+/// The age of a signature is not checked, so an old capture verifies too.
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("Decode datagrams written as text with escapes", "flota decode < datagrams.txt"),
@@ -127,6 +133,9 @@ pub(crate) struct DecodeArgs {
     /// Keep a leading byte order mark and the CR of each CRLF; by default they are removed
     #[arg(long)]
     pub(crate) raw: bool,
+    /// Verify signatures with the keys in FILE [default: do not verify] [env: FLOTA_ANNOUNCE_KEY_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) announce_key_file: Option<PathBuf>,
     /// Write errors as JSON too; decoded datagrams are always JSON
     #[arg(long)]
     pub(crate) json: bool,

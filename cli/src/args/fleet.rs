@@ -77,7 +77,7 @@ impl fmt::Debug for Urls {
     }
 }
 
-/// Credentials, TLS and the namespace.
+/// Credentials, announcement keys, TLS and the namespace.
 #[derive(Debug, Default, Args)]
 pub(crate) struct ConnectionArgs {
     /// Authenticate as this ACL user to brokers whose URL has no credentials [default: the server's default user] [env:
@@ -88,6 +88,13 @@ pub(crate) struct ConnectionArgs {
     /// itself in FLOTA_PASSWORD]
     #[arg(help_heading = CONNECTING, long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
+    /// Sign announcements, and accept only signed ones, with the keys in FILE [default: no signatures] [env:
+    /// FLOTA_ANNOUNCE_KEY_FILE]
+    ///
+    /// FILE has one hexadecimal key per line; create one with `openssl rand -hex 32`. The first key signs, and every key
+    /// verifies. The file is reread when it changes. Clocks must agree to within 30 seconds.
+    #[arg(help_heading = CONNECTING, long, value_name = "FILE")]
+    pub(crate) announce_key_file: Option<PathBuf>,
     /// Prefix every Redis key with "NAME:", to share a server with other applications [default: no prefix] [env:
     /// FLOTA_NAMESPACE]
     #[arg(help_heading = CONNECTING, long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]

@@ -2,20 +2,21 @@
 
 use std::io;
 
-use flota_core::announce;
+use flota_core::announce::{self, Keys, Signature};
 
 use crate::args::DecodeArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::input::{Line, Lines, body_limit};
-use crate::output;
+use crate::{output, signatures};
 
 pub(crate) fn run(args: &DecodeArgs) -> Outcome {
+    let keys = signatures::key_file(args.announce_key_file.as_deref()).map(Keys::from_file).transpose()?;
     for line in Lines::new(io::stdin().lock(), body_limit(), args.raw) {
         let Line { number, bytes } = line?;
         let line = bytes.ok_or_else(|| bad_line(number, &format!("it is larger than {} bytes", body_limit())))?;
         let datagram =
             if args.hex { from_hex(&line) } else { unescaped(&line) }.map_err(|why| bad_line(number, &why))?;
-        output::line(&meaning(&datagram))?;
+        output::line(&meaning(&datagram, keys.as_ref()))?;
     }
     Ok(End::Done)
 }
@@ -25,14 +26,33 @@ fn bad_line(number: u64, why: &str) -> Failure {
         .hint("the valid escapes are \\t \\n \\r \\0 \\\\ and \\xNN; with --hex, a line must be an even number of hexadecimal digits")
 }
 
-fn meaning(datagram: &[u8]) -> String {
+fn meaning(datagram: &[u8], keys: Option<&Keys>) -> String {
     let mut json = String::new();
+    let parsed = announce::parse(datagram);
     // Formatting into a string does not fail.
-    let _ = match announce::parse(datagram) {
+    let _ = match parsed {
         Ok(announcement) => announcement.write_json(&mut json),
         Err(reject) => reject.write_json(&mut json),
     };
+    if parsed.is_ok() {
+        json.insert_str(json.len() - 1, &signature_members(datagram, keys));
+    }
     json
+}
+
+/// The JSON members `signature` and `verified`, where they apply, each after a comma. `key` counts from 1.
+fn signature_members(datagram: &[u8], keys: Option<&Keys>) -> String {
+    let signature = Signature::parse(datagram);
+    let key = keys.zip(signature.as_ref()).and_then(|(keys, signature)| keys.verify(signature));
+    let mut members = String::new();
+    if let Some(signature) = signature {
+        let key = key.map(|index| format!(r#","key":{}"#, index + 1)).unwrap_or_default();
+        members = format!(r#","signature":{{"time_us":{}{key}}}"#, signature.time_us());
+    }
+    if keys.is_some() {
+        members.push_str(&format!(r#","verified":{}"#, key.is_some()));
+    }
+    members
 }
 
 fn unescaped(line: &[u8]) -> Result<Vec<u8>, String> {

@@ -100,7 +100,11 @@ async fn serve(args: &DevArgs, members: &mut Vec<Member>) -> Result<std::convert
             transport: Transport::Plain,
         };
         let config = flota_tokio::Config { brokers: vec![broker.address().into()], ..Default::default() };
-        let announcer = announce::start(config.into(), what).await?;
+        let mut options = flota_tokio::Options::from(config);
+        if let Some(file) = crate::signatures::key_file(args.announce_key_file.as_deref()) {
+            options = options.announce_key_file(file);
+        }
+        let announcer = announce::start(options, what).await?;
         crate::logs::follow(announcer.events());
         members.push(Member { broker, announcer });
     }

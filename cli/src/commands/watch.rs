@@ -7,6 +7,7 @@ use std::time::Duration;
 use anstyle::AnsiColor;
 use flota_core::announce::Guid;
 use flota_core::config::Endpoint;
+use flota_core::diagnostic::{Level, SignatureFault, SignatureRefusals};
 use flota_core::id::BrokerId;
 use flota_core::output::{BrokerChange, BrokerEvent, Unready, UnreadyReason, Warning};
 use flota_tokio::{BrokerInfo, Client, FleetEvent, Inspection};
@@ -17,10 +18,11 @@ use crate::error::{Failure, Outcome};
 use crate::fleet::{CLOSE, why_unready};
 use crate::output::{self, Cell, Style, Table, ago, one_line, wall_ms};
 use crate::signal::Signals;
+use crate::signatures;
 
 /// How often brokers are polled for their draining state. Only producers are notified of it.
 const DRAINING_POLL: Duration = Duration::from_secs(2);
-/// How often the table is redrawn.
+/// How often the table is redrawn, or refused signatures are printed.
 const REDRAW: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &WatchArgs) -> Outcome {
@@ -29,6 +31,7 @@ pub(crate) async fn run(args: &WatchArgs) -> Outcome {
     let client = flota_tokio::connect_with(options).await?;
     // Subscribing before taking the snapshot ensures that no change is missed.
     let mut events = client.events();
+    let mut diagnostics = client.diagnostics();
     let present = client.inspect().await?;
 
     let mut view = View::new(args.json);
@@ -46,7 +49,13 @@ pub(crate) async fn run(args: &WatchArgs) -> Outcome {
                 marks.set(draining(client.admin(), DRAINING_POLL));
                 found.map_or(Ok(()), |found| view.marks(&client, found))?;
             }
-            _ = redraw.tick(), if view.is_table() => view.draw(&client).await?,
+            Some(diagnostic) = diagnostics.next(), if view.is_table() => {
+                // The driver has logged a warning below the table, and a redraw in place would erase it.
+                if diagnostic.level() >= Level::Warn && tracing::enabled!(tracing::Level::WARN) {
+                    view.drawn = 0;
+                }
+            }
+            _ = redraw.tick() => view.refresh(&client).await?,
         }
     };
     client.close(CLOSE).await?;
@@ -136,6 +145,18 @@ struct RefusedDatagrams<'a> {
     reason: String,
     count: u64,
     example: &'a str,
+    #[serde(flatten)]
+    signature: Option<RefusedSignature<'a>>,
+}
+
+/// The further fields of datagrams that were refused because of their signature.
+#[derive(Debug, Serialize)]
+struct RefusedSignature<'a> {
+    sender: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset_ms: Option<i64>,
+    detail: &'a str,
+    hint: Option<&'a str>,
 }
 
 /// The output format and display state.
@@ -147,6 +168,8 @@ struct View {
     present: BTreeMap<BrokerId, &'static str>,
     /// The brokers that are draining.
     draining: Vec<Endpoint>,
+    /// The number of refused signatures printed so far.
+    refused: BTreeMap<SignatureFault, u64>,
     /// The number of table lines on the screen.
     drawn: usize,
 }
@@ -166,7 +189,14 @@ impl View {
             (false, true) => Shape::Table,
             (false, false) => Shape::Lines,
         };
-        Self { shape, style: Style::for_stream(terminal), present: BTreeMap::new(), draining: Vec::new(), drawn: 0 }
+        Self {
+            shape,
+            style: Style::for_stream(terminal),
+            present: BTreeMap::new(),
+            draining: Vec::new(),
+            refused: BTreeMap::new(),
+            drawn: 0,
+        }
     }
 
     fn is_table(&self) -> bool {
@@ -235,9 +265,14 @@ impl View {
         };
         let reason = why.to_string();
         match self.shape {
-            Shape::Json => {
-                output::json(&RefusedDatagrams { at_ms: wall_ms(), event: "refused", reason, count: *count, example })
-            }
+            Shape::Json => output::json(&RefusedDatagrams {
+                at_ms: wall_ms(),
+                event: "refused",
+                reason,
+                count: *count,
+                example,
+                signature: None,
+            }),
             Shape::Lines => output::line(&format!(
                 "refused {}: {reason}, for example {}",
                 output::count(*count, "datagram"),
@@ -247,8 +282,36 @@ impl View {
         }
     }
 
-    async fn draw(&mut self, client: &Client) -> Result<(), Failure> {
-        let text = table(&client.inspect().await?, &self.draining, self.style);
+    async fn refresh(&mut self, client: &Client) -> Result<(), Failure> {
+        let refusals = client.signature_refusals().await?;
+        if self.is_table() {
+            return self.draw(&client.inspect().await?, &refusals);
+        }
+        refusals.iter().try_for_each(|refused| self.print_refusals(refused))
+    }
+
+    /// Prints the refusals that are new since the last call.
+    fn print_refusals(&mut self, refused: &SignatureRefusals) -> Result<(), Failure> {
+        let count = refused.count() - self.refused.insert(refused.fault(), refused.count()).unwrap_or(0);
+        if count == 0 {
+            return Ok(());
+        }
+        let diagnostic = refused.diagnostic();
+        if self.shape == Shape::Lines {
+            return output::line(&diagnostic.to_string());
+        }
+        let signature = Some(RefusedSignature {
+            sender: refused.sender().to_string(),
+            offset_ms: refused.offset_ms(),
+            detail: diagnostic.message(),
+            hint: diagnostic.remedy(),
+        });
+        let (reason, example) = (refused.fault().to_string(), &refused.example());
+        output::json(&RefusedDatagrams { at_ms: wall_ms(), event: "refused", reason, count, example, signature })
+    }
+
+    fn draw(&mut self, inspection: &Inspection, refusals: &[SignatureRefusals]) -> Result<(), Failure> {
+        let text = table(inspection, &self.draining, refusals, self.style);
         // Move the cursor to the top of the previous table and erase it.
         let back = if self.drawn > 0 { format!("\x1b[{}A\x1b[J", self.drawn) } else { String::new() };
         self.drawn = text.lines().count();
@@ -256,7 +319,7 @@ impl View {
     }
 }
 
-fn table(inspection: &Inspection, draining: &[Endpoint], style: Style) -> String {
+fn table(inspection: &Inspection, draining: &[Endpoint], refusals: &[SignatureRefusals], style: Style) -> String {
     let mut table = Table::new(&["ADDRESS", "STATE", "AGE", "ANNOUNCEMENTS", "GUID", "REASON"]);
     for broker in &inspection.fleet {
         let (state, colour) = match (broker.ready, broker.leaving) {
@@ -277,11 +340,15 @@ fn table(inspection: &Inspection, draining: &[Endpoint], style: Style) -> String
     let stats = &inspection.stats;
     let refused =
         stats.malformed.iter().sum::<u64>() + stats.other_name + stats.not_allowed + stats.fleet_full + stats.too_fast;
+    let refused = refused + refusals.iter().map(SignatureRefusals::count).sum::<u64>();
     let summary = format!(
         "{} of {} ready; {} received, {refused} refused; press Ctrl-C to stop",
         inspection.fleet.iter().filter(|broker| broker.ready).count(),
         output::count(inspection.fleet.len() as u64, "broker"),
         output::count(stats.datagrams, "datagram")
     );
-    format!("{}{}\n", table.render(style), style.dim(&summary))
+    let line = |refused| {
+        format!("refused {}, last from {}\n", signatures::summary(refused), SignatureRefusals::sender(refused))
+    };
+    format!("{}{}{}\n", table.render(style), refusals.iter().map(line).collect::<String>(), style.dim(&summary))
 }

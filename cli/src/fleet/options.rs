@@ -99,8 +99,11 @@ impl ConnectionArgs {
         ]);
         let flag = |name: &str| overrides.iter().find(|(variable, _, value)| *variable == name && value.is_some());
         let options = Options::from_lookup(|name| flag(name).map_or_else(|| environment(name), |flag| flag.2.clone()));
-        let options = options.map_err(|error| invalid(&error, flag(error.field).map(|flag| flag.1)))?;
+        let mut options = options.map_err(|error| invalid(&error, flag(error.field).map(|flag| flag.1)))?;
         // A variable cannot carry a path that is not UTF-8.
+        if let Some(file) = &self.announce_key_file {
+            options = options.announce_key_file(file);
+        }
         let user = self.user.clone().or_else(|| environment("FLOTA_USER")).unwrap_or_default();
         Ok(match &self.password_file {
             Some(file) => options.password_file(user.trim(), file),

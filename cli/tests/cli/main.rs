@@ -27,6 +27,7 @@ mod namespace;
 mod no_broadcast;
 mod outages;
 mod partitions;
+mod signing;
 mod spread;
 mod tail;
 mod terminal;

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use crate::signing::{KeyFile, announcer};
 use crate::support::{Folder, Redis, Running, eventually, everybody, free_udp_port};
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_flota");
@@ -55,6 +56,22 @@ fn a_dev_log_of_the_release_opens_whole() {
     old.ended();
     let (_new, address) = start(CURRENT);
     Cli(CURRENT, &address).verify();
+}
+
+#[test]
+fn the_release_reads_signed_announcements() {
+    let Some(released) = released() else { return };
+    let (server, port, keys) = (Redis::start(), free_udp_port(), KeyFile::new(&"ab".repeat(32)));
+    let mut watch = Command::new(released);
+    watch.args(["watch", "--json", "--name", "*", "--discover", &everybody(port)]);
+    let watch = Running::of(watch);
+    // With this name, the signature takes the datagram beyond 255 bytes.
+    let mut announcer = announcer(&server, port, &keys);
+    announcer.args(["--name", &"n".repeat(180)]);
+    let announcer = Running::of(announcer);
+    watch.until(|line| line["event"] == "ready" && line["address"] == server.address());
+    announcer.signal("TERM");
+    watch.until(|line| line["event"] == "withdrawn");
 }
 
 #[test]

@@ -105,7 +105,11 @@ pub struct Announce {
     /// The time between announcements, from 1 ms to 60 s. Services expire the broker `interval + 5 s` after its last
     /// announcement.
     pub interval: Duration,
-    /// The destinations of the datagrams, usually broadcast addresses.
+    /// The destinations of the datagrams, usually broadcast addresses. The list may be empty, and
+    /// [can be replaced](crate::Engine::set_announce_destinations) while the announcer runs.
+    ///
+    /// With a runtime crate, datagrams to `255.255.255.255` leave through the interface of `advertise`, if that is an
+    /// address of this host.
     pub to: Vec<SocketAddr>,
     /// The transport marker in the datagram. It is informational and never turns TLS on or off.
     pub transport: crate::announce::Transport,

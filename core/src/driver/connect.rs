@@ -11,7 +11,7 @@ use std::net::UdpSocket;
 
 use super::client::Client;
 use super::net::{DialError, Net};
-use super::sockets::{Announcements, BindError};
+use super::sockets::{Announcements, BindError, SpareSockets};
 use super::task::turn::Driver;
 use crate::config::{Config, ConfigError};
 use crate::engine::Incarnation;
@@ -48,15 +48,18 @@ pub fn connect_with<N: Net>(
     let options = options.into();
     let config = options.config();
     config.validate().map_err(ConnectError::Config)?;
-    let (socket, gauge) = match Announcements::bind(config).map_err(ConnectError::Bind)? {
+    let (socket, gauge, spare) = match Announcements::bind(config).map_err(ConnectError::Bind)? {
         Some(Announcements { socket, gauge }) => {
             let address = socket.local_addr().unwrap_or_else(|_| ([0, 0, 0, 0], 0).into());
             let socket = take(socket).map_err(|error| ConnectError::Bind(BindError { address, error }))?;
-            (Some(socket), Some(gauge))
+            (Some(socket), Some(gauge), config.announce.as_ref().map(|announce| SpareSockets::new(announce, address)))
         }
-        None => (None, None),
+        None => (None, None, None),
     };
-    Driver::with_options(options, net, socket, gauge, alarm, identity()?).map_err(ConnectError::Config)
+    let (mut driver, client) =
+        Driver::with_options(options, net, socket, gauge, alarm, identity()?).map_err(ConnectError::Config)?;
+    driver.set_spare_sockets(spare);
+    Ok((driver, client))
 }
 
 /// Generates an incarnation id, unique to this start of the process, and a random seed. Both come from the operating

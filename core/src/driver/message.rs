@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
+use core::net::SocketAddr;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
@@ -63,6 +64,8 @@ pub(crate) enum Message {
     WatchDiagnostics(Watcher<Diagnostic>),
     /// Log a diagnostic and pass it to the watchers.
     Report(Box<Diagnostic>),
+    /// Replaces the announcer's destinations.
+    AnnounceTo(Vec<SocketAddr>),
     /// Answered with `Stalls`.
     Stalls(Ticket),
     /// Answered with `SignatureRefusals`.

@@ -10,10 +10,12 @@ use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 pub use socket2::SockRef;
 
+pub(super) use self::spare::SpareSockets;
 use super::client::SocketInfo;
 use crate::config::Config;
 use crate::time::{Mono, Now, Wall};
 
+mod spare;
 #[cfg(test)]
 mod tests;
 

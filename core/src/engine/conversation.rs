@@ -12,6 +12,7 @@
 //! | `wait` | it is as late as the engine wanted to wait for |
 //! | `times 256 LINE` | says the line so often |
 //! | `datagram FROM up A ADDRESS SECONDS` | the announcer `A` (a GUID of As) says so |
+//! | `destinations ADDRESS…` | replaces the destinations of an engine configured with `announce=ADDRESS` |
 //! | `connected c0`, `sent c0 5`, `closed c0 refused` | what the socket reports |
 //! | `reply c0 +PONG` | an answer, see [`literal`] |
 //! | `handshake c0 run=R store=S client=7` | connected, and the usual answers up to the last |
@@ -60,6 +61,7 @@ macro_rules! conversations {
 }
 
 conversations! {
+    announce_destinations
     backlog_full
     backoff
     begun_anew

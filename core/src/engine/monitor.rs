@@ -2,7 +2,6 @@
 
 use alloc::format;
 use alloc::string::{String, ToString};
-use core::net::SocketAddr;
 
 use super::Engine;
 use crate::diagnostic::{Diagnostic, remedy};
@@ -11,7 +10,7 @@ use crate::id::{BrokerId, SubId};
 use crate::machine::stalls::{Activity, Failure, Step};
 use crate::output::Unready;
 use crate::reply::{ErrorClass, Reply};
-use crate::time::{Mono, Now};
+use crate::time::Mono;
 
 impl Engine {
     /// The next diagnostic that has no [`Event`](crate::output::Event), such as a stall or a recovery. Call it after
@@ -26,18 +25,6 @@ impl Engine {
     /// The conditions that block sending, reading or announcing now, including those too recent to be reported.
     pub fn stalls(&self) -> impl Iterator<Item = &Diagnostic> {
         self.stalls.current()
-    }
-
-    /// Reports the result of sending an [`Output::Datagram`](crate::Output::Datagram), with the system's error text.
-    /// Without this call, the engine cannot report failed announcements.
-    pub fn handle_datagram_sent(&mut self, now: Now, to: SocketAddr, result: Result<(), &str>) {
-        self.with(now, |engine, now| {
-            let Err(error) = result else { return engine.succeeded(Activity::Announce(to), Step::Work) };
-            let warning = Diagnostic::warning("announce_failed", format!("cannot send announcements to {to}: {error}"))
-                .with_broker(engine.config.announce.as_ref().map(|announce| announce.advertise.clone()))
-                .with_remedy("check the route and the firewall, or announce to another address");
-            engine.failed(Activity::Announce(to), Step::Work, now.mono, warning);
-        });
     }
 
     /// Called with each effect before it is routed.
@@ -158,12 +145,12 @@ impl Engine {
         })
     }
 
-    fn failed(&mut self, activity: Activity, step: Step, since: Mono, warning: Diagnostic) {
+    pub(super) fn failed(&mut self, activity: Activity, step: Step, since: Mono, warning: Diagnostic) {
         let (stalls, mut cx) = self.lend_stalls();
         stalls.on_failure(activity, Failure { step, since, warning }, &mut cx);
     }
 
-    fn succeeded(&mut self, activity: Activity, step: Step) {
+    pub(super) fn succeeded(&mut self, activity: Activity, step: Step) {
         if self.stalls.any() {
             let (stalls, mut cx) = self.lend_stalls();
             stalls.on_success(activity, step, &mut cx);

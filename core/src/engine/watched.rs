@@ -100,6 +100,12 @@ impl Watched {
         self.after()
     }
 
+    #[cfg(test)]
+    pub(super) fn destinations(&mut self, to: Vec<SocketAddr>) -> Vec<Output> {
+        self.engine.set_announce_destinations(self.now, to);
+        self.after()
+    }
+
     pub(super) fn connected(&mut self, conn: ConnId) -> Vec<Output> {
         if let Some(wire) = self.wires.get_mut(&conn) {
             wire.connected = true;

@@ -1,5 +1,6 @@
 //! The client and its handles for topics, channels, services and list queues.
 
+mod announcer;
 pub(super) mod broadcast;
 pub(super) mod group;
 pub(super) mod job;

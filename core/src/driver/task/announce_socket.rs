@@ -1,6 +1,7 @@
 //! The announcement socket: passes received datagrams to the engine, and queues outgoing ones.
 
-use alloc::collections::VecDeque;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -9,7 +10,7 @@ use core::task::{Context, Poll, Waker};
 use bytes::Bytes;
 
 use crate::driver::net::Socket;
-use crate::driver::sockets::Gauge;
+use crate::driver::sockets::{Gauge, SpareSockets};
 use crate::engine::Engine;
 use crate::time::Now;
 
@@ -17,15 +18,17 @@ use crate::time::Now;
 const BUDGET: usize = 512;
 /// The maximum size of a UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
-/// The most queued outgoing datagrams. Older ones are dropped, because the next announcement supersedes them.
-const MAX_QUEUED: usize = 64;
 
 pub(super) struct AnnounceSocket<S> {
     socket: S,
+    /// Without spare sockets, datagrams wait in `outbox` while `socket` is blocked.
+    spare: Option<Box<SpareSockets>>,
     gauge: Option<Gauge>,
     waker: Waker,
     buffer: Vec<u8>,
     outbox: VecDeque<(SocketAddr, Bytes)>,
+    /// Whether `outbox` may hold several datagrams for one destination.
+    has_grown: bool,
     /// Whether a datagram may be ready to receive.
     flagged: bool,
 }
@@ -33,7 +36,12 @@ pub(super) struct AnnounceSocket<S> {
 impl<S: Socket> AnnounceSocket<S> {
     /// `waker` is the socket's own waker. The driver calls [`flag`](Self::flag) when it is woken.
     pub(crate) fn new(socket: S, gauge: Option<Gauge>, waker: Waker) -> Self {
-        Self { socket, gauge, waker, buffer: alloc::vec![0; MAX_DATAGRAM], outbox: VecDeque::new(), flagged: true }
+        let (buffer, outbox) = (alloc::vec![0; MAX_DATAGRAM], VecDeque::new());
+        Self { socket, spare: None, gauge, waker, buffer, outbox, has_grown: false, flagged: true }
+    }
+
+    pub(super) fn set_spare(&mut self, spare: Option<SpareSockets>) {
+        self.spare = spare.map(Box::new);
     }
 
     pub(crate) fn gauge(&self) -> Option<&Gauge> {
@@ -78,26 +86,47 @@ impl<S: Socket> AnnounceSocket<S> {
         self.flagged && self.receive(engine, now)
     }
 
-    /// Queues a datagram, and drops the oldest one if the queue is full.
+    /// Queues a datagram for the next [`flush`](Self::flush).
     pub(crate) fn send(&mut self, to: SocketAddr, payload: Bytes) {
-        if self.outbox.len() >= MAX_QUEUED {
-            self.outbox.pop_front();
-        }
         self.outbox.push_back((to, payload));
+        self.has_grown = true;
     }
 
     /// Sends queued datagrams and gives the engine the results. Returns whether the engine must be drained again.
+    #[inline]
     pub(crate) fn flush(&mut self, engine: &mut Engine, now: Now) -> bool {
+        !self.outbox.is_empty() && self.flush_queued(engine, now)
+    }
+
+    fn flush_queued(&mut self, engine: &mut Engine, now: Now) -> bool {
         let mut cx = Context::from_waker(&self.waker);
         let queued = self.outbox.len();
         while let Some((to, payload)) = self.outbox.front() {
-            match self.socket.poll_send(&mut cx, payload, *to) {
-                Poll::Pending => break,
-                Poll::Ready(Ok(_)) => engine.handle_datagram_sent(now, *to, Ok(())),
-                Poll::Ready(Err(error)) => engine.handle_datagram_sent(now, *to, Err(&error.to_string())),
+            let result = match self.spare.as_mut().and_then(|spare| spare.send_if_needed(payload, *to)) {
+                Some(result) => result,
+                None => match (self.socket.poll_send(&mut cx, payload, *to), &mut self.spare) {
+                    (Poll::Ready(result), _) => result,
+                    (Poll::Pending, Some(spare)) => spare.send(payload, *to),
+                    (Poll::Pending, None) => break,
+                },
+            };
+            match result {
+                Ok(_) => engine.handle_datagram_sent(now, *to, Ok(())),
+                Err(error) => engine.handle_datagram_sent(now, *to, Err(&error.to_string())),
             }
             self.outbox.pop_front();
         }
-        self.outbox.len() < queued
+        let has_sent = self.outbox.len() < queued;
+        if core::mem::take(&mut self.has_grown) {
+            self.drop_superseded();
+        }
+        has_sent
+    }
+
+    /// Bounds the queue of a blocked socket. Each destination keeps its first place, with its latest datagram.
+    fn drop_superseded(&mut self) {
+        let mut latest = BTreeMap::new();
+        latest.extend(self.outbox.iter().cloned());
+        self.outbox.retain_mut(|(to, payload)| latest.remove(to).map(|latest| *payload = latest).is_some());
     }
 }

@@ -175,6 +175,7 @@ impl Front {
             }
             Message::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
             Message::Report(diagnostic) => self.reporter.report(&diagnostic),
+            Message::AnnounceTo(to) => engine.set_announce_destinations(now, to),
             Message::Stalls(ticket) => {
                 self.completions.push(ticket, Completion::Stalls(engine.stalls().cloned().collect()))
             }

@@ -27,7 +27,7 @@ use crate::config::{Config, ConfigError};
 use crate::driver::client::{BACKGROUND_GRACE, Client};
 use crate::driver::diagnostics::Reporter;
 use crate::driver::net::{Alarm, Net};
-use crate::driver::sockets::Gauge;
+use crate::driver::sockets::{Gauge, SpareSockets};
 use crate::engine::{Engine, Incarnation};
 use crate::options::Options;
 use crate::output::Output;
@@ -159,6 +159,13 @@ impl<N: Net> Driver<N> {
             },
             client,
         ))
+    }
+
+    /// Lets an announcer use sockets of the operating system besides the runtime's.
+    pub(in crate::driver) fn set_spare_sockets(&mut self, spare: Option<SpareSockets>) {
+        if let Some(udp) = &mut self.udp {
+            udp.set_spare(spare);
+        }
     }
 
     fn round(&mut self, cx: &mut Context<'_>) -> Round {

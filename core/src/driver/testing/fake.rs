@@ -35,6 +35,8 @@ pub(crate) struct State {
     pub(crate) refuse: Option<io::ErrorKind>,
     arrived: VecDeque<(Vec<u8>, SocketAddr)>,
     pub(crate) sent: Vec<(SocketAddr, Vec<u8>)>,
+    /// If set, the announcement socket accepts no datagram.
+    pub(crate) is_send_blocked: bool,
     port: Option<Waker>,
     alarm: Option<(Mono, Waker)>,
 }
@@ -124,6 +126,9 @@ impl net::Socket for FakeNet {
     }
 
     fn poll_send(&mut self, _: &mut Context<'_>, payload: &[u8], to: SocketAddr) -> Poll<io::Result<usize>> {
+        if self.state().is_send_blocked {
+            return Poll::Pending;
+        }
         self.state().sent.push((to, payload.to_vec()));
         Poll::Ready(Ok(payload.len()))
     }

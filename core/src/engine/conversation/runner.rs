@@ -123,6 +123,7 @@ impl Runner {
                 let from = format!("{first}:63000").parse().expect("an address");
                 self.watched().datagram(from, &datagram(more))
             }
+            "destinations" => self.watched().destinations(rest.split(' ').map(|to| to.parse().expect(to)).collect()),
             "connected" => {
                 let conn = self.conns.find(rest);
                 self.watched().connected(conn)
@@ -205,6 +206,15 @@ impl Runner {
             match name {
                 "brokers" => {
                     config = Config { discovery: None, ..Config::brokers(value.split(',')).expect("addresses") }
+                }
+                "announce" => {
+                    config.announce = Some(crate::config::Announce {
+                        name: "fleet".into(),
+                        advertise: value.parse().expect("an address"),
+                        interval: Duration::from_secs(1),
+                        to: Vec::new(),
+                        transport: crate::announce::Transport::Plain,
+                    });
                 }
                 "strict" => config.placement = Placement::Strict,
                 "due" => self.due_shown = value == "shown",

@@ -3,14 +3,18 @@
 //! A broker is announced only while it answers `PING` and accepts writes. Its GUID is derived from the server's run id,
 //! so it changes exactly when the server restarts. If the run id is unavailable, the GUID is derived from the address.
 
+mod failures;
 mod listeners;
 mod signer;
 
 use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
 
+use self::failures::SendFailures;
 use self::listeners::Listeners;
 use self::signer::Signer;
 use crate::announce::{Guid, Keys, Status};
@@ -36,8 +40,10 @@ const DOWN_REPEATS: usize = 3;
 /// The announcer's state.
 #[derive(Debug)]
 pub(crate) struct Announcer {
-    /// The announcement settings, with the port and transport of the chosen listener.
+    /// The announcement settings, with the port and transport of the chosen listener, and the current destinations in
+    /// sorted order.
     what: Announce,
+    failures: SendFailures,
     listeners: Listeners,
     signer: Signer,
     /// Whether the server has a listener that may be advertised.
@@ -54,11 +60,13 @@ pub(crate) struct Announcer {
 }
 
 impl Announcer {
-    pub(crate) fn new(what: Announce, port: AnnouncePort, timers: &mut Timers<Timer>) -> Self {
+    pub(crate) fn new(mut what: Announce, port: AnnouncePort, timers: &mut Timers<Timer>) -> Self {
+        what.to = sorted(what.to);
         let timer = timers.register(Timer::Announce);
         let listeners = Listeners::new(port, (what.advertise.port(), what.transport));
         Self {
             what,
+            failures: SendFailures::default(),
             listeners,
             signer: Signer::default(),
             has_listener: true,
@@ -150,6 +158,24 @@ impl Announcer {
         }
     }
 
+    /// Replaces the destinations, and sends `up` to the new ones. Returns the warnings about removed destinations that
+    /// no longer apply.
+    pub(crate) fn on_destinations(&mut self, to: Vec<SocketAddr>, cx: &mut Cx<'_>) -> Vec<Option<SocketAddr>> {
+        let to = sorted(to);
+        if self.up {
+            // For this one announcement, the new destinations are the only ones.
+            self.what.to = to.iter().copied().filter(|to| self.what.to.binary_search(to).is_err()).collect();
+            self.broadcast(self.what.up(), 1, cx);
+        }
+        self.what.to = to;
+        self.failures.retain(&self.what.to)
+    }
+
+    /// The record of failed sends, unless `to` has been removed since its datagram was queued.
+    pub(crate) fn failures(&mut self, to: SocketAddr) -> Option<&mut SendFailures> {
+        self.what.to.binary_search(&to).is_ok().then_some(&mut self.failures)
+    }
+
     pub(crate) fn on_stop(&mut self, cx: &mut Cx<'_>) {
         self.stopped = true;
         cx.timers.disarm(self.timer);
@@ -205,6 +231,12 @@ impl Announcer {
     }
 }
 
+fn sorted(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
+}
+
 /// Derives a GUID from the first 128 bits of the run id, marked as a custom UUID (version 8, RFC 9562 §5.8).
 fn guid_of(run_id: &str) -> Guid {
     let mut bytes = [0; 16];
@@ -234,7 +266,6 @@ mod tests {
     use crate::time::{Now, Wall};
     use alloc::collections::VecDeque;
     use alloc::string::String;
-    use alloc::vec::Vec;
 
     const RUN: &str = "0123456789abcdef0123456789abcdef01234567";
 

@@ -32,8 +32,8 @@ pub(crate) enum Activity {
     Store(BrokerId),
     /// One subscription's reads from a broker.
     Read(BrokerId, SubId),
-    /// Sending announcements to one address.
-    Announce(SocketAddr),
+    /// Sending announcements to one address, or to those that have no warning of their own.
+    Announce(Option<SocketAddr>),
 }
 
 /// The step of an activity that failed or succeeded.
@@ -255,7 +255,8 @@ impl Stall {
             Activity::Connect(_) => "the broker is available again",
             Activity::Store(_) => "the broker accepts messages again",
             Activity::Read(..) => "reading has resumed",
-            Activity::Announce(to) => &format!("announcements to {to} have resumed"),
+            Activity::Announce(Some(to)) => &format!("announcements to {to} have resumed"),
+            Activity::Announce(None) => "announcements to the other addresses have resumed",
         };
         let recovery = Diagnostic::warning("recovered", format!("recovered after {seconds} s: {state}"));
         Some(recovery.with_broker(self.failure.warning.broker().cloned()))

@@ -22,6 +22,7 @@ use crate::rng::Seed;
 use crate::send::Policy;
 use crate::topic::{Message, TopicSpec};
 
+mod announce;
 mod late;
 
 /// A driver in a world of its own, and who plays the servers.

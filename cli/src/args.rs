@@ -23,7 +23,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub(crate) use self::broadcast::{PublishArgs, SubscribeArgs};
-pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, DevArgs, DrainArgs, WatchArgs};
+pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, Destination, DevArgs, DrainArgs, WatchArgs};
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
 pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, Urls, with_discover_joined};
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};

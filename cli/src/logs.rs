@@ -39,6 +39,9 @@ pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
     };
     // `follow` logs these after a delay.
     let filter = filter.with_target("flota::settings", LevelFilter::OFF);
+    // kube logs each failed request as an error. The announcer reports an outage once.
+    let is_debug = filter.would_enable("kube_client", &tracing::Level::DEBUG);
+    let filter = if is_debug { filter } else { filter.with_target("kube_client", LevelFilter::OFF) };
     let style = Style::for_stream(STDERR.is_terminal());
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| &*STDERR)

@@ -1,5 +1,6 @@
 //! Flags of `announce`, `dev`, `watch`, `decode` and `drain`.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,29 +20,44 @@ use super::values::seconds;
 /// On SIGTERM or Ctrl-C the announcer sends `down` three times. The announced GUID is derived from the server's run id,
 /// so it changes exactly when the server restarts.
 ///
+/// Announcements are broadcast to the local network, unless --to or --kubernetes is given. REDIS_BROADCAST_PORT sets the
+/// port for broadcast and for pods; the default is 63000.
+///
 /// Unless --advertise has a port, the server's plaintext port is announced, or its TLS port if plaintext is off.
 /// REDIS_BROADCAST_TLS=1 announces only the TLS port, and =0 only the plaintext port. The --tls flags apply to the
-/// announcer's own connection. REDIS_BROADCAST_PORT sets the port of the default destination.
+/// announcer's own connection.
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
-    ("Announce the local server to the local network", "flota announce --advertise 10.0.0.5"),
+    ("Announce the local server to the local network", "flota announce"),
     ("Announce to two hosts on a network without broadcast", "flota announce --advertise 10.0.0.5 --to 10.0.1.7:63000 --to 10.0.1.8:63000"),
     ("Move the messages to the other brokers on SIGTERM", "flota announce --advertise 10.0.0.5 --drain-on-stop 60s"),
+    ("Announce to every address of a DNS name", "flota announce --to workers.internal:63000"),
+    ("Announce to the labelled pods of this Kubernetes namespace", "flota announce --kubernetes --selector app=orders"),
 ]))]
 pub(crate) struct AnnounceArgs {
     /// The server to announce: HOST[:PORT] or a redis:// or rediss:// URL
     #[arg(long, value_name = "URL", default_value = "127.0.0.1:6379")]
     pub(crate) redis: Urls,
-    /// The address that services connect to; required unless the address prefixes in SELECTED_INTERFACES match exactly
-    /// one address of this host
+    /// The address that services connect to [default: the address that matches a prefix in SELECTED_INTERFACES, else
+    /// that of --redis unless it is loopback, else this host's address if there is only one candidate]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = advertised)]
     pub(crate) advertise: Option<Advertised>,
     /// The time between announcements [default: 1s] [env: REDIS_BROADCAST_INTERVAL, in seconds]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) interval: Option<Duration>,
-    /// Send announcements to this UDP address; may be repeated [default: 255.255.255.255:63000]
-    #[arg(long, value_name = "ADDR:PORT")]
-    pub(crate) to: Vec<SocketAddr>,
+    /// Send announcements to this UDP address, or to all addresses of a DNS name, which is resolved every 2 seconds; may
+    /// be repeated [default: 255.255.255.255:63000]
+    #[arg(long, value_name = "HOST:PORT", value_parser = destination)]
+    pub(crate) to: Vec<Destination>,
+    /// Send announcements to each pod of a Kubernetes namespace: DEPLOYMENT_ENV, or by default the announcer's own
+    ///
+    /// The service account needs `list` on pods, and should have `watch`. Without `watch`, the announcer lists the pods
+    /// every 1 to 5 seconds, or every REDIS_BROADCAST_PODS_REFRESH seconds. Outside a pod, set KUBECONFIG.
+    #[arg(long)]
+    pub(crate) kubernetes: bool,
+    /// Announce only to the pods that match this label selector, as in `kubectl get pods --selector` [default: all pods]
+    #[arg(long, value_name = "LABELS", requires = "kubernetes")]
+    pub(crate) selector: Option<String>,
     /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -193,6 +209,42 @@ fn advertised(text: &str) -> Result<Advertised, &'static str> {
         (Ok(address), _) => Ok(Advertised { address, has_port: true }),
         (_, Ok(address)) => Ok(Advertised { address, has_port: false }),
         _ => Err("expected HOST, or HOST:PORT with a port from 1 to 65535"),
+    }
+}
+
+/// A value of `--to`.
+#[derive(Clone, Debug)]
+pub(crate) enum Destination {
+    Address(SocketAddr),
+    Name(String, u16),
+}
+
+impl Destination {
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Address(address) => Some(*address),
+            Self::Name(..) => None,
+        }
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(address) => address.fmt(f),
+            Self::Name(name, port) => write!(f, "{name}:{port}"),
+        }
+    }
+}
+
+fn destination(text: &str) -> Result<Destination, &'static str> {
+    let text = text.trim();
+    match (text.parse(), text.parse()) {
+        (Ok(address), _) => Ok(Destination::Address(address)),
+        (_, Ok(Endpoint::Name(name, port))) => Ok(Destination::Name(name.to_string(), port)),
+        _ => {
+            Err("expected one IP address or DNS name with a port, such as 10.0.1.7:63000, [fd00::7]:63000 or app:63000")
+        }
     }
 }
 

@@ -51,6 +51,19 @@ fn discover_takes_an_address_and_nothing_else() {
 }
 
 #[test]
+fn a_destination_is_an_address_or_a_name_with_a_port() {
+    for good in ["10.0.0.7:1", "10.0.0.7:0", "[fe80::1%2]:1", "my_app:1", "a.ns.svc.cluster.local.:1", "3com.example:1"]
+    {
+        let Command::Announce(args) = parse(&["announce", "--to", good]).unwrap().command else { panic!() };
+        assert_eq!(args.to[0].to_string(), good);
+    }
+    for bad in ["", "app", "app:0", "app:65536", ":1", "10.0.7:1", "10.0.0.256:1", "a:1,b:1", "udp://a:1", "fd00::7:1"]
+    {
+        assert!(parse(&["announce", "--to", bad]).is_err(), "{bad:?}");
+    }
+}
+
+#[test]
 fn names_are_checked_before_anything_runs() {
     for bad in ["", "a:b", "a b"] {
         assert!(parse(&["send", bad, "x"]).is_err(), "{bad:?}");

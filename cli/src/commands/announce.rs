@@ -1,14 +1,18 @@
 //! `flota announce`: announces one broker.
 
+mod address;
 mod contents;
+mod destinations;
+mod dns;
 mod drain;
+#[cfg_attr(not(feature = "kubernetes"), path = "announce/no_kubernetes.rs")]
+mod kubernetes;
 mod monitor;
 mod peers;
 mod server;
 mod shutdown;
 
 use std::env;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use flota_core::announce::Transport;
@@ -16,16 +20,14 @@ use flota_core::config::{Announce, Endpoint};
 use flota_core::options::AnnouncePort;
 use flota_tokio::{Client, Diagnostic, Options};
 
+use self::destinations::Destinations;
 use self::shutdown::Shutdown;
 use crate::args::AnnounceArgs;
 use crate::error::{Failure, Outcome};
-use crate::interfaces;
 use crate::logs;
 use crate::output;
 use crate::signal::Signals;
 
-/// The default destination: every host on the local network.
-const BROADCAST: [u8; 4] = [255, 255, 255, 255];
 pub(crate) const PORT: u16 = 63000;
 /// The timeout for closing an announcer. The final datagrams normally leave at once; this allows for a slow network
 /// stack.
@@ -37,21 +39,30 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         return Err(Failure::usage("--redis lists more than one server").hint("run one announcer for each server"));
     };
     let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref());
-    let what = announcement(args, server, preference.unwrap_or_else(|| options.uses_tls(server)))?;
+    let destinations = Destinations::new(args)?;
+    let mut signals = Signals::new()?;
+    let what = tokio::select! {
+        end = signals.next() => return Ok(end),
+        what = announcement(args, server, &destinations, preference.unwrap_or_else(|| options.uses_tls(server))) => what?,
+    };
     let port = match preference {
         _ if args.advertise.as_ref().is_some_and(|advertise| advertise.has_port) => AnnouncePort::Configured,
         Some(true) => AnnouncePort::Tls,
         Some(false) => AnnouncePort::Plain,
         None => AnnouncePort::Any,
     };
-    let mut signals = Signals::new()?;
     let shutdown = Shutdown::prepare(args, &options, &what).await?;
     let client = start(options.announce_port(port), what.clone()).await?;
     let mut diagnostics = client.diagnostics();
+    let mut sources = destinations.follow(&client);
     let end = loop {
         tokio::select! {
             end = signals.next() => break end,
-            next = diagnostics.next() => log_diagnostic(args, &what, &next.ok_or(flota_tokio::Stopped)?),
+            failure = sources.failure() => {
+                client.close(CLOSE).await?;
+                return Err(failure);
+            }
+            next = diagnostics.next() => log_diagnostic(args, &what, &destinations, &next.ok_or(flota_tokio::Stopped)?),
         }
     };
     shutdown.run(end, client, &mut signals).await
@@ -68,14 +79,16 @@ pub(crate) async fn start(mut options: Options, what: Announce) -> Result<Client
 }
 
 /// Logs when announcing starts or stops, and why.
-fn log_diagnostic(args: &AnnounceArgs, what: &Announce, diagnostic: &Diagnostic) {
+fn log_diagnostic(args: &AnnounceArgs, what: &Announce, to: &Destinations, diagnostic: &Diagnostic) {
     let log = |line: &str| log(line, args.json);
     match diagnostic.code() {
         "announcing" => {
             let address = diagnostic.broker().unwrap_or(&what.advertise);
-            let to: Vec<String> = what.to.iter().map(SocketAddr::to_string).collect();
             let every = what.interval.as_secs_f64();
-            log(&format!("announcing {address} as {:?} to {} every {every} s", what.name, to.join(", ")));
+            log(&format!("announcing {address} as {:?} to {} every {every} s", what.name, to.describe()));
+            if let (None, Endpoint::Ip(chosen)) = (&args.advertise, address) {
+                drop(tokio::spawn(address::check(*chosen)));
+            }
         }
         "broker_unready" => log(&format!("not announcing: {diagnostic}")),
         "risky_setting" => tracing::warn!(code = diagnostic.code(), "{diagnostic}"),
@@ -90,12 +103,17 @@ fn log(line: &str, json: bool) {
     }
 }
 
-fn announcement(args: &AnnounceArgs, server: &Endpoint, is_tls: bool) -> Result<Announce, Failure> {
+async fn announcement(
+    args: &AnnounceArgs,
+    server: &Endpoint,
+    to: &Destinations,
+    is_tls: bool,
+) -> Result<Announce, Failure> {
     let name = fleet_name(args.name.as_deref());
     let advertise = match &args.advertise {
         Some(advertise) if advertise.has_port => advertise.address.clone(),
         Some(advertise) => advertise.address.with_port(server.port()),
-        None => advertise(server, variable("SELECTED_INTERFACES").as_deref())?,
+        None => address::choose(server, to, args.json).await?,
     };
     if let Endpoint::Name(..) = advertise {
         tracing::warn!(
@@ -104,13 +122,8 @@ fn announcement(args: &AnnounceArgs, server: &Endpoint, is_tls: bool) -> Result<
         );
     }
     let interval = args.interval.unwrap_or_else(|| interval(variable("REDIS_BROADCAST_INTERVAL").as_deref()));
-    let to = if args.to.is_empty() {
-        vec![SocketAddr::from((BROADCAST, port(variable("REDIS_BROADCAST_PORT").as_deref())))]
-    } else {
-        args.to.clone()
-    };
     let transport = if is_tls { Transport::Tls } else { Transport::Plain };
-    Ok(Announce { name, advertise, interval, to, transport })
+    Ok(Announce { name, advertise, interval, to: to.fixed(), transport })
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -120,27 +133,6 @@ fn variable(name: &str) -> Option<String> {
 /// The fleet name: `given`, then `REDIS_BROADCAST_NAME`, then the default.
 pub(crate) fn fleet_name(given: Option<&str>) -> String {
     given.map(str::to_string).or_else(|| variable("REDIS_BROADCAST_NAME")).unwrap_or("imq-broker".to_string())
-}
-
-/// Combines the one address that `SELECTED_INTERFACES` matches with the server's port.
-fn advertise(redis: &Endpoint, selected: Option<&str>) -> Result<Endpoint, Failure> {
-    let missing = |what: &str| Failure::usage(format!("cannot choose an address to advertise: {what}"));
-    let hint =
-        "pass --advertise HOST:PORT, or set SELECTED_INTERFACES to a prefix of exactly one address, such as `10.0.`";
-    let Some(selected) = selected else {
-        return Err(missing("neither --advertise nor SELECTED_INTERFACES is set").hint(hint));
-    };
-    let local = interfaces::local_v4()?;
-    let picked = interfaces::selected(&local, selected);
-    match picked[..] {
-        [one] => Ok(SocketAddr::from((one, redis.port())).into()),
-        [] => Err(missing(&format!("SELECTED_INTERFACES={selected:?} matches none of {}", listed(&local))).hint(hint)),
-        _ => Err(missing(&format!("SELECTED_INTERFACES={selected:?} matches several: {}", listed(&picked))).hint(hint)),
-    }
-}
-
-fn listed(addresses: &[std::net::Ipv4Addr]) -> String {
-    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Parses the interval as existing announcers do: a whole number of seconds, or 1 s if the value is invalid or zero.
@@ -198,13 +190,5 @@ mod tests {
             assert_eq!(preference(Some(no)), Some(false));
         }
         assert_eq!((preference(None), preference(Some("maybe"))), (None, None));
-    }
-
-    #[test]
-    fn the_address_must_be_said() {
-        let redis: Endpoint = "127.0.0.1:7777".parse().unwrap();
-        assert!(advertise(&redis, None).is_err());
-        assert!(advertise(&redis, Some("300.")).is_err());
-        assert_eq!(advertise(&redis, Some("127.0.0.1")).unwrap().to_string(), "127.0.0.1:7777");
     }
 }

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod isolation;
 mod support;
 
+mod announce;
 mod bodies;
 mod broadcast;
 mod calls;

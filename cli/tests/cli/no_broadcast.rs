@@ -4,10 +4,7 @@
 
 #![cfg(target_os = "linux")]
 
-use std::process::Command;
-
-use flota_test_support::report_skip;
-
+use crate::isolation::in_namespace;
 use crate::support::{Folder, Running, flota, run};
 
 /// Normal Linux loopback.
@@ -19,33 +16,6 @@ const ONE_ADDRESS: &str =
 const NO_ROUTE: &str = "ip link set lo up && ip route del table local broadcast 127.255.255.255";
 
 const NOTICE: &str = "loopback broadcast is unavailable";
-/// Set for the inner run of a test.
-const INSIDE: &str = "TEST_IN_NETWORK_NAMESPACE";
-
-/// Runs `body` in a network namespace prepared by the shell command `setup`. Call it once, on the test's own thread.
-fn in_namespace(setup: &str, body: impl FnOnce()) {
-    if std::env::var_os(INSIDE).is_some() {
-        return body();
-    }
-    let test = std::thread::current().name().unwrap().to_string();
-    let unshare = |script: &str| {
-        let mut command = Command::new("unshare");
-        command.args(["-rn", "sh", "-c", &format!("PATH=$PATH:/usr/sbin:/sbin; {script}")]);
-        command
-    };
-    let obstacle = match unshare(setup).output() {
-        Ok(output) if output.status.success() => None,
-        Ok(output) => Some(String::from_utf8_lossy(&output.stderr).trim().to_string()),
-        Err(why) => Some(format!("unshare: {why}")),
-    };
-    if let Some(why) = obstacle {
-        return report_skip(format_args!("cannot set up a network namespace: {why}"));
-    }
-    let mut inner = unshare(&format!(r#"{setup} && exec "$0" --exact "$1""#));
-    let output = inner.arg(std::env::current_exe().unwrap()).arg(&test).env(INSIDE, "1").output().unwrap();
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && out.contains(" 1 passed;"), "{out}{err}");
-}
 
 /// Starts `flota dev` and returns it with the destination of its announcements.
 fn dev(more: &[&str]) -> (Running, String) {

@@ -16,7 +16,8 @@ fn wrong_usage_is_2_and_says_what_is_wrong() {
         (&["consume", "t"], "--group"),
         (&["dlq", "drop", "t"], "with --all"),
         (&["dlq", "replay", "t"], "--group"),
-        (&["announce", "--to", "127.255.255.255:1"], "--advertise"),
+        (&["announce", "--to", "127.255.255.255"], "with a port"),
+        (&["announce", "--to", "127.255.255.255:1", "--selector", "a=b"], "--kubernetes"),
         (&["send", "t", "x", "--user", "me"], "--password-file"),
     ] {
         let said = run(args, b"");

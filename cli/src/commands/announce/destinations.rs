@@ -1,0 +1,110 @@
+//! Merges the announcer's destinations: the addresses and names in `--to`, and the pods of `--kubernetes`.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use flota_tokio::Client;
+use tokio::task::JoinSet;
+
+use super::{dns, kubernetes, port, variable};
+use crate::args::{AnnounceArgs, Destination};
+use crate::error::Failure;
+
+/// Where announcements go.
+pub(super) struct Destinations {
+    /// The values of `--to`, or the default broadcast address.
+    listed: Vec<Destination>,
+    pods: Option<kubernetes::Settings>,
+    json: bool,
+}
+
+impl Destinations {
+    pub(super) fn new(args: &AnnounceArgs) -> Result<Self, Failure> {
+        let port = port(variable("REDIS_BROADCAST_PORT").as_deref());
+        let pods = args.kubernetes.then(|| kubernetes::Settings::new(args, port)).transpose()?;
+        let mut listed = args.to.clone();
+        if listed.is_empty() && pods.is_none() {
+            listed.push(Destination::Address((Ipv4Addr::BROADCAST, port).into()));
+        }
+        Ok(Self { listed, pods, json: args.json })
+    }
+
+    /// The destinations that never change.
+    pub(super) fn fixed(&self) -> Vec<SocketAddr> {
+        self.listed.iter().filter_map(Destination::address).collect()
+    }
+
+    /// Whether every announcement stays on this host.
+    pub(super) fn are_loopback(&self) -> bool {
+        let is_loopback = |to: &Destination| match to {
+            Destination::Address(address) => address.ip().is_loopback(),
+            Destination::Name(name, _) => name.eq_ignore_ascii_case("localhost"),
+        };
+        self.pods.is_none() && self.listed.iter().all(is_loopback)
+    }
+
+    /// Lists the destinations for the log.
+    pub(super) fn describe(&self) -> String {
+        const SHOWN: usize = 10;
+        let more = (self.listed.len() > SHOWN).then(|| format!("{} more", self.listed.len() - SHOWN));
+        let listed = self.listed.iter().take(SHOWN).map(ToString::to_string).chain(more);
+        listed.chain(self.pods.iter().map(kubernetes::Settings::describe)).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Starts one task for each name and one for the pods. They update `client` until the result is dropped.
+    pub(super) fn follow(&self, client: &Client) -> Sources {
+        let lists = Arc::new(Mutex::new(vec![self.fixed().into_iter().collect()]));
+        let source = || {
+            let mut all = lists.lock().unwrap_or_else(PoisonError::into_inner);
+            all.push(BTreeSet::new());
+            Source { index: all.len() - 1, lists: Arc::clone(&lists), client: client.clone() }
+        };
+        let mut tasks = JoinSet::new();
+        for to in &self.listed {
+            if let Destination::Name(name, port) = to {
+                tasks.spawn(dns::follow(name.clone(), *port, source()));
+            }
+        }
+        if let Some(settings) = &self.pods {
+            tasks.spawn(kubernetes::follow(settings.clone(), source(), self.json));
+        }
+        Sources(tasks)
+    }
+}
+
+/// The tasks that keep the destinations up to date. A task ends only if it fails.
+pub(super) struct Sources(JoinSet<Failure>);
+
+impl Sources {
+    /// Waits for a failure that ends the command. The tasks also run while this is not polled.
+    pub(super) async fn failure(&mut self) -> Failure {
+        match self.0.join_next().await {
+            Some(Ok(failure)) => failure,
+            Some(Err(error)) => Failure::new("internal", format!("cannot update the destinations: {error}"))
+                .hint("this is a bug in Flota; please report it with the output above"),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// One task's share of the destinations.
+pub(super) struct Source {
+    index: usize,
+    lists: Arc<Mutex<Vec<BTreeSet<SocketAddr>>>>,
+    client: Client,
+}
+
+impl Source {
+    /// Replaces this source's addresses. Returns whether they changed.
+    pub(super) fn replace(&self, addresses: BTreeSet<SocketAddr>) -> bool {
+        let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_changed = lists[self.index] != addresses;
+        if has_changed {
+            lists[self.index] = addresses;
+            // The lock keeps the updates in order. The command's main loop notices a client that has stopped.
+            let _ = self.client.set_announce_destinations(lists.iter().flatten().copied());
+        }
+        has_changed
+    }
+}

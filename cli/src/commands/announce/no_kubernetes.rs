@@ -1,0 +1,23 @@
+//! Replaces the `kubernetes` module in a build without that feature.
+
+use super::destinations::Source;
+use crate::args::AnnounceArgs;
+use crate::error::Failure;
+
+#[derive(Clone)]
+pub(super) enum Settings {}
+
+impl Settings {
+    pub(super) fn new(_: &AnnounceArgs, _: u16) -> Result<Self, Failure> {
+        Err(Failure::usage("--kubernetes is not available: this flota was built without the feature `kubernetes`")
+            .hint("build it with the default features, or add `--features kubernetes` to the cargo command"))
+    }
+
+    pub(super) fn describe(&self) -> String {
+        match *self {}
+    }
+}
+
+pub(super) async fn follow(settings: Settings, _: Source, _: bool) -> Failure {
+    match settings {}
+}

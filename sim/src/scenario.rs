@@ -12,6 +12,7 @@ pub(crate) mod faults;
 mod lists;
 mod operator;
 mod permanent;
+mod scale_in;
 mod sometimes;
 
 pub use any::AnyScenario;

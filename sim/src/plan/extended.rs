@@ -45,6 +45,10 @@ pub struct Extensions {
     /// idle seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_s: Option<u64>,
+    /// Drains are for shutdown, as with `flota announce --drain-on-stop`. They also move undelivered messages after half of
+    /// this many milliseconds, and all messages after the whole time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shutdown_drain_ms: Option<u64>,
 }
 
 /// A fault of one broker that lasts to the end of the run.

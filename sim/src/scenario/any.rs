@@ -1,6 +1,6 @@
 //! The extensible list of scenarios. [`Scenario`] is a closed enum and cannot gain variants.
 
-use super::{Scenario, Seldom, permanent, sometimes};
+use super::{Scenario, Seldom, permanent, scale_in, sometimes};
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
 
@@ -35,6 +35,9 @@ pub enum AnyScenario {
     /// [`Trial::extended`](crate::Trial::extended) and shrink it with
     /// [`shrink_extended`](crate::shrink::shrink_extended).
     Permanent,
+    /// All brokers but one are drained for shutdown under load, often at the same time. The drains take messages from
+    /// running consumers, and meet the faults of [`Scenario::Operator`]. Invariants 62 and 63 apply.
+    ScaleIn,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -46,7 +49,7 @@ impl From<Scenario> for AnyScenario {
 impl AnyScenario {
     /// All scenarios.
     pub fn all() -> impl Iterator<Item = Self> {
-        Scenario::ALL.into_iter().map(Self::Basic).chain([Self::Permanent])
+        Scenario::ALL.into_iter().map(Self::Basic).chain([Self::Permanent, Self::ScaleIn])
     }
 
     /// The scenario with this command-line name.
@@ -61,6 +64,7 @@ impl AnyScenario {
         match self {
             Self::Basic(scenario) => scenario.name(),
             Self::Permanent => permanent::NAME,
+            Self::ScaleIn => scale_in::NAME,
         }
     }
 
@@ -70,6 +74,7 @@ impl AnyScenario {
         match self {
             Self::Basic(scenario) => scenario.what(),
             Self::Permanent => "faults that never heal: dead broker, full memory, refused reads, clone",
+            Self::ScaleIn => "several brokers are drained for shutdown at the same time",
         }
     }
 
@@ -79,6 +84,7 @@ impl AnyScenario {
         match self {
             Self::Basic(scenario) => scenario.usual_ms(),
             Self::Permanent => 18_000,
+            Self::ScaleIn => 60_000,
         }
     }
 
@@ -88,6 +94,7 @@ impl AnyScenario {
         match self {
             Self::Basic(scenario) => scenario.draw(seed, for_ms).into(),
             Self::Permanent => permanent::draw(seed, for_ms),
+            Self::ScaleIn => scale_in::draw(seed, for_ms),
         }
     }
 
@@ -97,6 +104,7 @@ impl AnyScenario {
         match self {
             Self::Basic(scenario) => scenario.seldom(runs, marks),
             Self::Permanent => sometimes::seldom(permanent::COVERAGE, runs, marks),
+            Self::ScaleIn => sometimes::seldom(scale_in::COVERAGE, runs, marks),
         }
     }
 }

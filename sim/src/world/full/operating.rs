@@ -2,6 +2,7 @@
 //! comes after a process that has died of it.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use flota_core::config::Endpoint;
 use flota_core::driver::{Error, Letters};
@@ -15,6 +16,8 @@ use crate::seen::{Operated, What};
 const PAUSE_US: u64 = 1_000_000;
 /// How long the whole fleet is waited for.
 const PATIENCE_US: u64 = 10_000_000;
+/// Longer than any run.
+const MARK_LIFETIME: Duration = Duration::from_secs(86_400);
 
 impl App {
     pub(super) async fn operate(self, errands: Vec<Errand>) {
@@ -55,9 +58,20 @@ impl App {
     }
 
     async fn empty(&self, broker: u32) -> Result<(), Error> {
-        let drain = self.client.admin().drain(&Endpoint::Ip(broker_address(broker, false))).await?;
+        let (admin, address) = (self.client.admin(), Endpoint::Ip(broker_address(broker, false)));
+        let limit_ms = self.outside.state().k.extensions.shutdown_drain_ms;
+        let drain = match limit_ms {
+            Some(_) => admin.drain_for_shutdown(&address, MARK_LIFETIME).await?,
+            None => admin.drain(&address).await?,
+        };
+        let begun_us = self.outside.state().k.at;
         loop {
-            let moved = drain.move_idle().await?;
+            let elapsed_ms = (self.outside.state().k.at - begun_us) / 1_000;
+            let moved = match limit_ms {
+                Some(limit_ms) if elapsed_ms >= limit_ms => drain.move_all().await?,
+                Some(limit_ms) if elapsed_ms >= limit_ms / 2 => drain.move_undelivered().await?,
+                _ => drain.move_idle().await?,
+            };
             if drain.look().await?.is_empty() {
                 self.outside.see(What::Operated(Operated::Emptied(broker)));
                 return Ok(());

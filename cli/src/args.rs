@@ -112,6 +112,11 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Whether the command starts a process for each message or request.
+    pub(crate) fn has_exec(&self) -> bool {
+        matches!(self, Self::Serve(_) | Self::Consume(ConsumeArgs { exec: Some(_), .. }))
+    }
+
     /// Whether errors and logs are written as JSON.
     pub(crate) fn json(&self) -> bool {
         match self {

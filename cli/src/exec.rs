@@ -1,6 +1,7 @@
 //! Runs the `--exec` command for one message or request.
 
 mod guard;
+pub(crate) mod init;
 mod relay;
 
 use std::convert::Infallible;

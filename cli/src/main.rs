@@ -55,6 +55,9 @@ fn parse_and_run() -> ExitCode {
         Err(error) => return report_parse_error(&error, &given),
     };
     let json = cli.command.json();
+    if cli.command.has_exec() && exec::init::is_needed() {
+        return exec::init::run().unwrap_or_else(|failure| failure.report(json));
+    }
     match logs::start(&cli.logs, json).and_then(|()| run(&cli.command)) {
         Ok(end) => end.code(),
         Err(failure) => failure.report(json),

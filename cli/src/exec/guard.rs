@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::block_in_place;
 
 /// Defines `kill_tree PID`. Killing the group alone would miss descendants that start their own, as `timeout` does.
@@ -28,11 +29,14 @@ set | while IFS== read -r name _; do case $name in group_*) kill_tree "${name#gr
 
 /// The process groups of all running commands.
 #[derive(Debug)]
-pub(super) struct Guard(Mutex<Watchdog>);
+pub(super) struct Guard(Arc<Mutex<Watchdog>>);
 
 impl Guard {
     pub(super) fn start() -> io::Result<Self> {
-        Ok(Self(Mutex::new(Watchdog { process: Watchdog::spawn()?, groups: BTreeSet::new() })))
+        let guard = Self(Arc::new(Mutex::new(Watchdog { process: Watchdog::spawn()?, groups: BTreeSet::new() })));
+        guard.forward(Signal::USR1)?;
+        guard.forward(Signal::USR2)?;
+        Ok(guard)
     }
 
     /// Guards the process group that `leader` leads. On an error the group is killed.
@@ -41,6 +45,23 @@ impl Guard {
         let group = ProcessGroup { guard: self, leader, running: true };
         self.lock().add(group.id())?;
         Ok(group)
+    }
+
+    /// Sends `which` to every running group each time the worker receives it.
+    fn forward(&self, which: Signal) -> io::Result<()> {
+        let mut received = signal(SignalKind::from_raw(which.as_raw()))?;
+        let watchdog = Arc::downgrade(&self.0);
+        tokio::spawn(async move {
+            while received.recv().await.is_some()
+                && let Some(guard) = watchdog.upgrade().map(Self)
+            {
+                for group in guard.lock().groups.iter().copied().filter_map(Pid::from_raw) {
+                    // This fails if the group is already empty.
+                    let _ = kill_process_group(group, which);
+                }
+            }
+        });
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, Watchdog> {

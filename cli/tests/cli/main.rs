@@ -29,6 +29,7 @@ mod namespace;
 mod no_broadcast;
 mod outages;
 mod partitions;
+mod pid_one;
 mod signing;
 mod spread;
 mod tail;

@@ -96,6 +96,14 @@ class NewPods(ClusterCase):
         print(f"\npolling: the slowest of 5 new pods heard all 3 brokers after {seconds:.3f} s")
         self.assertLess(seconds, 20, "the pods had to wait for a regular announcement")
 
+    def test_a_pod_that_starts_during_a_drain_hears_the_broker(self):
+        kubeconfig, first = self.install(), self.pod("first", "127.0.1.1")
+        announcer = self.announce(kubeconfig, "--drain-on-stop=60s", "--broker={}:{}".format(*self.start_redis()))
+        first.wait()
+        announcer.terminate()
+        self.logged(announcer, "draining")
+        self.pod("second", "127.0.1.2").wait()
+
 
 class Selection(ClusterCase):
     def test_only_unfinished_pods_that_match_the_selector_are_sent_to(self):

@@ -23,7 +23,7 @@ use flota_tokio::{Client, Diagnostic, Options};
 use self::destinations::Destinations;
 use self::shutdown::Shutdown;
 use crate::args::AnnounceArgs;
-use crate::error::{Failure, Outcome};
+use crate::error::{End, Failure, Outcome};
 use crate::logs;
 use crate::output;
 use crate::signal::Signals;
@@ -51,7 +51,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         Some(false) => AnnouncePort::Plain,
         None => AnnouncePort::Any,
     };
-    let shutdown = Shutdown::prepare(args, &options, &what).await?;
+    let shutdown = Shutdown::prepare(args, &options, &what, destinations.port()).await?;
     let client = start(options.announce_port(port), what.clone()).await?;
     let mut diagnostics = client.diagnostics();
     let mut sources = destinations.follow(&client);
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         tokio::select! {
             end = signals.next() => break end,
             failure = sources.failure() => {
-                client.close(CLOSE).await?;
+                shutdown.run(End::Interrupted, client, &mut signals).await?;
                 return Err(failure);
             }
             next = diagnostics.next() => log_diagnostic(args, &what, &destinations, &next.ok_or(flota_tokio::Stopped)?),

@@ -222,3 +222,23 @@ fn a_lookup_that_hangs_delays_neither_other_names_nor_the_exit() {
         stop(announcer);
     });
 }
+
+#[test]
+fn a_draining_announcer_listens_on_the_port_of_a_name_or_of_the_pods() {
+    on_network(LOOPBACK, || {
+        let (_server, folder) = (Redis::with(6379, &[]), Folder::new());
+        // Nothing answers at this address, so the announcer keeps retrying.
+        let cluster = "{clusters: [{name: c, cluster: {server: 'http://127.0.0.1:1'}}], users: [{name: u, user: {}}], \
+                       contexts: [{name: c, context: {cluster: c, user: u}}], current-context: c}";
+        fs::write(folder.path().join("kubeconfig"), cluster).unwrap();
+        let pods = cfg!(feature = "kubernetes").then_some(("--kubernetes", 7001));
+        for (flag, port) in pods.into_iter().chain([("--to=localhost:7000", 7000)]) {
+            let mut command = flota(&["announce", "--advertise=127.0.0.1", "--drain-on-stop=30s", flag]);
+            command.envs([("REDIS_BROADCAST_PORT", "7001"), ("DEPLOYMENT_ENV", "shop")]);
+            command.env("KUBECONFIG", folder.path().join("kubeconfig"));
+            let announcer = Running::of(command);
+            announcer.until_said("announcing 127.0.0.1:6379");
+            assert!(UdpSocket::bind(("0.0.0.0", port)).is_err(), "{flag}: nothing listens on port {port}");
+        }
+    });
+}

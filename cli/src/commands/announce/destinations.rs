@@ -16,6 +16,7 @@ pub(super) struct Destinations {
     /// The values of `--to`, or the default broadcast address.
     listed: Vec<Destination>,
     pods: Option<kubernetes::Settings>,
+    port: u16,
     json: bool,
 }
 
@@ -27,7 +28,17 @@ impl Destinations {
         if listed.is_empty() && pods.is_none() {
             listed.push(Destination::Address((Ipv4Addr::BROADCAST, port).into()));
         }
-        Ok(Self { listed, pods, json: args.json })
+        let port = match listed.first().filter(|_| pods.is_none()) {
+            Some(Destination::Address(address)) => address.port(),
+            Some(Destination::Name(_, port)) => *port,
+            None => port,
+        };
+        Ok(Self { listed, pods, port, json: args.json })
+    }
+
+    /// The port of the pods, or else of the first destination.
+    pub(super) fn port(&self) -> u16 {
+        self.port
     }
 
     /// The destinations that never change.

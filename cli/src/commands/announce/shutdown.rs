@@ -12,7 +12,7 @@ use super::drain::{Drainer, PRODUCERS_NOTICE};
 use super::monitor::Monitor;
 use super::peers::Peers;
 use super::server::Server;
-use super::{CLOSE, PORT, log};
+use super::{CLOSE, log};
 use crate::args::AnnounceArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::output::{count, one_line};
@@ -37,11 +37,15 @@ pub(super) struct Shutdown {
 }
 
 impl Shutdown {
-    /// `options` are those of the announcer's own connection.
-    pub(super) async fn prepare(args: &AnnounceArgs, options: &Options, what: &Announce) -> Result<Self, Failure> {
+    /// `options` are those of the announcer's own connection. `port` is the port that announcements are sent to.
+    pub(super) async fn prepare(
+        args: &AnnounceArgs,
+        options: &Options,
+        what: &Announce,
+        port: u16,
+    ) -> Result<Self, Failure> {
         let url = flota_tokio::BrokerUrl::parse_list(args.redis.as_str())?.swap_remove(0);
         let server = Arc::new(Server::connect(url, options.clone()).await?);
-        let port = what.to.first().map_or(PORT, std::net::SocketAddr::port);
         let drain = match args.drain.drain_on_stop {
             Some(limit) => Some((Peers::connect(args, &server, what, port).await?, limit)),
             None => None,

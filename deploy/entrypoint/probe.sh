@@ -5,9 +5,17 @@ readonly PROBE_SECONDS=4
 
 # The name depends on the settings, because brokers outside containers share /tmp.
 probe_socket() {
-  local sum
+  local directory sum
+  read_path directory TMPDIR /tmp
   sum=$(printf '%s\n' "${FLOTA_LISTEN:-}" "${FLOTA_DATA_DIR:-}" | cksum)
-  echo "${TMPDIR:-/tmp}/flota-broker-${sum%% *}.sock"
+  echo "$directory/flota-broker-${sum%% *}.sock"
+}
+
+# Older servers truncate a socket's path at 107 bytes without an error.
+check_probe_socket() {
+  local directory LC_ALL=C
+  read_path directory TMPDIR /tmp
+  ((${#directory} <= 75)) || refuse "$(shown TMPDIR) is too long for a Unix socket" "use a path of at most 75 bytes"
 }
 
 # probe health|alive: exits 0 or 1, because Docker reserves other statuses.

@@ -19,6 +19,7 @@ configure_server() {
   read_file_path included_file IMQ_REDIS_CONF
   check_arguments "${@:2}"
   check_included_file
+  check_probe_socket
 
   # The last line for a setting wins, so the included file overrides only these defaults.
   setting appendfsync everysec
@@ -152,12 +153,13 @@ configure_keyspace_events() {
 }
 
 configure_access() {
-  if [[ -z $password && $acl_lock != off ]]; then
-    [[ -z ${FLOTA_PASSWORD:-}${FLOTA_PASSWORD_FILE:-} ]] ||
+  [[ $password != ' '* && $password != *' ' ]] || log "warning: the password starts or ends with a space, which is part of it"
+  if [[ -z $password && -n ${FLOTA_PASSWORD:-}${FLOTA_PASSWORD_FILE:-} ]]; then
+    [[ $acl_lock == off ]] ||
       refuse "FLOTA_PASSWORD or FLOTA_PASSWORD_FILE is set, but the server has no password" \
         "these variables are for clients; set IMQ_REQUIREPASS_FILE or IMQ_REQUIREPASS"
-    requires_client_certificates ||
-      log "warning: the server has no password, so any client can read and delete messages; set IMQ_REQUIREPASS_FILE"
+  elif [[ -z $password ]] && ! requires_client_certificates; then
+    log "warning: the server has no password, so any client can read and delete messages; set IMQ_REQUIREPASS_FILE"
   fi
   if [[ $acl_lock == off ]]; then
     [[ -z $password ]] || secret_setting requirepass "$password"

@@ -1,6 +1,7 @@
 """Runs deploy/entrypoint.sh on loopback, for the tests of the entrypoint."""
 
 import os
+import signal
 import socket
 import subprocess
 import tempfile
@@ -9,6 +10,8 @@ from pathlib import Path
 from support import FLOTA, ROOT, TestCase, environment, free_port, json_lines, redis, wait_for
 
 ENTRYPOINT = str(ROOT / "deploy/entrypoint.sh")
+# A shell's background commands ignore SIGINT. The entrypoint would inherit that, and could not trap it.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def run(*args, env, stdin=""):

@@ -90,6 +90,7 @@ class Passwords(BrokerTestCase):
                     pids = [broker.process.popen.pid, broker.child("flota"), broker.child("redis-server")]
                     shown = "".join(Path(f"/proc/{pid}/cmdline").read_text() for pid in pids)
                     printed = run(ENTRYPOINT, env=broker.env | {"IMQ_PRINT_CONFIG": "1"})
+                    self.assertIn("starts or ends with a space", printed.stderr)
                     self.assertIn("********", printed.stdout)
                     self.assertEqual(broker.stop(), 0)
                     self.assertNotIn("$(id)", shown + broker.log() + printed.stdout + printed.stderr)

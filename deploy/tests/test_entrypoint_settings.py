@@ -25,6 +25,8 @@ REFUSED_VARIABLES = [
     ({"FLOTA_DATA_DIR": "/dev/null/data"}, "cannot write to the directory", "mount a volume"),
     ({"FLOTA_DATA_DIR": "/tmp/a\nport 1"}, "control character", "one line"),
     ({"TMPDIR": "/dev/null/tmp"}, "cannot write to the directory", "emptyDir"),
+    ({"TMPDIR": "/tmp/a\nport 1"}, "control character", "one line"),
+    ({"TMPDIR": "/tmp/" + "x" * 80}, "too long for a Unix socket", "75 bytes"),
     ({"FLOTA_ADVERTISE": "127.0.0.1:0"}, "FLOTA_ADVERTISE='127.0.0.1:0' is invalid", "IP:PORT"),
     ({"FLOTA_ANNOUNCE_TO": "127.0.0.1:1,127.0.0.1:x"}, "FLOTA_ANNOUNCE_TO", "HOST:PORT"),
     ({"FLOTA_DRAIN_ON_STOP": "soon"}, "FLOTA_DRAIN_ON_STOP='soon' is invalid", "60s"),

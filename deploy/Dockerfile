@@ -1,0 +1,46 @@
+# The broker image: a Redis or Valkey server with its announcer. See docs/broker-image.md. Build from the repository's root:
+#
+#   docker build -f deploy/Dockerfile -t flota-broker .
+
+# The builder's glibc must not be newer than that of the base.
+ARG BUILDER=rust:1-bookworm
+# A Debian-based image with Redis 6.2 or later, or Valkey, such as valkey/valkey:9.
+ARG BASE=redis:7.4-bookworm
+
+# To use the prebuilt binary DIR/flota instead of this stage, pass `--build-context binary=DIR`.
+FROM ${BUILDER} AS binary
+WORKDIR /src
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
+    CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --package flota \
+    && cp target/release/flota /flota
+
+FROM ${BASE}
+LABEL org.opencontainers.image.title="flota-broker" \
+      org.opencontainers.image.description="A Redis or Valkey server that announces itself to Flota services"
+USER 0:0
+# The entrypoint checks certificates with openssl, and flota needs the system's roots for public CAs.
+RUN if ! command -v openssl >/dev/null || [ ! -s /etc/ssl/certs/ca-certificates.crt ]; then \
+        apt-get update && apt-get install -y --no-install-recommends ca-certificates openssl && rm -rf /var/lib/apt/lists/*; \
+    fi
+COPY --from=binary /flota /usr/local/bin/flota
+COPY deploy/entrypoint.sh /usr/local/lib/flota/
+COPY deploy/entrypoint/ /usr/local/lib/flota/entrypoint/
+COPY LICENSE-APACHE LICENSE-MIT /usr/local/share/doc/flota/
+# The modes must not depend on the checkout's umask. Group 0 is for platforms that assign another user id.
+# The last command fails the build if flota needs a newer glibc.
+RUN chmod -R a+rX /usr/local/lib/flota /usr/local/share/doc/flota \
+    && chmod 755 /usr/local/bin/flota /usr/local/lib/flota/entrypoint.sh \
+    && ln -s ../lib/flota/entrypoint.sh /usr/local/bin/entrypoint.sh \
+    && install -d -o 999 -g 0 -m 770 /data \
+    && flota --version
+
+# Numeric, so that Kubernetes can verify runAsNonRoot.
+USER 999:999
+WORKDIR /data
+VOLUME /data
+EXPOSE 6379/tcp 6380/tcp 63000/udp
+STOPSIGNAL SIGTERM
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["/usr/local/bin/entrypoint.sh", "health"]
+ENTRYPOINT ["/usr/local/bin/entrypoint.sh"]
+CMD []

@@ -76,6 +76,7 @@ REFUSED = [
     ({"maxmemory": "1Gi"}, "lower maxmemory or raise the limit"),
     ({"maxmemory": "512m"}, "write it like 512Mi"),
     ({"maxmemory": 0}, "set it to at least 16Mi"),
+    ({"serverConfig": "appendfsync always\nmaxmemory 1gb"}, "use the value maxmemory instead"),
     ({"resources": None}, "set resources.limits.memory or maxmemory"),
     ({"persistence": {"size": "8GB"}}, "write it like 8Gi"),
     ({"persistence": {"whenScaled": "Delete"}, "drain": OFF}, "persistence.whenScaled=Retain"),

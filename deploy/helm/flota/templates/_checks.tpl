@@ -7,6 +7,9 @@
 {{- if regexMatch "[:@][^/]*$" .Values.image.repository -}}
 {{- fail (printf "image.repository=%q includes a tag or digest: move that to image.tag or image.digest" .Values.image.repository) -}}
 {{- end -}}
+{{- if regexMatch "(?im)^\\s*maxmemory\\s" (.Values.serverConfig | default "") -}}
+{{- fail "serverConfig sets maxmemory, which the chart would override: use the value maxmemory instead" -}}
+{{- end -}}
 {{- range .Values.discovery.extraTargets -}}
 {{- if not (regexMatch "^([-._A-Za-z0-9]+|\\[[0-9A-Fa-f:.]+\\]):[0-9]{1,5}$" .) -}}
 {{- fail (printf "discovery.extraTargets has %q: write each target as HOST:PORT, such as listeners.billing.svc:63000" .) -}}

@@ -2,7 +2,6 @@
 
 import itertools
 import json
-import textwrap
 
 import support
 from cluster import CHART, Cluster
@@ -15,6 +14,8 @@ _namespaces = (f"test-{number}" for number in itertools.count())
 class ChartTestCase(support.TestCase):
     """Shares one cluster in a class. Each test gets a namespace that enforces the restricted pod security level."""
 
+    namespace_labels = RESTRICTED
+
     @classmethod
     def setUpClass(cls):
         cls.cluster = Cluster().start()
@@ -23,7 +24,7 @@ class ChartTestCase(support.TestCase):
     def setUp(self):
         super().setUp()
         self.namespace = next(_namespaces)
-        self.cluster.create_namespace(self.namespace, RESTRICTED)
+        self.cluster.create_namespace(self.namespace, self.namespace_labels)
 
     def kubectl(self, *args, stdin=None):
         return self.cluster.kubectl("--namespace", self.namespace, *args, stdin=stdin)
@@ -44,15 +45,6 @@ class ChartTestCase(support.TestCase):
 
     def render(self, values=None, release="flota"):
         return self.dry_run(self.helm("template", values, release=release))
-
-    def service_from_notes(self, notes):
-        """Returns the pod that a user gets by pasting the template from the chart's notes."""
-        snippet = textwrap.dedent(notes.split("pod template:\n\n")[1].split("\n\n")[0])
-        snippet = snippet.replace("metadata:\n", "metadata:\n  name: service\n", 1)
-        snippet = snippet.replace("- name: service\n", "- name: service\n      image: unused\n", 1)
-        # The notes leave the security context to the user, so this uses a namespace without a security level.
-        flags = ("--dry-run=client", "--namespace=default", "--output=json", "--filename=-")
-        return json.loads(self.cluster.kubectl("create", *flags, stdin=f"apiVersion: v1\nkind: Pod\n{snippet}"))
 
 
 def every(objects, kind):

@@ -1,0 +1,155 @@
+"""Runs the chart's pods as local processes, so that the chart, the entrypoint and the command cannot drift apart."""
+
+import base64
+import itertools
+import socket
+import subprocess
+import textwrap
+
+from charts import EXAMPLE, ChartTestCase, broker_pod, one
+from support import FLOTA, ROOT, environment, free_port, json_lines, redis, wait_for
+
+ENTRYPOINT = ROOT / "deploy/entrypoint.sh"
+PROGRAMS = {"/usr/local/bin/entrypoint.sh": ENTRYPOINT, "flota": FLOTA}
+_addresses = (f"127.77.0.{number}" for number in itertools.count(2))
+
+
+class LocalPod:
+    """Does a kubelet's work for a pod's first container: its mounts become folders, and its address is on loopback."""
+
+    def __init__(self, test, pod):
+        self.ip = next(_addresses)
+        self._test, self._spec = test, pod["spec"]
+        self.container = self._spec["containers"][0]
+        root = test.folder / self.ip
+        self._mounts = {mount["mountPath"]: root / mount["name"] for mount in self.container["volumeMounts"]}
+        for mount in self.container["volumeMounts"]:
+            (volume,) = (volume for volume in self._spec["volumes"] if volume["name"] == mount["name"])
+            self._fill(self._mounts[mount["mountPath"]], volume)
+        self.env = self._environment()
+        test.cluster.create_pod(test.namespace, "pod-" + self.ip.replace(".", "-"), self.ip, pod["metadata"]["labels"])
+
+    def start(self, *command):
+        program, *args = command or self.container.get("command", [ENTRYPOINT])
+        return self._test.start(PROGRAMS.get(program, program), *args, env=self.env)
+
+    def run(self, program, *args, stdin=""):
+        command = [PROGRAMS[program], *args]
+        return subprocess.run(command, input=stdin, env=environment(**self.env), capture_output=True, text=True)
+
+    def probes(self):
+        """Returns the names of the probes that pass."""
+        names = ("startupProbe", "readinessProbe", "livenessProbe")
+        return [name for name in names if self.run(*self.container[name]["exec"]["command"]).returncode == 0]
+
+    def _fill(self, folder, volume):
+        folder.mkdir(parents=True)
+        for source in volume["projected"]["sources"] if "projected" in volume else [volume]:
+            for kind in source.keys() & {"secret", "configMap"}:
+                reference = source[kind]
+                data = self._test.get(kind.lower(), reference.get("secretName") or reference["name"])["data"]
+                for item in reference.get("items") or [{"key": key, "path": key} for key in data]:
+                    text = data[item["key"]]
+                    (folder / item["path"]).write_bytes(base64.b64decode(text) if kind == "secret" else text.encode())
+
+    def _environment(self):
+        fields = {"status.podIP": self.ip, "metadata.namespace": self._test.namespace}
+        env = {"FLOTA_DISCOVER": f"{self.ip}:{self._test.udp_port}"}
+        for variable in self.container["env"]:
+            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            for name, earlier in env.items():
+                value = value.replace(f"$({name})", earlier)
+            env[variable["name"]] = self._local_path(value) if value[0] == "/" else value.replace("0.0.0.0", self.ip)
+        if self._spec.get("automountServiceAccountToken"):
+            env["KUBECONFIG"] = self._test.cluster.kubeconfig(self._test.namespace, self._spec["serviceAccountName"])
+        if "/tmp" in self._mounts:
+            env["TMPDIR"] = self._mounts["/tmp"]
+        return env | {"PATH": f"{self._test.folder / 'bin'}:{environment()['PATH']}"}
+
+    def _local_path(self, path):
+        (mount,) = (mount for mount in self._mounts if f"{path}/".startswith(f"{mount}/"))
+        return f"{self._mounts[mount]}{path.removeprefix(mount)}"
+
+
+class PodTest(ChartTestCase):
+    # Service pods are only labels and an address here. test_chart.py checks the security level.
+    namespace_labels = None
+
+    def install(self, values):
+        """Installs the chart on free ports, and returns its notes."""
+        self.port, self.udp_port = free_port(), free_port(socket.SOCK_DGRAM)
+        (self.folder / "bin").mkdir()
+        (self.folder / "bin/flota").symlink_to(FLOTA)
+        return self.helm("install", values | {"port": self.port, "discovery": {"port": self.udp_port}})
+
+    def start_broker(self):
+        pod = LocalPod(self, broker_pod([self.get("statefulset/flota")]))
+        process = pod.start()
+        wait_for(lambda: len(pod.probes()) == 3, lambda: process.stderr() + process.stdout())
+        return pod, process
+
+    def service_from(self, notes):
+        """Returns the pod that a user gets by pasting the template from the chart's notes."""
+        snippet = textwrap.dedent(notes.split("pod template:\n\n")[1].split("\n\n")[0])
+        snippet = snippet.replace("metadata:\n", "metadata:\n  name: service\n", 1)
+        snippet = snippet.replace("spec:\n", "spec:\n  automountServiceAccountToken: false\n", 1)
+        snippet = snippet.replace("- name: service\n", "- name: service\n      image: unused\n", 1)
+        return LocalPod(self, one(self.dry_run(f"apiVersion: v1\nkind: Pod\n{snippet}"), "Pod"))
+
+    def assert_runs(self, pod, *command, stdin=""):
+        done = pod.run(*command, stdin=stdin)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def test_the_example_consumes_from_a_broker_with_the_list_only_role(self):
+        notes = self.install({"rbac": {"watch": False}, "serverConfig": "appendfsync always"})
+        example = LocalPod(self, one(self.dry_run(EXAMPLE.read_text()), "Deployment")["spec"]["template"])
+        producer = self.service_from(notes)
+        broker, process = self.start_broker()
+        consumer = example.start()
+        self.assert_runs(producer, "flota", "send", "orders", "4 apples")
+        wait_for(lambda: "4 apples" in consumer.stdout(), consumer.stderr)
+
+        address = (broker.ip, self.port)
+        password = base64.b64decode(self.get("secret/flota-auth")["data"]["password"]).decode()
+        expected = {"maxmemory": str(512 << 20), "appendonly": "yes", "appendfsync": "always"}
+        self.assertEqual(
+            {name: redis(address, "CONFIG", "GET", name, password=password)[1] for name in expected}, expected
+        )
+
+        process.terminate()
+        process.wait()
+        self.assertEqual(broker.probes(), [])
+
+    def test_a_broker_that_loads_its_data_is_alive_but_not_ready(self):
+        slow_load = "key-load-delay 100000\nloading-process-events-interval-bytes 1024\nrdbcompression no"
+        self.install({"auth": {"enabled": False}, "drain": {"enabled": False}, "serverConfig": slow_load})
+        broker, process = self.start_broker()
+        address = (broker.ip, self.port)
+        # A rewrite stores the keys as a snapshot, which the delay applies to. Loading them takes 1,000 s.
+        redis(address, "EVAL", "for i = 1, 10000 do redis.call('SET', i, string.rep('x', 1024)) end", 0)
+        redis(address, "BGREWRITEAOF")
+        wait_for(lambda: "aof_rewrite_in_progress:0" in redis(address, "INFO", "persistence"), "no rewrite")
+        process.terminate()
+        self.assertEqual(process.wait(), 0, process.stderr())
+
+        process = broker.start()
+        wait_for(lambda: broker.probes() == ["startupProbe", "livenessProbe"], process.stderr)
+
+    def test_a_broker_with_tls_drains_to_another_within_the_grace_period(self):
+        service = self.service_from(self.install({"tls": {"enabled": True}}))
+        _, process = self.start_broker()
+        bodies = [f"order {number}" for number in range(50)]
+        self.assert_runs(service, "flota", "send", "orders", stdin="\n".join(bodies))
+        staying, _ = self.start_broker()
+        watch = service.start("flota", "watch")
+        wait_for(lambda: f"{staying.ip}:{self.port} ready" in watch.stdout(), watch.stderr)
+        watch.kill()
+
+        process.terminate()
+        grace = self.get("statefulset/flota")["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
+        self.assertEqual(process.wait(grace), 0, process.stderr())
+        flags = ("--group=billing", "--max=50", "--idle=30s", "--json")
+        received = json_lines(self.assert_runs(service, "flota", "consume", "orders", *flags))
+        self.assertCountEqual([message["body"] for message in received], bodies)
+        self.assertEqual({message["broker"] for message in received}, {f"{staying.ip}:{self.port}"})

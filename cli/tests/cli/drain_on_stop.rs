@@ -255,6 +255,33 @@ fn a_drain_that_cannot_finish_fails_at_the_limit_and_loses_nothing() {
 }
 
 #[test]
+fn an_announcer_listens_on_the_port_that_it_announces_to_and_warns_if_it_hears_no_other_broker() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server, other) = (Network::new(), Redis::start(), Redis::start());
+    let (address, port) = (server.address(), free_udp_port());
+    on(&address, &["send", "t", "x"], "");
+    let to = format!("localhost:{port}");
+    let announcer = Running::start(&[
+        "announce",
+        "--redis",
+        &address,
+        "--advertise",
+        &address,
+        "--to",
+        &to,
+        "--drain-on-stop",
+        "10s",
+    ]);
+    announcer.until_said(&format!("no other broker has been announced on UDP 0.0.0.0:{port}"));
+    let _other = network.announce(&other, &["--to", &everybody(port)]);
+    announcer.signal("TERM");
+    announcer.ended().succeeded();
+    assert_eq!(other.ask(&["XLEN", &stream_of("t")]), "1");
+}
+
+#[test]
 fn sigint_ends_a_drain() {
     if !redis_is_there() {
         return;

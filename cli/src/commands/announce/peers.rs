@@ -3,15 +3,20 @@
 //! They are tracked from the start, so that a wrong password or key is logged long before the drain needs them.
 
 use std::env;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use flota_core::config::Announce;
-use flota_tokio::{BrokerUrl, Client, Endpoint, Options};
+use flota_tokio::{BrokerInfo, BrokerUrl, Client, Endpoint, Options};
 
 use super::server::Server;
 use super::variable;
 use crate::args::AnnounceArgs;
 use crate::error::Failure;
 use crate::fleet::why_unready;
+
+/// How long an announcer listens before it warns that it hears no other broker.
+const ALONE: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(super) struct Peers {
@@ -40,6 +45,11 @@ impl Peers {
             discovery.listen.set_port(port);
         }
         let client = flota_tokio::connect_with(options.clone()).await?;
+        let own = [server.address().clone(), what.advertise.clone()];
+        if let Some(discovery) = &options.config().discovery {
+            let wait = ALONE.max(what.interval.saturating_mul(3));
+            drop(tokio::spawn(warn_if_alone(client.clone(), own.clone(), discovery.listen, wait)));
+        }
 
         if !options.config().brokers.contains(server.address()) {
             options = options.brokers([server.url().clone()])?;
@@ -48,7 +58,7 @@ impl Peers {
         config.discovery = None;
         // A server that is listed under two addresses keeps the first.
         config.brokers.sort_by_key(|broker| broker != server.address());
-        Ok(Self { client, options, own: [server.address().clone(), what.advertise.clone()] })
+        Ok(Self { client, options, own })
     }
 
     /// The other brokers that are being announced.
@@ -71,7 +81,7 @@ impl Peers {
     pub(super) fn explain_absence(&self) -> String {
         let fleet = self.client.fleet();
         let others: Vec<_> = fleet.iter().filter(|broker| !self.own.contains(&broker.address)).collect();
-        let state = |broker: &&flota_tokio::BrokerInfo| match broker.leaving || broker.ready {
+        let state = |broker: &&BrokerInfo| match broker.leaving || broker.ready {
             true => format!("{} is stopping or draining", broker.address),
             false => format!("{} is not ready ({})", broker.address, why_unready(broker)),
         };
@@ -79,6 +89,18 @@ impl Peers {
             states if states.is_empty() => "it is the last broker that this announcer knows".into(),
             states => format!("no other broker can take messages: {states}"),
         }
+    }
+}
+
+/// Brokers that announce only to services would otherwise learn of the mistake when they stop.
+async fn warn_if_alone(client: Client, own: [Endpoint; 2], listen: SocketAddr, wait: Duration) {
+    let has_other = |fleet: &[BrokerInfo]| fleet.iter().any(|broker| !own.contains(&broker.address));
+    if tokio::time::timeout(wait, client.until(has_other)).await.is_err() {
+        tracing::warn!(
+            code = "no_other_broker",
+            "no other broker has been announced on UDP {listen}, so a drain could not move any message; if there are \
+             others, include the brokers in --to or --selector, or list them with --broker"
+        );
     }
 }
 

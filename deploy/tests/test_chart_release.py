@@ -81,7 +81,7 @@ class ReleaseTest(ChartTestCase):
     def test_upgrades_keep_the_size_when_the_autoscaler_takes_over(self):
         autoscaled = {"autoscaling": {"enabled": True}}
         self.helm("install")
-        # The Helm 4 step from docs/kubernetes.md. Without it, Kubernetes resets the field that Helm no longer sets to 1.
+        # The Helm 4 step from docs/kubernetes.md. Without it, Kubernetes resets the number of brokers to 1.
         size = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "flota"}, "spec": {"replicas": 3}}
         self.kubectl("apply", "--server-side", "--field-manager=handover", "--filename=-", stdin=json.dumps(size))
         self.helm("upgrade", autoscaled)

@@ -211,6 +211,9 @@ mutants! {
     OutageKeepsCredit, "outage-keeps-credit", [66], "a verdict for an unavailable broker takes up all credit of its subscription";
     QuietNeverTrimmed, "quiet-never-trimmed", [67], "a stream is trimmed only after an acknowledgement";
     StallUnreported, "stall-unreported", [68], "a lasting stall produces no warning";
+    SignatureUnchecked, "signature-unchecked", [69], "a signature is accepted whatever its MAC";
+    StaleAccepted, "stale-accepted", [69], "a signature is accepted whatever its time";
+    ReplayAccepted, "replay-accepted", [69], "a fresh signature is accepted out of order";
 }
 
 /// A mutant's change to a Lua script: one text substitution.
@@ -350,7 +353,7 @@ mod tests {
     #[test]
     fn every_invariant_has_a_mutant() {
         let proved: BTreeSet<u8> = Mutant::ALL.iter().map(|mutant| mutant.invariants()[0]).collect();
-        let all: BTreeSet<u8> = (1..=68).collect();
+        let all: BTreeSet<u8> = (1..=69).collect();
         assert_eq!(proved, all);
     }
 }

@@ -134,6 +134,11 @@ pub const ALL: &[(u8, &str, &str)] = &[
         "stalls are reported",
         "each process that a permanent fault affects warns about it, without repeats or a false recovery",
     ),
+    (
+        69,
+        "signed announcements",
+        "with a key, no forged, stale or replayed datagram changes the fleet, and clock skew is reported",
+    ),
 ];
 
 /// Returns an invariant's short name, or `unnamed` for an unknown number.

@@ -13,6 +13,7 @@ mod lists;
 mod operator;
 mod permanent;
 mod scale_in;
+mod signed;
 mod sometimes;
 
 pub use any::AnyScenario;

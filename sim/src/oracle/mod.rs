@@ -39,6 +39,7 @@ mod quiet;
 mod retry;
 mod routing;
 mod schedule;
+mod signatures;
 #[cfg(test)]
 mod testing;
 mod track;
@@ -49,11 +50,13 @@ pub use ledger::{EntryState, GroupState, ItemState, Ledger, PendingState, Servic
 pub use outcomes::{Class, Outcome};
 pub use owners::{Owner, Owners};
 pub use queues::{MailState, Queues};
+pub(crate) use signatures::Signed;
 
 use std::collections::BTreeMap;
 
 use flota_core::diagnostic::Diagnostic;
 use permanent::Permanent;
+use signatures::Signatures;
 use track::Lines;
 
 use crate::invariants::CHECK;
@@ -77,6 +80,11 @@ pub struct Violation {
 pub(crate) trait Oracle {
     /// Checks an observation. The ledger and the connection tracker have already applied it.
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict);
+
+    /// Called in place of `see` for a datagram that the service must refuse because of its signature.
+    fn see_refused(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+        self.see(seen, scene, verdict);
+    }
 
     /// Runs the final checks at the end of the run.
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
@@ -211,6 +219,8 @@ pub(crate) struct Judge {
     oracles: Vec<Box<dyn Oracle>>,
     /// Judges liveness if some faults never heal.
     permanent: Option<Permanent>,
+    /// Present if announcements are signed.
+    signatures: Option<Signatures>,
     verdict: Verdict,
 }
 
@@ -221,6 +231,7 @@ impl Judge {
             lines: Lines::new(plan),
             oracles: oracles(plan),
             permanent: None,
+            signatures: None,
             verdict: Verdict::default(),
         }
     }
@@ -231,7 +242,19 @@ impl Judge {
         self.permanent = (!faults.is_empty()).then(|| Permanent::new(faults, plan, &mut self.verdict));
     }
 
+    /// Turns on the oracle for signed announcements.
+    pub(crate) fn expect_signatures(&mut self) {
+        self.signatures = Some(Signatures::default());
+    }
+
+    pub(crate) fn on_signed(&mut self, signed: &Signed) {
+        self.signatures.iter_mut().for_each(|signatures| signatures.on_signed(signed));
+    }
+
     pub(crate) fn on_diagnostic(&mut self, at: u64, service: u32, diagnostic: &Diagnostic, plan: &Plan) {
+        if let Some(signatures) = &mut self.signatures {
+            signatures.on_diagnostic(at, service, diagnostic, &mut self.verdict);
+        }
         let scene = Scene { at, plan, ledger: &self.ledger, lines: &self.lines };
         if let Some(permanent) = &mut self.permanent {
             permanent.on_diagnostic(service, diagnostic, &scene, &mut self.verdict);
@@ -245,8 +268,13 @@ impl Judge {
             self.verdict.fail(0, seen.at, seen.host, || format!("the model broker does not implement {command}"));
         }
         let scene = Scene { at: seen.at, plan, ledger: &self.ledger, lines: &self.lines };
+        let is_refused = self.signatures.as_mut().is_some_and(|oracle| oracle.see(seen, plan, &mut self.verdict));
         for oracle in &mut self.oracles {
-            oracle.see(seen, &scene, &mut self.verdict);
+            if is_refused {
+                oracle.see_refused(seen, &scene, &mut self.verdict);
+            } else {
+                oracle.see(seen, &scene, &mut self.verdict);
+            }
         }
         if let Some(permanent) = &mut self.permanent {
             permanent.see(seen, &scene, &mut self.verdict);

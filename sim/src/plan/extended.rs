@@ -49,6 +49,10 @@ pub struct Extensions {
     /// this many milliseconds, and all messages after the whole time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shutdown_drain_ms: Option<u64>,
+    /// If set, brokers sign their announcements, services verify them, and invariant 69 applies. Until the faults heal, an
+    /// attacker without the key sends this many forged or replayed datagrams per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signed_with_attacks_per_second: Option<u32>,
 }
 
 /// A fault of one broker that lasts to the end of the run.

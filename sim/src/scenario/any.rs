@@ -1,6 +1,6 @@
 //! The extensible list of scenarios. [`Scenario`] is a closed enum and cannot gain variants.
 
-use super::{Scenario, Seldom, permanent, scale_in, sometimes};
+use super::{Scenario, Seldom, permanent, scale_in, signed, sometimes};
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
 
@@ -38,6 +38,11 @@ pub enum AnyScenario {
     /// All brokers but one are drained for shutdown under load, often at the same time. The drains take messages from
     /// running consumers, and meet the faults of [`Scenario::Operator`]. Invariants 62 and 63 apply.
     ScaleIn,
+    /// Announcements are signed, and an attacker without the key forges and replays datagrams while brokers and services
+    /// restart. Clocks differ by up to 24 s, and in some runs one broker's clock leaves the window and returns.
+    ///
+    /// Invariant 69 applies in addition to the usual ones.
+    Signed,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -49,7 +54,7 @@ impl From<Scenario> for AnyScenario {
 impl AnyScenario {
     /// All scenarios.
     pub fn all() -> impl Iterator<Item = Self> {
-        Scenario::ALL.into_iter().map(Self::Basic).chain([Self::Permanent, Self::ScaleIn])
+        Scenario::ALL.into_iter().map(Self::Basic).chain([Self::Permanent, Self::ScaleIn, Self::Signed])
     }
 
     /// The scenario with this command-line name.
@@ -65,6 +70,7 @@ impl AnyScenario {
             Self::Basic(scenario) => scenario.name(),
             Self::Permanent => permanent::NAME,
             Self::ScaleIn => scale_in::NAME,
+            Self::Signed => signed::NAME,
         }
     }
 
@@ -75,6 +81,7 @@ impl AnyScenario {
             Self::Basic(scenario) => scenario.what(),
             Self::Permanent => "faults that never heal: dead broker, full memory, refused reads, clone",
             Self::ScaleIn => "several brokers are drained for shutdown at the same time",
+            Self::Signed => "signed announcements with forgeries, replays and skewed clocks",
         }
     }
 
@@ -85,6 +92,7 @@ impl AnyScenario {
             Self::Basic(scenario) => scenario.usual_ms(),
             Self::Permanent => 18_000,
             Self::ScaleIn => 60_000,
+            Self::Signed => 45_000,
         }
     }
 
@@ -95,6 +103,7 @@ impl AnyScenario {
             Self::Basic(scenario) => scenario.draw(seed, for_ms).into(),
             Self::Permanent => permanent::draw(seed, for_ms),
             Self::ScaleIn => scale_in::draw(seed, for_ms),
+            Self::Signed => signed::draw(seed, for_ms),
         }
     }
 
@@ -105,6 +114,7 @@ impl AnyScenario {
             Self::Basic(scenario) => scenario.seldom(runs, marks),
             Self::Permanent => sometimes::seldom(permanent::COVERAGE, runs, marks),
             Self::ScaleIn => sometimes::seldom(scale_in::COVERAGE, runs, marks),
+            Self::Signed => sometimes::seldom(signed::COVERAGE, runs, marks),
         }
     }
 }

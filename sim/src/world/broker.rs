@@ -547,6 +547,9 @@ impl BrokerHost {
         let mut payload = Vec::new();
         if announcement.encode(&mut payload).is_ok() {
             let from = std::net::SocketAddr::V4(v4);
+            if let Some(signing) = &mut k.signing {
+                signing.sign(self.index, from, self.clock(k.at).0, &mut payload);
+            }
             let letter = Rc::new(Letter { from, payload: payload.into() });
             k.after(0, Event::Broadcast { letter, broker: Some(self.index) });
         }

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use flota_core::config::Config;
 use flota_core::driver::{Client, Driver, Setup};
 use flota_core::engine::Incarnation;
+use flota_core::options::Options;
 use flota_core::output::ClosedReason;
 use flota_core::rng::Seed;
 
@@ -64,9 +65,14 @@ impl FullService {
     /// A process starts: its driver, and what the plan has it do.
     pub(crate) fn start(index: u32, life: u32, clock: &HostClock, k: &mut Kernel) -> Self {
         let config = super::config::engine_config(&k.plan, index);
-        let make = |setup| Driver::new(setup).map(|(driver, client)| (Box::pin(driver) as Task, client));
+        let keys = k.signing.as_ref().map(super::signing::Signing::keys);
+        let make = |Setup { config, net, socket, gauge, alarm, incarnation, seed }| {
+            let options = keys.into_iter().fold(Options::new(config), Options::announce_keys);
+            let made = Driver::with_options(options, net, socket, gauge, alarm, (incarnation, seed));
+            made.map(|(driver, client)| (Box::pin(driver) as Task, client))
+        };
         let (mut service, client) = Self::launch(index, life, clock, k, config, make).expect("a plan's configuration");
-        if k.has_permanent_faults() {
+        if k.judges_diagnostics() {
             service.watch_diagnostics(&client);
         }
         service.work(&client);

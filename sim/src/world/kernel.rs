@@ -11,6 +11,7 @@ use flota_core::diagnostic::Diagnostic;
 
 use super::app::{self, Application};
 use super::net::Net;
+use super::signing::Signing;
 use flota_core::id::ListenerId;
 
 use crate::plan::{Extensions, Plan};
@@ -62,6 +63,8 @@ pub(crate) enum Event {
     CloseIdle,
     /// Strangers send a few datagrams.
     Flood(u32),
+    /// The attacker of signed announcements sends a datagram.
+    Attack,
     /// A time of the world's own: the next part, or a look whether everything has come right.
     Look,
 }
@@ -108,6 +111,8 @@ pub(crate) struct Kernel {
     pub(crate) at: u64,
     pub(crate) plan: Plan,
     pub(crate) extensions: Extensions,
+    /// Present if announcements are signed.
+    pub(crate) signing: Option<Signing>,
     /// Diagnostics that the oracles have not read yet, each with its service.
     pub(crate) diagnostics: Vec<(u32, Diagnostic)>,
     pub(crate) net: Net,
@@ -165,6 +170,7 @@ impl Kernel {
         Self {
             at: 0,
             extensions: Extensions::default(),
+            signing: None,
             diagnostics: Vec::new(),
             net: Net::default(),
             seen: Vec::new(),
@@ -197,6 +203,11 @@ impl Kernel {
 
     pub(crate) fn has_permanent_faults(&self) -> bool {
         !self.extensions.permanent_faults.is_empty()
+    }
+
+    /// Whether an oracle reads the services' diagnostics.
+    pub(crate) fn judges_diagnostics(&self) -> bool {
+        self.has_permanent_faults() || self.signing.is_some()
     }
 
     /// Whether callers still start new calls.

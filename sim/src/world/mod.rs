@@ -15,6 +15,7 @@ mod net;
 mod permanent;
 mod record;
 mod service;
+mod signing;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -205,6 +206,7 @@ impl World {
             Event::PermanentFault(fault) => self.permanent_fault_begins(fault),
             Event::CloseIdle => self.close_idle(),
             Event::Flood(fault) => self.flood(fault),
+            Event::Attack => self.attack(),
             Event::Look => self.look(),
         }
     }
@@ -232,6 +234,7 @@ impl World {
             | Event::PermanentFault(_)
             | Event::CloseIdle
             | Event::Flood(_)
+            | Event::Attack
             | Event::Look => return None,
         };
         self.services.get_mut(service as usize).filter(|host| host.holds(event))
@@ -404,6 +407,9 @@ impl World {
     }
 
     fn look_at_seen(&mut self) {
+        if let Some(signing) = &mut self.k.signing {
+            signing.take_new().iter().for_each(|signed| self.judge.on_signed(signed));
+        }
         let seen = std::mem::take(&mut self.k.seen);
         for one in &seen {
             self.hash.seen(one);

@@ -6,6 +6,7 @@ use super::World;
 use super::faults::lines_between;
 use super::kernel::Event;
 use super::net::Toward;
+use super::signing::Signing;
 use crate::broker::ClientId;
 use crate::plan::{Extensions, Fault, PermanentFault, PermanentKind, Trouble};
 use crate::seen::{Host, What};
@@ -24,6 +25,11 @@ impl World {
         self.judge.expect_permanent(&extensions.permanent_faults, &self.k.plan);
         if extensions.idle_timeout_s.is_some() {
             self.k.at(super::managed::PHASE_US, Event::CloseIdle);
+        }
+        if let Some(per_second) = extensions.signed_with_attacks_per_second {
+            self.k.signing = Some(Signing::new(per_second));
+            self.judge.expect_signatures();
+            self.k.at(self.k.plan.warm_up_ms * 1000, Event::Attack);
         }
         self.k.extensions = extensions;
     }

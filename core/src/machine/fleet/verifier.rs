@@ -14,6 +14,7 @@ use crate::announce::{Announcement, Keys, SIGNATURE_WINDOW, Signature, Status};
 use crate::config::{Endpoint, Limits};
 use crate::diagnostic::{SignatureFault, SignatureRefusals};
 use crate::effect::Cx;
+use crate::mutant::Mutant;
 use crate::output::NotAdmitted;
 use crate::time::{Mono, Now};
 
@@ -102,12 +103,15 @@ impl Verifier {
 
     fn check(&mut self, received: &Received<'_>, address: &Endpoint, cx: &Cx<'_>) -> Result<(), Refusal> {
         let signature = Signature::parse(received.datagram).ok_or(Refusal::Fault(SignatureFault::Unsigned, None))?;
-        if self.keys.verify(&signature).is_none() {
+        if self.keys.verify(&signature).is_none() && !cx.mutant(Mutant::SignatureUnchecked) {
             return Err(Refusal::Fault(SignatureFault::BadSignature, None));
         }
         let time_us = signature.time_us();
-        if time_us.abs_diff(cx.now.wall.as_micros()) > WINDOW_US {
+        if time_us.abs_diff(cx.now.wall.as_micros()) > WINDOW_US && !cx.mutant(Mutant::StaleAccepted) {
             return Err(Refusal::Fault(SignatureFault::ClockSkew, Some(time_us)));
+        }
+        if cx.mutant(Mutant::ReplayAccepted) {
+            return Ok(());
         }
         self.sweep(cx.now);
         self.advance(address, time_us, cx.now)?;

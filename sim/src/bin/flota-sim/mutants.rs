@@ -194,6 +194,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
     match mutant.invariants().first() {
         Some(&AGREE) => vec![Scenario::Calm.into()],
         Some(66..=68) => vec![AnyScenario::Permanent],
+        Some(69) => vec![AnyScenario::Signed],
         _ => basic_scenarios(mutant).into_iter().map(AnyScenario::from).collect(),
     }
 }

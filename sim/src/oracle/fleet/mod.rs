@@ -57,6 +57,9 @@ impl Fleet {
 }
 
 impl Oracle for Fleet {
+    /// The reference model must not receive the datagram.
+    fn see_refused(&mut self, _: &Seen, _: &Scene<'_>, _: &mut Verdict) {}
+
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Host::Service(service) = seen.host else { return };
         let Some(listener) = self.services.get_mut(service as usize) else { return };

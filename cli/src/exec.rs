@@ -10,6 +10,7 @@ use std::future::pending;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -99,6 +100,14 @@ impl Exec {
     /// Passes `--namespace` on, so that a command that runs `flota` does not write outside the namespace.
     pub(crate) fn in_namespace(mut self, namespace: Option<&str>) -> Self {
         self.set.extend(namespace.map(|name| ("FLOTA_NAMESPACE", name.to_string())));
+        self
+    }
+
+    /// Passes `--announce-key-file` on, so that a command that runs `flota` does not accept forged announcements.
+    pub(crate) fn with_key_file(mut self, file: Option<&Path>) -> Self {
+        // The command may change its directory.
+        let file = file.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.into()));
+        self.set.extend(file.map(|file| ("FLOTA_ANNOUNCE_KEY_FILE", file.display().to_string())));
         self
     }
 

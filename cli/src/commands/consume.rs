@@ -33,6 +33,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
         Consumer { jobs, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
     if let Some(exec) = exec {
         let exec = exec.in_namespace(fleet.client.namespace());
+        let exec = exec.with_key_file(args.fleet.connection.announce_key_file.as_deref());
         return Worker::new(args, exec).run(&fleet, consumer, &mut signals).await;
     }
     let mut printer = Printer::default();

@@ -18,6 +18,7 @@ pub(crate) async fn run(args: &ServeArgs) -> Outcome {
     let mut signals = Signals::new()?;
     let fleet = Fleet::connect(&args.fleet).await?;
     let exec = Exec::new(&args.exec, args.handler_timeout, args.concurrency, Output::Answer)?;
+    let exec = exec.with_key_file(args.fleet.connection.announce_key_file.as_deref());
     let exec = Arc::new(exec.in_namespace(fleet.client.namespace()));
     let service = fleet
         .client

@@ -126,6 +126,19 @@ fn dev_signs_with_the_key_in_the_environment() {
 }
 
 #[test]
+fn commands_run_by_exec_get_the_key_file() {
+    if !redis_is_there() {
+        return;
+    }
+    let (redis, keys) = (Redis::start(), KeyFile::new(OLD));
+    let flags = ["--broker", &redis.address(), "--announce-key-file", &keys.path];
+    let _service =
+        Running::start(&[&["serve", "env", "--exec", "printenv FLOTA_ANNOUNCE_KEY_FILE"], &flags[..]].concat());
+    let answer = run(&[&["call", "env", "x", "--timeout", "25"], &flags[..]].concat(), b"").succeeded();
+    assert_eq!(answer.text().trim(), keys.path);
+}
+
+#[test]
 fn decode_shows_and_verifies_signatures() {
     let authentic = include_str!("../../../fuzz/corpus/announce/signed-up");
     let input =

@@ -52,6 +52,20 @@ fn a_forged_datagram_gets_the_password_only_without_a_key() {
 }
 
 #[test]
+fn an_announcer_that_drains_on_stop_verifies_its_peers() {
+    if !redis_is_there() {
+        return;
+    }
+    let (redis, peer, port, keys) = (Redis::start(), Redis::start(), free_udp_port(), KeyFile::new(OLD));
+    let mut command = announcer(&redis, port, &keys);
+    command.args(["--drain-on-stop", "30s", "--discover", &everybody(port)]);
+    let announcer = Running::of(command);
+    announcer.until_said("announcing");
+    shout(port, &up(peer.address, 60));
+    assert!(announcer.until_said("it is not signed").contains(&peer.address()));
+}
+
+#[test]
 fn a_key_is_rotated_without_an_outage() {
     if !redis_is_there() {
         return;

@@ -30,6 +30,7 @@ AIM_MEGABYTES = 50
 AIM_CPU_PERCENT = 5
 NAMESPACE = "bench"
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods"
+ROLE = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}/roles/flota"
 UPDATES_PER_SECOND = 2
 
 
@@ -53,14 +54,17 @@ def main() -> int:
     cluster = Cluster().start()
     try:
         cluster.create_namespace(NAMESPACE)
+        cluster.install_chart(NAMESPACE)
         with ThreadPoolExecutor(4) as pool:
             sizes = list(pool.map(lambda number: create_pod(cluster, number), range(args.pods)))
         print(f"{args.pods} pods of {sum(sizes) / len(sizes) / 1000:.1f} KB, {UPDATES_PER_SECOND} pod updates a second")
         print(f"aim: under {AIM_MEGABYTES} MB and {AIM_CPU_PERCENT}% of a core", flush=True)
         failed = False
         for mode, may_watch in (("watching", True), ("polling", False)):
-            cluster.install_chart(NAMESPACE, "--set", f"rbac.watch={json.dumps(may_watch)}")
-            result = measure(cluster, args.pods, args.seconds)
+            if not may_watch:
+                rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}]
+                cluster.request("PATCH", ROLE, {"rules": rules})
+            result = measure(cluster, args.pods, args.seconds, may_watch)
             is_met = result.megabytes < AIM_MEGABYTES and result.cpu_percent < AIM_CPU_PERCENT
             print(
                 f"{mode}: peak RSS {result.megabytes:.1f} MB, {result.cpu_percent:.2f}% of a core:"
@@ -74,7 +78,7 @@ def main() -> int:
         cluster.stop()
 
 
-def measure(cluster: Cluster, pods: int, seconds: int) -> Result:
+def measure(cluster: Cluster, pods: int, seconds: int, may_watch: bool) -> Result:
     """Runs an announcer as the broker image does: signed, and ready to drain."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flota-bench-")))
@@ -104,6 +108,8 @@ def measure(cluster: Cluster, pods: int, seconds: int) -> Result:
             cluster.request("PATCH", f"{PODS}/service-{update % pods}", {"metadata": {"annotations": annotations}})
             time.sleep(max(0, start + (update + 1) / UPDATES_PER_SECOND - time.monotonic()))
         cpu_share = (cpu_seconds(announcer.popen.pid) - cpu_before) / (time.monotonic() - start)
+        if ("polling the pods" in announcer.stderr()) == may_watch:
+            raise AssertionError(f"the announcer ran in the wrong mode:\n{announcer.stderr()}")
         fewest_heard = min(sum(status == "up" for status, _ in listener.take()) for listener in listeners)
         return Result(peak_bytes(announcer.popen.pid) / 1e6, 100 * cpu_share, fewest_heard)
 

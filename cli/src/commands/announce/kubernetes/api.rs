@@ -19,7 +19,7 @@ use super::settings::Settings;
 use crate::commands::announce::variable;
 
 /// The pods per page, which bounds the memory that a list needs.
-const PAGE: u32 = 200;
+const PAGE: u32 = 100;
 const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
 /// The API ends each watch after this many request time limits. A watch that outlasts that has gone silent.
 const WATCH_TIMEOUTS: u32 = 4;

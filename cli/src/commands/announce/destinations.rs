@@ -78,7 +78,7 @@ impl Destinations {
             }
         }
         if let Some(settings) = &self.pods {
-            tasks.spawn(kubernetes::follow(settings.clone(), source(), self.json));
+            tasks.spawn(kubernetes::follow(settings, source(), self.json));
         }
         Sources(tasks)
     }

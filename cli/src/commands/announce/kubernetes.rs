@@ -27,9 +27,9 @@ const WATCH_RETRY: Duration = Duration::from_secs(60);
 const RELIST: Duration = Duration::from_secs(600);
 
 /// Keeps `source` at the addresses of the pods. Returns only if the first list fails for a reason that needs an operator.
-pub(super) async fn follow(settings: Settings, source: Source, json: bool) -> Failure {
-    let mut follower = Follower {
-        settings,
+pub(super) fn follow(settings: &Settings, source: Source, json: bool) -> impl Future<Output = Failure> + use<> {
+    let follower = Follower {
+        settings: settings.clone(),
         source,
         json,
         pods: Pods::default(),
@@ -39,17 +39,7 @@ pub(super) async fn follow(settings: Settings, source: Source, json: bool) -> Fa
         poll_until: None,
         outage: None,
     };
-    let mut api = None;
-    loop {
-        // After a failure `api` is empty, so the next attempt has fresh credentials and connections.
-        match follower.step(api.take()).await {
-            Ok(used) => api = Some(used),
-            Err(problem) => match follower.on_problem(&problem) {
-                Ok(delay) => sleep(delay).await,
-                Err(failure) => return failure,
-            },
-        }
-    }
+    follower.run()
 }
 
 struct Follower {
@@ -69,6 +59,20 @@ struct Follower {
 }
 
 impl Follower {
+    async fn run(mut self) -> Failure {
+        let mut api = None;
+        loop {
+            // After a failure `api` is empty, so the next attempt has fresh credentials and connections.
+            match self.step(api.take()).await {
+                Ok(used) => api = Some(used),
+                Err(problem) => match self.on_problem(&problem) {
+                    Ok(delay) => sleep(delay).await,
+                    Err(failure) => return failure,
+                },
+            }
+        }
+    }
+
     /// Lists the pods if necessary, then runs one watch to its end or waits for the next poll.
     async fn step(&mut self, api: Option<Api>) -> Result<Api, Problem> {
         let api = match api.filter(|api| !api.has_stale_token()) {

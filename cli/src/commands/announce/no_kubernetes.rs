@@ -4,7 +4,6 @@ use super::destinations::Source;
 use crate::args::AnnounceArgs;
 use crate::error::Failure;
 
-#[derive(Clone)]
 pub(super) enum Settings {}
 
 impl Settings {
@@ -18,6 +17,6 @@ impl Settings {
     }
 }
 
-pub(super) async fn follow(settings: Settings, _: Source, _: bool) -> Failure {
-    match settings {}
+pub(super) fn follow(settings: &Settings, _: Source, _: bool) -> std::future::Pending<Failure> {
+    match *settings {}
 }

@@ -44,7 +44,7 @@ class Cluster:
     def start(self):
         for tool in ("etcd", "kube-apiserver", "kubectl", "helm", "openssl"):
             if not shutil.which(tool):
-                raise AssertionError(f"{tool} is not in PATH: install it with `.ci/run tools`")
+                raise AssertionError(f"{tool} is not in PATH: `.ci/run deploy` installs it")
         self.folder = Path(tempfile.mkdtemp(prefix="flota-cluster-"))
         # The ports stay reserved, so that no other test takes one while the API server is stopped.
         self._reserved = [_reserve_port() for _ in range(3)]

@@ -121,11 +121,21 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
             warn_unrecognized(args, &unrecognized);
         }
         match event {
-            "empty" => return finished(args, &now, moved, namespace, &drain.other_namespaces()),
+            "empty" => {
+                copy_topic_settings(drain).await;
+                return finished(args, &now, moved, namespace, &drain.other_namespaces());
+            }
             "stuck" => return Err(stuck(args, &now, is_capped)),
             _ if step == 0 => tokio::time::sleep(pause(&now, took)).await,
             _ => {}
         }
+    }
+}
+
+/// A failure is only a warning, because it loses no stored message and running services spread the settings too.
+pub(crate) async fn copy_topic_settings(drain: &Drain) {
+    if let Err(error) = drain.copy_topic_settings().await {
+        tracing::warn!("cannot copy the groups and settings of topics to the other brokers: {error}");
     }
 }
 

@@ -224,6 +224,37 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
 }
 
 #[test]
+fn the_groups_and_retention_of_an_idle_topic_outlive_their_broker() {
+    if !redis_is_there() {
+        return;
+    }
+    for is_by_hand in [false, true] {
+        let (network, leaving, staying) = (Network::new(), Redis::start(), Redis::start());
+        let (from, to) = (leaving.address(), staying.address());
+        on(&from, &["send", "t", "x", "--partitions", "4"], "");
+        on(&from, &["consume", "t", "-g", "nightly", "--max", "1"], "");
+        on(&from, &["topic", "retain", "t", "--max-age", "7d"], "");
+        let settings = |server: &Redis| {
+            let meta = server.ask(&["HMGET", "streaming:mq:topic:t:meta", "partitions", "retention"]);
+            (meta, server.ask(&["HGETALL", "streaming:mq:topic:t:groups"]))
+        };
+        // An old mark, so that the drain need not wait for producers to notice it.
+        leaving.ask(&["SET", MARK, "1"]);
+        if is_by_hand {
+            on(&from, &["drain", &from, "--broker", &to], "");
+        } else {
+            let announcer = network.announce(&leaving, &["--drain-on-stop", "60s", "--broker", &to]);
+            announcer.signal("TERM");
+            let said = announcer.ended().succeeded();
+            assert!(said.err.contains("1 processed message kept by retention will be lost"), "{said:?}");
+        }
+        assert_eq!(settings(&staying), settings(&leaving));
+        on(&to, &["send", "t", "y"], "");
+        assert_eq!(topic(&to, "t")["lag"], 1, "the group does not get the message");
+    }
+}
+
+#[test]
 fn a_restart_does_not_cancel_an_operators_drain() {
     if !redis_is_there() {
         return;

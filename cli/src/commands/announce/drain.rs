@@ -16,6 +16,7 @@ use super::contents::Contents;
 use super::peers::Peers;
 use super::server::{Server, connect_quietly, in_key_space};
 use super::shutdown::Announcer;
+use crate::commands::drain::copy_topic_settings;
 use crate::output::count;
 
 /// The time after which every producer has noticed the drain mark.
@@ -193,12 +194,13 @@ struct Space {
     admin: Admin,
     /// `None` after an error. A new drain restores a lost mark, and does not wait for the target of a partly moved key.
     drain: Option<Drain>,
+    has_copied_settings: bool,
 }
 
 impl Space {
     fn new(client: &Client) -> Self {
         drop(tokio::spawn(log_refusals(client.diagnostics())));
-        Self { admin: client.admin(), drain: None }
+        Self { admin: client.admin(), drain: None, has_copied_settings: false }
     }
 
     async fn mark(&mut self, address: &Endpoint, lifetime: Duration) -> Result<(), Error> {
@@ -218,6 +220,10 @@ impl Space {
         let now = drain.look().await?;
         round.contents.add(&now, &self.admin.take_coverage(), drain.unrecognized_keys());
         round.is_empty &= now.is_empty();
+        // Messages come first, so this waits until only consumers have work left.
+        if now.left.iter().all(|left| left.consumed) && !std::mem::replace(&mut self.has_copied_settings, true) {
+            copy_topic_settings(&drain).await;
+        }
         self.drain = Some(drain);
         Ok(())
     }

@@ -14,6 +14,7 @@ mod inventory;
 mod moving;
 mod preview;
 mod queues;
+mod settings;
 mod shutdown;
 mod targets;
 

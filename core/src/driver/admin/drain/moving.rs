@@ -7,8 +7,6 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
-
 use super::container::{Container, Item, MOVER, Skipped};
 use super::inventory::{Inventory, Topic};
 use super::queues::Queue;
@@ -21,9 +19,7 @@ use crate::driver::admin::{GroupReport, PAGE, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::op::OpError;
-use crate::reply::{Reply, View};
 use crate::script::Script;
-use crate::topic::partitions::registrations;
 
 /// Messages per call, so that the caller can report progress.
 const BUDGET: u64 = 2_000;
@@ -371,22 +367,6 @@ impl Broker {
             }
         }
         Ok(false)
-    }
-
-    /// Registers a topic and its groups on another broker, as a producer does.
-    async fn introduce(&self, topic: &str, to: &Self) -> Result<(), Error> {
-        let groups = key::groups(topic);
-        let count = self.count(topic).await?;
-        let pairs = |reply: &Reply| {
-            Some(reply.view().pairs()?.flat_map(|(group, entry)| [group, entry]).filter_map(View::slice).collect())
-        };
-        let registry: Vec<Bytes> = self.read(words(["HGETALL", groups.as_str()]), pairs).await?;
-        let streams: Vec<Key> = (0..count.used()).map(|i| key::partition(topic, i)).collect();
-        let args: Vec<Arg> = count.args().into_iter().chain(registry.into_iter().map(Arg::Bytes)).collect();
-        for (keys, args) in registrations(topic, &streams, &args) {
-            to.eval(Script::Ensure, &keys, args, parse::any).await?;
-        }
-        Ok(())
     }
 
     /// Whether the group is in Flota's registry, rather than created by another program.

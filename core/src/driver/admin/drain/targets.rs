@@ -64,6 +64,10 @@ impl Targets {
         if all.is_empty() { Err(failure) } else { Ok(Self { all, turn: 0 }) }
     }
 
+    pub(super) fn brokers(&self) -> impl Iterator<Item = Broker> {
+        self.all.iter().map(|target| target.broker.clone())
+    }
+
     /// Sends the next messages without a key to another broker.
     pub(super) fn rotate(&mut self) {
         self.turn = (self.turn + 1) % self.all.len();

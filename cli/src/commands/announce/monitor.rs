@@ -44,7 +44,8 @@ impl Monitor {
     /// Takes the final count.
     pub(super) async fn count_now(&self) -> Result<Contents, String> {
         self.counting.abort();
-        if !self.counter.server.is_reachable() {
+        // The connection may not be open yet, if the announcer or the server has just started.
+        if timeout(RETRY, self.counter.server.until_ready(true)).await.is_err() {
             return Err("the server is unavailable".into());
         }
         self.counter.server.count().await.map_err(|failure| failure.in_one_line())

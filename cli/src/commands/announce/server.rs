@@ -43,10 +43,6 @@ impl Server {
         self.url.endpoint()
     }
 
-    pub(super) fn is_reachable(&self) -> bool {
-        any_ready(&self.own.fleet())
-    }
-
     /// Waits until the server is reachable, or unreachable.
     pub(super) async fn until_ready(&self, is_ready: bool) -> Result<(), Error> {
         Ok(self.own.until(|fleet| any_ready(fleet) == is_ready).await?)

@@ -116,7 +116,7 @@ configure_destinations() {
 configure_drain() {
   read_text drain_time FLOTA_DRAIN_ON_STOP 60s
   case ${drain_time,,} in
-    off | no | false | 0) drain_time=off ;;
+    off | no | false | 0) drain_time=off announcer_variables+=(FLOTA_DRAIN_ON_STOP=) ;;
     *) announcer_flag --drain-on-stop "$drain_time" FLOTA_DRAIN_ON_STOP "use a duration, such as 60s or 5m, or off" ;;
   esac
 }

@@ -27,6 +27,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::logs;
 use crate::output;
 use crate::signal::Signals;
+use crate::signatures;
 
 pub(crate) const PORT: u16 = 63000;
 /// The timeout for closing an announcer. The final datagrams normally leave at once; this allows for a slow network
@@ -38,6 +39,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
     let [server] = &options.config().brokers[..] else {
         return Err(Failure::usage("--redis lists more than one server").hint("run one announcer for each server"));
     };
+    warn_of_image_variables(args);
     let preference = preference(variable("REDIS_BROADCAST_TLS").as_deref());
     let destinations = Destinations::new(args)?;
     let mut signals = Signals::new()?;
@@ -68,6 +70,20 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
     shutdown.run(end, client, &mut signals).await
 }
 
+/// These variables would otherwise be ignored silently by a service manager that runs the announcer directly.
+fn warn_of_image_variables(args: &AnnounceArgs) {
+    for (name, flag, is_given) in [
+        ("FLOTA_DRAIN_ON_STOP", "--drain-on-stop", args.drain.drain_on_stop.is_some()),
+        ("FLOTA_ADVERTISE", "--advertise", args.advertise.is_some()),
+        ("FLOTA_ANNOUNCE_TO", "--to", !args.to.is_empty()),
+        ("FLOTA_SELECTOR", "--selector", args.selector.is_some()),
+    ] {
+        if !is_given && variable(name).is_some() {
+            tracing::warn!("ignoring {name}, which only the broker image's entrypoint reads; pass {flag} instead");
+        }
+    }
+}
+
 /// Starts the announcer of one broker. Closing the client announces `down`.
 pub(crate) async fn start(mut options: Options, what: Announce) -> Result<Client, Failure> {
     let config = options.config_mut();
@@ -85,11 +101,22 @@ fn log_diagnostic(args: &AnnounceArgs, what: &Announce, to: &Destinations, diagn
         "announcing" => {
             let address = diagnostic.broker().unwrap_or(&what.advertise);
             let every = what.interval.as_secs_f64();
-            log(&format!("announcing {address} as {:?} to {} every {every} s", what.name, to.describe()));
-            if let (None, Endpoint::Ip(chosen)) = (&args.advertise, address) {
-                drop(tokio::spawn(address::check(*chosen)));
+            let has_key = signatures::key_file(args.connection.announce_key_file.as_deref()).is_some();
+            let signed = if has_key { "signed" } else { "unsigned" };
+            let drain =
+                args.drain.drain_on_stop.map_or("no drain".into(), |limit| format!("a drain of up to {limit:?}"));
+            let (name, to) = (&what.name, to.describe());
+            log(&format!(
+                "announcing {address} as {name:?} to {to} every {every} s, {signed}, with {drain} on SIGTERM"
+            ));
+            if let Endpoint::Ip(advertised) = address {
+                drop(tokio::spawn(address::check(*advertised, what.transport)));
             }
         }
+        "broker_unready" if diagnostic.message().contains(": auth") => tracing::warn!(
+            code = "broker_unready",
+            "not announcing: {diagnostic}; check --password-file, FLOTA_PASSWORD and the URL in --redis"
+        ),
         "broker_unready" => log(&format!("not announcing: {diagnostic}")),
         "risky_setting" => tracing::warn!(code = diagnostic.code(), "{diagnostic}"),
         _ => {}

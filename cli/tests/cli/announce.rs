@@ -151,7 +151,16 @@ fn a_server_that_does_not_listen_on_the_chosen_address_is_reported() {
     on_network(TWO_HOSTS, || {
         wait_until_running("eth0");
         let (_server, announcer) = (Redis::with(6379, &[]), Running::start(&["announce"]));
-        assert!(announcer.until_said("cannot connect to the advertised address 10.77.0.1:6379").contains("`bind`"));
+        assert!(announcer.until_said("cannot use the advertised address 10.77.0.1:6379").contains("`bind`"));
+    });
+}
+
+#[test]
+fn a_server_in_protected_mode_is_reported() {
+    on_network(TWO_HOSTS, || {
+        let server = open_server();
+        server.ask(&["CONFIG", "SET", "protected-mode", "yes"]);
+        Running::start(&["announce", "--advertise", "10.77.0.1"]).until_said("protected mode; set a password");
     });
 }
 

@@ -3,7 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use flota_core::announce::Transport;
 use flota_core::config::Endpoint;
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -30,14 +32,31 @@ pub(super) async fn choose(server: &Endpoint, to: &Destinations, json: bool) -> 
     Ok(SocketAddr::from((address, server.port())).into())
 }
 
-/// Warns if the server refuses connections at a chosen address, as one that is bound to loopback does.
-pub(super) async fn check(address: SocketAddr) {
-    if let Ok(Err(error)) = timeout(Duration::from_secs(5), TcpStream::connect(address)).await {
+/// Warns if the server turns clients away at the advertised address, because of its `bind` setting or protected mode.
+/// Another host's address is not checked: behind NAT, it may be unreachable from here.
+pub(super) async fn check(address: SocketAddr, transport: Transport) {
+    if std::net::UdpSocket::bind((address.ip(), 0)).is_err() {
+        return;
+    }
+    let warn = |problem: &str| {
         tracing::warn!(
             code = "advertised_unreachable",
-            "cannot connect to the advertised address {address}: {error}; add it to the server's `bind` setting, or \
-             pass --advertise"
+            "services cannot use the advertised address {address}: {problem}"
         );
+    };
+    match timeout(Duration::from_secs(5), TcpStream::connect(address)).await {
+        Ok(Err(error)) => {
+            warn(&format!("{error}; add it to the server's `bind` setting, or advertise another address"))
+        }
+        // A server in protected mode sends its refusal without waiting for a command.
+        Ok(Ok(mut stream)) if transport != Transport::Tls => {
+            let mut start = [0; 7];
+            let _ = timeout(Duration::from_secs(1), stream.read_exact(&mut start)).await;
+            if start == *b"-DENIED" {
+                warn("the server is in protected mode; set a password");
+            }
+        }
+        _ => {}
     }
 }
 

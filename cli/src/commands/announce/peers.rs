@@ -99,7 +99,7 @@ async fn warn_if_alone(client: Client, own: [Endpoint; 2], listen: SocketAddr, w
         tracing::warn!(
             code = "no_other_broker",
             "no other broker has been announced on UDP {listen}, so a drain could not move any message; if there are \
-             others, include the brokers in --to or --selector, or list them with --broker"
+             others, fix any refusal logged above, include the brokers in --to or --selector, or list them with --broker"
         );
     }
 }

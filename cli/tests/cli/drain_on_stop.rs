@@ -7,7 +7,8 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 use crate::support::{
-    Folder, Redis, Running, Said, eventually, everybody, free_tcp_port, free_udp_port, redis_is_there, run, stream_of,
+    Folder, Redis, Running, Said, eventually, everybody, flota, free_tcp_port, free_udp_port, redis_is_there, run,
+    stream_of,
 };
 
 const MARK: &str = "streaming:mq:draining";
@@ -81,7 +82,7 @@ fn assert_filled(server: &str) {
     assert_eq!(on(server, &["pop", "mail", "--max", "11"], "").text().lines().count(), 11);
 }
 
-const FILLED: &str = "53 messages (30 in backlog, 7 scheduled, 5 dead letters, 11 in list queues)";
+const FILLED: &str = "53 messages (30 in backlog or in flight, 7 scheduled, 5 dead-lettered, 11 in list queues)";
 
 #[test]
 fn sigterm_moves_every_kind_of_message_and_a_restart_returns_the_broker_to_service() {
@@ -209,10 +210,11 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
     leaving.ask(&["EVAL", "redis.call('SELECT', 9); redis.call('SET', 'cache', 1)", "0"]);
     // The list names the server itself by another address.
     let list = format!("{},{}", leaving.address().replace("127.0.0.1", "localhost"), staying.address());
-    let announcer = network.announce(&leaving, &["--drain-on-stop", "10s", "--broker", &list]);
+    in_space(&leaving, ("0", ""), &["send", "t", "outside the announcer's namespace"]);
+    let announcer = network.announce(&leaving, &["--drain-on-stop", "10s", "--broker", &list, "--namespace", "shop"]);
     announcer.signal("TERM");
     let said = announcer.ended().succeeded();
-    assert!(said.err.contains("4 messages moved"), "{said:?}");
+    assert!(said.err.contains("5 messages moved"), "{said:?}");
     assert!(leaving.ask(&["INFO", "keyspace"]).contains("db9:keys=1,"), "another application's database was changed");
 
     let announcer = network.announce(&leaving, &[]);
@@ -221,6 +223,50 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
         assert_eq!(in_space(&staying, space, &["consume", "t", "-g", "g", "--max", "1"]), format!("{space:?}\n"));
         in_space(&leaving, space, &["send", "t", "again", "--wait", "5s"]);
     }
+}
+
+#[test]
+fn a_namespace_that_the_announcer_may_not_read_does_not_count_as_empty() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, leaving, staying, folder) = (Network::new(), Redis::start(), Redis::start(), Folder::new());
+    for server in [&leaving, &staying] {
+        server.ask(&["ACL", "SETUSER", "shop", "on", ">pw", "~shop:*", "allchannels", "+@all"]);
+    }
+    for namespace in ["bank", "shop"] {
+        on(&leaving.address(), &["send", "t", "x", "--namespace", namespace], "");
+    }
+    let password = folder.path().join("password");
+    std::fs::write(&password, "pw").unwrap();
+    let shop = ["--namespace", "shop", "--user", "shop", "--password-file", password.to_str().unwrap()];
+    let announcer =
+        network.announce(&leaving, &[&shop[..], &["--drain-on-stop", "12s", "--broker", &staying.address()]].concat());
+    announcer.signal("TERM");
+    let said = announcer.ended();
+    assert!(said.code() == 1 && said.err.contains("an unknown number in namespace bank"), "{said:?}");
+    assert_eq!(staying.ask(&["XLEN", &format!("shop:{}", stream_of("t"))]), "1", "{said:?}");
+    network.announce(&leaving, &shop).until_said("back in service");
+}
+
+#[test]
+fn the_log_shows_settings_that_have_no_effect() {
+    if !redis_is_there() {
+        return;
+    }
+    let (network, server) = (Network::new(), Redis::start());
+    // The server is bound to 127.0.0.1 only.
+    let mut command =
+        flota(&["announce", "--redis", &server.address(), "--advertise", "127.0.0.2", "--to", &network.to]);
+    command.env("FLOTA_DRAIN_ON_STOP", "60s");
+    let announcer = Running::of(command);
+    announcer.until_said("ignoring FLOTA_DRAIN_ON_STOP");
+    announcer.until_said("unsigned, with no drain on SIGTERM");
+    announcer.until_said("add it to the server's `bind` setting");
+
+    let locked = Redis::with(free_tcp_port(), &["--requirepass", "pw"]);
+    let announcer = Running::start(&["announce", "--redis", &locked.address(), "--to", &network.to]);
+    announcer.until_said("check --password-file");
 }
 
 #[test]
@@ -246,7 +292,7 @@ fn the_groups_and_retention_of_an_idle_topic_outlive_their_broker() {
             let announcer = network.announce(&leaving, &["--drain-on-stop", "60s", "--broker", &to]);
             announcer.signal("TERM");
             let said = announcer.ended().succeeded();
-            assert!(said.err.contains("1 processed message kept by retention will be lost"), "{said:?}");
+            assert!(said.err.contains("retention keeps 1 processed or moved message"), "{said:?}");
         }
         assert_eq!(settings(&staying), settings(&leaving));
         on(&to, &["send", "t", "y"], "");
@@ -282,7 +328,7 @@ fn a_drain_that_cannot_finish_fails_at_the_limit_and_loses_nothing() {
     let said = announcer.ended();
     let error: Value = serde_json::from_str(said.err.lines().last().unwrap()).unwrap();
     assert_eq!((said.code(), &error["error"]["code"]), (1, &"not_empty".into()), "{said:?}");
-    assert!(said.err.contains(FILLED) && said.err.contains("OOM"), "{said:?}");
+    assert!(said.err.contains(FILLED) && said.err.matches("drain_target_failed").count() == 1, "{said:?}");
 }
 
 #[test]

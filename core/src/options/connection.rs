@@ -76,16 +76,6 @@ impl Options {
         Ok(self)
     }
 
-    /// Selects a database on every broker that has been configured so far, in place of the number in its URL. Discovered
-    /// brokers always use database 0.
-    pub fn database(mut self, number: u32) -> Self {
-        for broker in &self.config.brokers {
-            let access = self.settings.access.get(broker).cloned().unwrap_or_default();
-            self.settings.access.insert(broker.clone(), access.with_database(number));
-        }
-        self
-    }
-
     /// Uses TLS for every broker, including discovered ones and those with a `redis://` URL. Announcements never turn TLS
     /// on or off.
     pub fn tls(mut self, tls: Tls) -> Self {

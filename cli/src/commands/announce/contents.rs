@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-use flota_core::driver::{Coverage, Drained, LeftKind};
+use flota_core::driver::{Coverage, Drained, KeySpace, LeftKind};
 
 use crate::output::{count, total};
 
@@ -14,13 +14,15 @@ pub(super) struct Contents {
     is_lower_bound: bool,
     retained: u64,
     unrecognized: Vec<String>,
+    /// The key spaces that the user may not read.
+    denied: Vec<String>,
     counted_at: Instant,
 }
 
 impl Contents {
     pub(super) fn new() -> Self {
-        let counted_at = Instant::now();
-        Self { by_kind: BTreeMap::new(), is_lower_bound: false, retained: 0, unrecognized: Vec::new(), counted_at }
+        let (unrecognized, denied, counted_at) = (Vec::new(), Vec::new(), Instant::now());
+        Self { by_kind: BTreeMap::new(), is_lower_bound: false, retained: 0, unrecognized, denied, counted_at }
     }
 
     /// Adds the contents of one key space.
@@ -34,12 +36,19 @@ impl Contents {
         self.unrecognized.extend(unrecognized);
     }
 
-    /// Whether there is no unprocessed message.
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_kind.is_empty()
+    pub(super) fn add_denied(&mut self, space: &KeySpace) {
+        let database = space.database.filter(|number| *number != 0).map(|number| format!(" of database {number}"));
+        let name =
+            space.namespace.as_ref().map_or("the keys without a namespace".into(), |name| format!("namespace {name}"));
+        self.denied.push(name + &database.unwrap_or_default());
     }
 
-    /// The number of processed messages that retention keeps.
+    /// Whether there is certainly no unprocessed message.
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_kind.is_empty() && self.denied.is_empty()
+    }
+
+    /// The number of processed or moved messages that retention keeps.
     pub(super) fn retained(&self) -> u64 {
         self.retained
     }
@@ -54,22 +63,32 @@ impl Contents {
     }
 }
 
-/// `no messages`, or `at least 2010 messages (2000 in backlog, 10 dead letters)`.
+/// `no messages`, or `at least 2010 messages (2000 in list queues, 10 scheduled)`.
 impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_empty() {
-            return f.write_str("no messages");
-        }
-        let part = |(kind, number): (&LeftKind, &u64)| match kind {
-            LeftKind::Backlog => format!("{number} in backlog"),
-            LeftKind::Unclaimed => format!("{number} in topics without a group"),
-            LeftKind::Retries => format!("{number} waiting for a retry"),
-            LeftKind::Scheduled => format!("{number} scheduled"),
-            LeftKind::Dead => count(*number, "dead letter"),
-            LeftKind::Queue => format!("{number} in list queues"),
-        };
-        let parts: Vec<String> = self.by_kind.iter().map(part).collect();
+        let parts: Vec<String> =
+            self.by_kind.iter().map(|(kind, number)| format!("{number} {}", label(*kind))).collect();
         let at_least = if self.is_lower_bound { "at least " } else { "" };
-        write!(f, "{at_least}{} ({})", count(total(self.by_kind.values().copied()), "message"), parts.join(", "))
+        let messages = count(total(self.by_kind.values().copied()), "message");
+        match self.by_kind.first_key_value() {
+            None => f.write_str("no messages")?,
+            Some((kind, _)) if parts.len() == 1 => write!(f, "{at_least}{messages} ({})", label(*kind))?,
+            Some(_) => write!(f, "{at_least}{messages} ({})", parts.join(", "))?,
+        }
+        if !self.denied.is_empty() {
+            write!(f, ", and an unknown number in {}, which this user may not read", self.denied.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+fn label(kind: LeftKind) -> &'static str {
+    match kind {
+        LeftKind::Backlog => "in backlog or in flight",
+        LeftKind::Unclaimed => "in topics without a group",
+        LeftKind::Retries => "waiting for a retry",
+        LeftKind::Scheduled => "scheduled",
+        LeftKind::Dead => "dead-lettered",
+        LeftKind::Queue => "in list queues",
     }
 }

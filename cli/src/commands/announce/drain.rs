@@ -4,8 +4,8 @@
 //! The broker is announced until its list queues have been moved: `@imqueue` clients ignore the drain mark and stop only
 //! on `down`, and version 2 then deletes its queues on that broker.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use flota_core::driver::{Admin, Drain, Error, KeySpace};
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::contents::Contents;
 use super::peers::Peers;
-use super::server::{Server, connect_quietly, in_key_space};
+use super::server::{Server, connect_quietly};
 use super::shutdown::Announcer;
 use crate::commands::drain::copy_topic_settings;
 use crate::output::count;
@@ -43,13 +43,21 @@ enum Stage {
 
 impl Stage {
     fn after(elapsed: Duration, limit: Duration) -> Self {
-        if elapsed < PRODUCERS_NOTICE.min(limit / 2) {
+        if elapsed < Self::undelivered_from(limit) {
             Self::Idle
-        } else if elapsed < limit - FINAL_STAGE.min(limit / 4) {
+        } else if elapsed < Self::all_from(limit) {
             Self::Undelivered
         } else {
             Self::All
         }
+    }
+
+    fn undelivered_from(limit: Duration) -> Duration {
+        PRODUCERS_NOTICE.min(limit / 2)
+    }
+
+    fn all_from(limit: Duration) -> Duration {
+        limit - FINAL_STAGE.min(limit / 4)
     }
 }
 
@@ -120,7 +128,7 @@ impl<'a> Drainer<'a> {
                         announcer.withdraw().await;
                     }
                     if last_logged.elapsed() >= PROGRESS_INTERVAL && !round.contents.is_empty() {
-                        log(&format!("draining: {} moved, {} left", count(self.moved, "message"), round.contents));
+                        log(&self.progress(&round.contents, stage, moved));
                         last_logged = Instant::now();
                     }
                 }
@@ -134,6 +142,17 @@ impl<'a> Drainer<'a> {
         }
     }
 
+    fn progress(&self, left: &Contents, stage: Stage, moved_now: u64) -> String {
+        let next = match stage {
+            Stage::Idle if moved_now == 0 => Some(("consumers", Stage::undelivered_from(self.limit))),
+            Stage::Undelivered if moved_now == 0 => Some(("running handlers", Stage::all_from(self.limit))),
+            _ => None,
+        };
+        let waiting = next.map(|(whom, until)| format!("; waiting for {whom} until {until:?} after SIGTERM"));
+        format!("draining: {} moved, {left} left{}", count(self.moved, "message"), waiting.unwrap_or_default())
+    }
+
+    /// The messages moved so far, except those of a move that is still running.
     pub(super) fn moved(&self) -> u64 {
         self.moved
     }
@@ -181,7 +200,7 @@ impl<'a> Drainer<'a> {
         }
         for space in self.server.key_spaces().await.map_err(|error| Obstacle::NoServer(error.to_string()))? {
             if let Entry::Vacant(entry) = self.spaces.entry(space) {
-                let client = connect_quietly(in_key_space(self.peers.fleet(&self.announced), entry.key())).await;
+                let client = connect_quietly(self.peers.fleet(&self.announced).key_space(entry.key())).await;
                 entry.insert(Space::new(&client.map_err(|failure| Obstacle::Other(failure.in_one_line()))?));
             }
         }
@@ -231,8 +250,11 @@ impl Space {
 
 /// Logs the targets that refuse messages. A move fails only if it could move nothing at all.
 async fn log_refusals(mut diagnostics: Diagnostics) {
+    // Each new drain repeats its predecessor's warnings.
+    let mut logged = BTreeSet::new();
     while let Some(diagnostic) = diagnostics.next().await {
-        if matches!(diagnostic.code(), "drain_target_failed" | "drain_message_refused") {
+        let is_refusal = matches!(diagnostic.code(), "drain_target_failed" | "drain_message_refused");
+        if is_refusal && logged.insert(diagnostic.message().to_string()) {
             tracing::warn!(code = diagnostic.code(), "{}", diagnostic.message());
         }
     }

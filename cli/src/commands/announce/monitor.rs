@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::contents::Contents;
 use super::log;
-use super::server::Server;
+use super::server::{Server, is_denied};
 
 /// The shortest time between two counts.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ impl Monitor {
         self.counting.abort();
         // The connection may not be open yet, if the announcer or the server has just started.
         if timeout(RETRY, self.counter.server.until_ready(true)).await.is_err() {
-            return Err("the server is unavailable".into());
+            return Err(self.counter.server.why_unavailable());
         }
         self.counter.server.count().await.map_err(|failure| failure.in_one_line())
     }
@@ -88,7 +88,7 @@ impl Counter {
             if timeout(pause, self.server.until_ready(false)).await.is_ok() {
                 // A connection that is merely reset, or closed for being idle, is back by then.
                 if timeout(RETRY, self.server.until_ready(true)).await.is_err() {
-                    self.report("the server is unavailable");
+                    self.report(&self.server.why_unavailable());
                 }
             }
         }
@@ -107,7 +107,12 @@ async fn return_to_service(server: Arc<Server>, name: Endpoint, json: bool) {
     let mut is_reported = false;
     while server.until_ready(true).await.is_ok() {
         match server.return_to_service().await {
-            Ok(true) => return log(&format!("{name} was drained at its last shutdown and is back in service"), json),
+            Ok(true) => {
+                return log(
+                    &format!("ended the drain that the last shutdown started: {name} is back in service"),
+                    json,
+                );
+            }
             Ok(false) => return,
             // An announcer that may not run scripts cannot have drained the broker either.
             Err(error) if is_denied(&error) => return,
@@ -118,10 +123,4 @@ async fn return_to_service(server: Arc<Server>, name: Endpoint, json: bool) {
         }
         sleep(RETRY).await;
     }
-}
-
-fn is_denied(error: &flota_tokio::Error) -> bool {
-    use flota_core::op::OpError;
-    use flota_core::reply::ErrorClass::{NoPerm, UnknownCommand};
-    matches!(error, flota_tokio::Error::Op(OpError::Refused(refused)) if matches!(refused.error.class(), NoPerm | UnknownCommand))
 }

@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use flota_core::driver::{Error, KeySpace};
-use flota_tokio::{BrokerUrl, Client, Endpoint, Options};
+use flota_core::op::OpError;
+use flota_core::output::UnreadyReason;
+use flota_core::reply::ErrorClass;
+use flota_tokio::{BrokerInfo, BrokerUrl, Client, Endpoint, Options};
 use tokio::sync::Mutex;
 
 use super::contents::Contents;
 use crate::error::Failure;
-use crate::fleet::any_ready;
+use crate::fleet::{any_ready, why_unready};
 
 /// How long an administrative call waits for a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -67,11 +70,29 @@ impl Server {
         self.others.lock().await.retain(|space, _| spaces.contains(space));
         let mut contents = Contents::new();
         for space in spaces {
-            let admin = self.client_in(space).await?.admin();
-            let found = admin.broker_contents(self.address()).await.map_err(fail)?;
-            contents.add(&found.contents, &admin.take_coverage(), found.unrecognized_keys);
+            let admin = self.client_in(space.clone()).await?.admin();
+            match admin.broker_contents(self.address()).await {
+                Ok(found) => contents.add(&found.contents, &admin.take_coverage(), found.unrecognized_keys),
+                Err(error) if is_denied(&error) => contents.add_denied(&space),
+                // A client whose handshake is refused for a key never becomes ready.
+                Err(_) if self.is_locked_out(&space).await => contents.add_denied(&space),
+                Err(error) => return Err(fail(error)),
+            }
         }
         Ok(contents)
+    }
+
+    /// Why the server cannot be used.
+    pub(super) fn why_unavailable(&self) -> String {
+        let fleet = self.own.fleet();
+        let why = fleet.iter().find(|broker| !broker.ready).map(|broker| format!(" ({})", why_unready(broker)));
+        format!("the server is unavailable{}", why.unwrap_or_default())
+    }
+
+    async fn is_locked_out(&self, space: &KeySpace) -> bool {
+        let is_auth =
+            |broker: &BrokerInfo| broker.unready.as_ref().is_some_and(|why| why.reason == UnreadyReason::Auth);
+        self.others.lock().await.get(space).is_some_and(|client| client.fleet().iter().any(is_auth))
     }
 
     fn own_key_space(&self) -> KeySpace {
@@ -88,15 +109,16 @@ impl Server {
         if let Some(client) = others.get(&space) {
             return Ok(client.clone());
         }
-        let client = connect_quietly(in_key_space(self.options.clone(), &space)).await?;
+        let client = connect_quietly(self.options.clone().key_space(&space)).await?;
         others.insert(space, client.clone());
         Ok(client)
     }
 }
 
-pub(super) fn in_key_space(options: Options, space: &KeySpace) -> Options {
-    let options = space.database.into_iter().fold(options, Options::database);
-    space.namespace.iter().fold(options, Options::namespace)
+/// Whether the server refused a command because of the user's permissions.
+pub(super) fn is_denied(error: &Error) -> bool {
+    let Error::Op(OpError::Refused(refused)) = error else { return false };
+    matches!(refused.error.class(), ErrorClass::NoPerm | ErrorClass::UnknownCommand)
 }
 
 /// Starts a client that logs nothing, because the announcer's own client already reports the same outages.

@@ -97,13 +97,13 @@ impl Shutdown {
         let (name, log) = (&self.name, |line: &str| log(line, self.json));
         log(&format!("draining {name} for up to {limit:?}"));
         let mut drainer = Drainer::new(&self.server, peers, limit, self.interval);
-        let reason = match timeout(limit, drainer.run(announcer, log)).await {
-            Ok(result) => result.err(),
-            Err(_) => Some(drainer.last_error().map_or(format!("the drain did not finish in {limit:?}"), String::from)),
-        };
+        let result = timeout(limit, drainer.run(announcer, log)).await;
+        let at_least = if result.is_err() && drainer.moved() > 0 { "at least " } else { "" };
+        let moved = format!("{at_least}{}", count(drainer.moved(), "message"));
+        let late = format!("the drain did not finish in {limit:?}, so allow more time with --drain-on-stop");
+        let reason = result.map_or_else(|_| Some(drainer.last_error().map_or(late, String::from)), Result::err);
         announcer.withdraw().await;
         sleep(announcer.time_until_forgotten()).await;
-        let moved = count(drainer.moved(), "message");
         let failure = match self.count().await {
             Ok(contents) if contents.is_empty() => {
                 self.warn_of_other_data(&contents);
@@ -133,8 +133,11 @@ impl Shutdown {
     /// Warns about the data that a drain does not move.
     fn warn_of_other_data(&self, contents: &Contents) {
         if contents.retained() > 0 {
-            let retained = count(contents.retained(), "processed message");
-            tracing::warn!("{retained} kept by retention will be lost if the data of {} is deleted", self.name);
+            let retained = count(contents.retained(), "processed or moved message");
+            let name = &self.name;
+            tracing::warn!(
+                "retention keeps {retained} on {name}; without its data, new groups cannot read this history"
+            );
         }
         if let Some(named) = contents.unrecognized().chunks(NAMED).next() {
             let (keys, named) = (count(contents.unrecognized().len() as u64, "key"), one_line(&named.join(", ")));

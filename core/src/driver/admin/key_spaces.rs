@@ -16,6 +16,7 @@ use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key;
 use crate::namespace::Namespace;
+use crate::options::Options;
 use crate::reply::Reply;
 
 /// A database and namespace on one broker. Returned by [`Admin::key_spaces`].
@@ -41,12 +42,26 @@ impl KeySpace {
     }
 }
 
+impl Options {
+    /// Replaces the namespace, and the database of every broker that has been configured so far. Discovered brokers always
+    /// use database 0.
+    pub fn key_space(mut self, space: &KeySpace) -> Self {
+        self.settings_mut().namespace.clone_from(&space.namespace);
+        let Some(database) = space.database else { return self };
+        for broker in self.config().brokers.clone() {
+            let table = &mut self.settings_mut().access;
+            table.insert(broker.clone(), table.get(&broker).cloned().unwrap_or_default().with_database(database));
+        }
+        self
+    }
+}
+
 impl Admin {
     /// Lists the databases and namespaces that clients have used on a broker. A drain covers one of them, so each needs
     /// its own drain before the server is removed.
     ///
-    /// A client in a namespace finds only that namespace and those nested in it. Without permission for `INFO` and
-    /// `SELECT`, only the client's own database is searched.
+    /// The client's own namespace does not limit the search. Without permission for `INFO` and `SELECT`, only
+    /// the client's own database is searched.
     ///
     /// # Errors
     ///
@@ -83,8 +98,7 @@ impl Broker {
     }
 
     async fn in_database(&self, database: Option<u32>) -> Result<BTreeSet<KeySpace>, Error> {
-        let outer = KeySpace { database, namespace: self.admin.client.namespace().map(String::from) };
-        let pattern = outer.key(&format!("*{}", key::STORE));
+        let (outer, pattern) = (KeySpace { database, namespace: None }, format!("*{}", key::STORE));
         let (mut spaces, mut cursor) = (BTreeSet::new(), String::from("0"));
         loop {
             let args = [outer.database_arg(), word(&cursor), word(&pattern)];

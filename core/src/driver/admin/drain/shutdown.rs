@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::{Admin, Drain};
 use crate::config::Endpoint;
+use crate::driver::admin::scope::{is_outage, refusal};
 use crate::driver::admin::{lua, parse, word};
 use crate::driver::client::Error;
 use crate::key;
@@ -45,7 +46,12 @@ impl Admin {
         for space in broker.key_spaces().await? {
             let args = [space.database_arg(), word(space.key(key::DRAINING))];
             let unmark = lua(include_str!("../scripts/unmark_shutdown.lua"), &[], args);
-            was_draining |= broker.read(unmark, parse::number).await? > 0;
+            match broker.read(unmark, parse::number).await {
+                Ok(deleted) => was_draining |= deleted > 0,
+                // A user who may not write to a key space cannot have marked it.
+                Err(error) if refusal(&error).is_some() && !is_outage(&error) => {}
+                Err(error) => return Err(error),
+            }
         }
         Ok(was_draining)
     }

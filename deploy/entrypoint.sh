@@ -44,6 +44,7 @@ run_broker() {
   case ${2:-} in -v | --version | -h | --help) exec "$@" ;; esac
   local print
   read_switch print IMQ_PRINT_CONFIG off
+  warn_of_unknown_variables
   configure_server "$@"
   configure_data_dir
   configure_announcer

@@ -12,6 +12,21 @@ refuse() {
   exit 2
 }
 
+# A misspelt variable would silently leave the password, the key or the drain at its default.
+warn_of_unknown_variables() {
+  local name known=(
+    IMQ_{ACL,BROKER_MODE,KEYSPACE_EVENTS,MAXMEMORY,PERSISTENCE,PRINT_CONFIG,REDIS_CONF,REQUIREPASS{,_FILE},SEND_INIT_TIMEOUT}
+    IMQ_TLS{,_AUTH_CLIENTS,_{CA,CERT,KEY,KEY_PASSPHRASE}_FILE,_PLAINTEXT,_PORT}
+    FLOTA_{ADVERTISE,ALLOW,ANNOUNCE_{KEY_FILE,TO},BROKERS,DATA_{DIR,SLOTS},DISCOVER,DRAIN_ON_STOP,LISTEN,NAMESPACE,SELECTOR}
+    FLOTA_{PASSWORD{,_FILE},USER,TLS{,_CA,_CERT,_KEY,_KEY_PASSPHRASE,_SERVER_NAME}}
+  )
+  for name in "${!IMQ_@}" "${!FLOTA_@}"; do
+    # Kubernetes sets variables like these for each Service.
+    [[ " ${known[*]} " == *" $name "* || $name =~ ^IMQ_REDIS_TLS|_SERVICE_(HOST|PORT)|_PORT_[0-9] || ${!name:-} == tcp://* ]] ||
+      log "warning: ignoring the unknown variable $name; check its spelling in docs/broker-image.md"
+  done
+}
+
 # Prints NAME=VALUE, with control characters escaped.
 shown() {
   local value=${!1:-}

@@ -1,5 +1,7 @@
 """The entrypoint's variables: the configuration that they produce, and each refusal with its remedy."""
 
+import re
+
 from brokers import ENTRYPOINT, BrokerTestCase, run
 
 # The variables, a part of the error and a part of the hint.
@@ -98,6 +100,12 @@ class Refusals(BrokerTestCase):
 
 
 class PrintedConfiguration(BrokerTestCase):
+    def test_a_misspelt_variable_is_reported(self):
+        given = {"IMQ_REQUIRE_PASS": "secret", "IMQ_TLS_PLAINTEXT": "off", "FLOTA_PORT": "tcp://10.0.0.1:6379"}
+        stderr = run(ENTRYPOINT, env=self.variables(IMQ_PRINT_CONFIG="1", **given)).stderr
+        self.assertEqual(re.findall(r"unknown variable (\w+)", stderr), ["IMQ_REQUIRE_PASS"])
+        self.assertNotIn("secret", stderr)
+
     def printed(self, *command, **variables):
         result = run(*(command or [ENTRYPOINT]), env=self.variables(IMQ_PRINT_CONFIG="1", **variables))
         return result.stdout.splitlines() + result.stderr.splitlines()

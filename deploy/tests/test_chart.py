@@ -77,6 +77,7 @@ REFUSED = [
     ({"maxmemory": "512m"}, "write it like 512Mi"),
     ({"maxmemory": 0}, "set it to at least 16Mi"),
     ({"serverConfig": "appendfsync always\nmaxmemory 1gb"}, "use the value maxmemory instead"),
+    ({"resources": {"limits": {"memory": "1GB"}}}, "not a Kubernetes quantity"),
     ({"resources": None}, "set resources.limits.memory or maxmemory"),
     ({"persistence": {"size": "8GB"}}, "write it like 8Gi"),
     ({"persistence": {"whenScaled": "Delete"}, "drain": OFF}, "persistence.whenScaled=Retain"),

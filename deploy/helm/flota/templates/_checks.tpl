@@ -18,6 +18,11 @@
 {{- if and .Values.persistence.enabled (not (regexMatch "^[0-9.]+[MGT]i?$" .Values.persistence.size)) -}}
 {{- fail (printf "persistence.size=%q is not a size: write it like 8Gi" .Values.persistence.size) -}}
 {{- end -}}
+{{- with dig "limits" "memory" "" (.Values.resources | default dict) -}}
+{{- if regexMatch "[bB]$" (toString .) -}}
+{{- fail (printf "resources.limits.memory=%q is not a Kubernetes quantity: write it like 512Mi or 2Gi" .) -}}
+{{- end -}}
+{{- end -}}
 {{- if and .Values.drain.enabled (lt (int .Values.drain.timeoutSeconds) 30) -}}
 {{- fail (printf "drain.timeoutSeconds=%v is too short, because messages are moved only after 20 s: use at least 30, or set drain.enabled=false" .Values.drain.timeoutSeconds) -}}
 {{- end -}}

@@ -175,6 +175,15 @@ fn loopback_is_advertised_only_to_this_host() {
 }
 
 #[test]
+fn a_broadcast_that_cannot_leave_the_host_is_reported() {
+    on_network(LOOPBACK, || {
+        let _server = Redis::with(6379, &[]);
+        let announcer = Running::start(&["announce", "--advertise", "127.0.0.1"]);
+        assert!(announcer.until_said("cannot send announcements").contains("unreachable"));
+    });
+}
+
+#[test]
 fn absent_hosts_and_missing_routes_do_not_delay_the_other_destinations() {
     on_network(TWO_HOSTS, || {
         // Datagrams to the absent hosts fill the send buffer. The destination that listens is sent to last.

@@ -22,8 +22,8 @@ impl SpareSockets {
     /// `main` is the local address of the main socket.
     pub(crate) fn new(announce: &Announce, main: SocketAddr) -> Self {
         let source = match announce.advertise {
-            // Only Linux broadcasts on the loopback interface.
-            Endpoint::Ip(SocketAddr::V4(at)) if cfg!(target_os = "linux") || !at.ip().is_loopback() => Some(*at.ip()),
+            // From a loopback source, the broadcast would silently stay on this host.
+            Endpoint::Ip(SocketAddr::V4(at)) if !at.ip().is_loopback() => Some(*at.ip()),
             _ => None,
         };
         Self { main_is_v6: main.is_ipv6(), source, broadcast: None, v4: None, v6: None }

@@ -10,7 +10,7 @@ use flota_core::driver::{Drained, LeftKind};
 use flota_tokio::{Client, Message};
 
 use crate::support::{
-    Announcer, Redis, client_with, discovery, eventually, free_udp_port, redis_is_there, stream, within,
+    Announcer, Redis, client_of, client_with, discovery, eventually, free_udp_port, redis_is_there, stream, within,
 };
 
 /// Everything that a group has handled, and how often.
@@ -132,7 +132,7 @@ async fn a_broker_goes_back_into_use_and_the_last_one_stays() {
         return;
     }
     let servers = Redis::several(2, &[]);
-    let client = crate::support::client_of(&servers).await;
+    let client = client_of(&servers).await;
     within(client.until(|fleet| fleet.iter().all(|broker| broker.ready))).await.unwrap();
     let [one, other] = [0, 1].map(|n: usize| -> Endpoint { servers[n].address.to_string().parse().unwrap() });
     let admin = client.admin();
@@ -156,6 +156,59 @@ async fn a_broker_goes_back_into_use_and_the_last_one_stays() {
     .await;
 }
 
+fn endpoint(server: &Redis) -> Endpoint {
+    server.address.into()
+}
+
+/// Stores `messages` messages with one key on the first server, and returns a client of all the servers.
+async fn fleet_with_one_key(servers: &[Redis], messages: u64) -> Client {
+    let orders = client_of(&servers[..1]).await.topic("orders");
+    let sent = within(orders.send_all((0..messages).map(|n| Message::new(n.to_string()).key_str("k")))).await;
+    assert!(sent.iter().all(Result::is_ok));
+    let client = client_of(servers).await;
+    within(client.until(|fleet| fleet.iter().all(|broker| broker.ready))).await.unwrap();
+    client
+}
+
+#[tokio::test]
+async fn the_rest_of_a_key_goes_elsewhere_when_its_target_starts_to_drain() {
+    if !redis_is_there() {
+        return;
+    }
+    let servers = Redis::several(3, &[]);
+    let length = |index: usize| servers[index].count(&["XLEN", &stream("orders", 0)]);
+    let admin = fleet_with_one_key(&servers, 8_000).await.admin();
+    let drain = within(admin.drain(&endpoint(&servers[0]))).await.unwrap();
+    let moved = within(drain.move_idle()).await.unwrap();
+    assert!(moved < 8_000, "the key must be only partly moved");
+
+    let (first, second) = if length(1) > 0 { (1, 2) } else { (2, 1) };
+    within(admin.drain(&endpoint(&servers[first]))).await.unwrap();
+    while within(drain.move_idle()).await.unwrap() > 0 {}
+    assert_eq!([0, first, second].map(length), [0, moved, 8_000 - moved]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_stays_if_its_copy_reached_a_broker_that_may_have_been_found_empty() {
+    if !redis_is_there() {
+        return;
+    }
+    let servers = Redis::several(2, &[]);
+    let admin = fleet_with_one_key(&servers, 10).await.admin();
+    let drain = within(admin.drain_for_shutdown(&endpoint(&servers[0]), Duration::from_secs(600))).await.unwrap();
+
+    // The move chooses its target, and then waits at its first script on the source.
+    servers[0].ask(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    let moving = tokio::spawn(async move { drain.move_idle().await });
+    eventually(|| servers[0].info("clients", "blocked_clients"), |blocked| *blocked > 0).await;
+    // A mark from long ago: the target's own drain may have ended.
+    servers[1].ask(&["SET", flota_core::key::DRAINING, "1"]);
+    servers[0].ask(&["CLIENT", "UNPAUSE"]);
+
+    assert!(within(moving).await.unwrap().is_err());
+    assert_eq!([0, 1].map(|index| servers[index].count(&["XLEN", &stream("orders", 0)])), [10, 10]);
+}
+
 /// What waits in list queues counts, and is moved when nobody takes it.
 #[cfg(feature = "lists")]
 #[tokio::test]
@@ -165,7 +218,7 @@ async fn list_queues_count_and_are_moved_when_nobody_takes_from_them() {
         return;
     }
     let servers = Redis::several(2, &[]);
-    let client = crate::support::client_of(&servers[..1]).await;
+    let client = client_of(&servers[..1]).await;
     let letters = client.list("letters");
     for n in 0..25 {
         within(letters.push(&n)).await.unwrap();
@@ -173,7 +226,7 @@ async fn list_queues_count_and_are_moved_when_nobody_takes_from_them() {
     within(letters.push_when(&99, When::After(Duration::from_secs(3_600)))).await.unwrap();
     drop(client);
 
-    let client = crate::support::client_of(&servers).await;
+    let client = client_of(&servers).await;
     let source: Endpoint = servers[0].address.to_string().parse().unwrap();
     let drain = within(client.admin().drain(&source)).await.unwrap();
     let now = within(drain.look()).await.unwrap();

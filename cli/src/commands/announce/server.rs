@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use flota_core::driver::{Error, KeySpace};
 use flota_core::op::OpError;
-use flota_core::output::UnreadyReason;
 use flota_core::reply::ErrorClass;
-use flota_tokio::{BrokerInfo, BrokerUrl, Client, Endpoint, Options};
+use flota_tokio::{BrokerUrl, Client, Endpoint, Options};
 use tokio::sync::Mutex;
 
 use super::contents::Contents;
@@ -74,8 +73,6 @@ impl Server {
             match admin.broker_contents(self.address()).await {
                 Ok(found) => contents.add(&found.contents, &admin.take_coverage(), found.unrecognized_keys),
                 Err(error) if is_denied(&error) => contents.add_denied(&space),
-                // A client whose handshake is refused for a key never becomes ready.
-                Err(_) if self.is_locked_out(&space).await => contents.add_denied(&space),
                 Err(error) => return Err(fail(error)),
             }
         }
@@ -87,12 +84,6 @@ impl Server {
         let fleet = self.own.fleet();
         let why = fleet.iter().find(|broker| !broker.ready).map(|broker| format!(" ({})", why_unready(broker)));
         format!("the server is unavailable{}", why.unwrap_or_default())
-    }
-
-    async fn is_locked_out(&self, space: &KeySpace) -> bool {
-        let is_auth =
-            |broker: &BrokerInfo| broker.unready.as_ref().is_some_and(|why| why.reason == UnreadyReason::Auth);
-        self.others.lock().await.get(space).is_some_and(|client| client.fleet().iter().any(is_auth))
     }
 
     fn own_key_space(&self) -> KeySpace {

@@ -107,19 +107,19 @@ impl Shutdown {
         let failure = match self.count().await {
             Ok(contents) if contents.is_empty() => {
                 self.warn_of_other_data(&contents);
-                log(&format!("{name} is empty ({moved} moved): the server can be stopped"));
-                return Ok(End::Done);
+                None
             }
-            Ok(contents) => Failure::new("not_empty", format!("{name} stops with {contents}")),
+            Ok(contents) => Some(format!("{name} stops with {contents}")),
             // The drain has just found the broker empty, without a time limit on that count.
-            Err(_) if reason.is_none() => {
-                log(&format!("{name} is empty ({moved} moved): the server can be stopped"));
-                return Ok(End::Done);
-            }
+            Err(_) if reason.is_none() => None,
             Err(error) => {
                 self.monitor.report_last_count(&error);
-                Failure::new("not_empty", format!("cannot confirm that {name} is empty"))
+                Some(format!("cannot confirm that {name} is empty"))
             }
+        };
+        let Some(failure) = failure.map(|message| Failure::new("not_empty", message)) else {
+            log(&format!("{name} is empty ({moved} moved): the server can be stopped"));
+            return Ok(End::Done);
         };
         let failure = reason.into_iter().fold(failure, Failure::detail).detail(format!("{moved} moved"));
         Err(failure.hint("keep the broker's data: its messages are delivered when it is started again"))

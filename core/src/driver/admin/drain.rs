@@ -58,10 +58,11 @@ const SOON_MS: u64 = 60_000;
 ///     let now = drain.look().await?;
 ///     println!("{} messages left", now.left.iter().map(|left| left.messages).sum::<u64>());
 ///     if now.is_empty() {
-///         break; // the server can be stopped
+///         break;
 ///     }
 ///     sleep_one_second().await;
 /// }
+/// drain.copy_topic_settings().await?; // now the server can be stopped
 /// # Ok(())
 /// # }
 /// ```

@@ -252,9 +252,7 @@ impl Engine {
     pub fn handle_sent(&mut self, now: Now, conn: ConnId, commands: u64) {
         self.with(now, |engine, _| {
             let (links, mut cx) = engine.lend_links();
-            if let Some(broker) = links.on_sent(conn, commands, &mut cx) {
-                engine.brokers.placement.on_written(broker);
-            }
+            links.on_sent(conn, commands, &mut cx);
         });
     }
 
@@ -645,7 +643,7 @@ impl Engine {
     /// without a timer or a size threshold.
     fn flush(&mut self) {
         if self.config.is_mutant(Mutant::RotationRestarts) {
-            self.brokers.placement.restart();
+            self.producer.balancer().restart();
         }
         self.place_waiting();
         self.place_calls();

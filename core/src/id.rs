@@ -282,6 +282,21 @@ impl<K: Id, V> Table<K, V> {
         }
     }
 
+    /// Returns the value of `key`. If there is none, a default value first replaces any older generation in its slot.
+    #[inline]
+    pub(crate) fn get_or_default(&mut self, key: K) -> &mut V
+    where
+        V: Default,
+    {
+        let index = key.index() as usize;
+        if self.slots.len() <= index {
+            self.slots.resize_with(index + 1, || None);
+        }
+        let slot = &mut self.slots[index];
+        slot.take_if(|(at, _)| *at != key);
+        &mut slot.get_or_insert_with(|| (key, V::default())).1
+    }
+
     /// Inserts a value and returns the slot's previous entry, which may have an older generation.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<(K, V)> {
         let index = key.index() as usize;

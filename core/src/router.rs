@@ -1,4 +1,7 @@
-//! Round-robin choice of the broker for the next message.
+//! Plain round robin over a set of brokers.
+//!
+//! The engine keeps its available brokers in a [`Router`]. It takes turns among them in the same way, but also skips
+//! brokers that fall behind, so [`apart`] holds for the engine only while the brokers answer equally fast.
 //!
 //! Available brokers are kept in a dense list, so a pick takes constant time whatever the size of the fleet and the
 //! number of unavailable brokers.
@@ -26,9 +29,9 @@ pub struct Router {
 
 const NOWHERE: u32 = u32::MAX;
 /// The maximum number of consecutive messages for one broker in a large fleet.
-const RUN: u32 = 32;
+pub(crate) const RUN: u32 = 32;
 /// The fleet size from which messages are batched. Below it, a burst gives every broker several messages anyway.
-const MANY: usize = 8;
+pub(crate) const MANY: usize = 8;
 
 /// The maximum difference between the message counts of any two of `brokers` available brokers, since that set last
 /// changed.
@@ -111,24 +114,14 @@ impl Router {
         }
     }
 
-    /// Picks with a separate cursor, which does not affect the main rotation.
-    pub(crate) fn pick_by(&self, next: &mut usize) -> Option<BrokerId> {
+    /// Returns the broker at the cursor `next`, and advances the cursor.
+    fn pick_by(&self, next: &mut usize) -> Option<BrokerId> {
         if *next >= self.ready.len() {
             *next = 0;
         }
         let broker = self.ready.get(*next).copied()?;
         *next += 1;
         Some(broker)
-    }
-
-    /// The broker that last got a turn of the main rotation.
-    pub(crate) fn latest(&self) -> Option<BrokerId> {
-        self.ready.get(self.next.checked_sub(1)?).copied()
-    }
-
-    pub(crate) fn restart(&mut self) {
-        self.next = 0;
-        self.open = None;
     }
 
     /// Returns the broker with the highest `weight`. This is rendezvous hashing: losing one of n brokers moves 1/n of
@@ -150,7 +143,6 @@ impl Router {
     }
 
     /// The brokers in the rotation, in no particular order.
-    #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn ready(&self) -> &[BrokerId] {
         &self.ready
     }

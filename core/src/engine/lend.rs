@@ -16,6 +16,7 @@ use crate::machine::list::consumer::Lists;
 use crate::machine::placement::Placement;
 use crate::machine::producer::Producer;
 use crate::machine::stalls::Stalls;
+use crate::session::Balancer;
 
 /// Builds the context: the engine's fields that a machine may use.
 macro_rules! cx {
@@ -59,6 +60,15 @@ lend! {
 }
 
 impl Engine {
+    /// Lends placement together with the rotation of the next waiting send.
+    pub(super) fn lend_placement_of_sends(&mut self) -> (&mut Placement, &mut Balancer, Cx<'_>) {
+        (&mut self.brokers.placement, self.producer.balancer(), cx!(self))
+    }
+
+    pub(super) fn lend_placement_of_calls(&mut self) -> (&mut Placement, &mut Caller, Cx<'_>) {
+        (&mut self.brokers.placement, &mut self.caller, cx!(self))
+    }
+
     pub(super) fn lend_announcer(&mut self) -> Option<(&mut Announcer, Cx<'_>)> {
         Some((self.announcer.as_mut()?, cx!(self)))
     }

@@ -15,8 +15,8 @@ impl Engine {
                 self.follow_keys();
             }
             let Some((op, key)) = self.producer.next_waiting() else { break };
-            let (placement, mut cx) = self.lend_placement();
-            let Some(broker) = placement.pick(key, &mut cx) else {
+            let (placement, balancer, mut cx) = self.lend_placement_of_sends();
+            let Some(broker) = placement.pick(key, balancer, &mut cx) else {
                 if key.is_some() {
                     // Only this key is blocked. Other keys may belong to available brokers.
                     self.producer.hold(op);
@@ -52,10 +52,9 @@ impl Engine {
     /// Assigns waiting service calls to brokers.
     pub(super) fn place_calls(&mut self) {
         while self.caller.has_waiting() {
-            self.brokers.placement.skip_for_call(|broker| self.caller.is_unreadable(broker, self.now.mono));
-            let (placement, mut cx) = self.lend_placement();
-            let Some(broker) = placement.pick_for_call(&mut cx) else { break };
-            let (caller, mut cx) = self.lend_caller();
+            let (placement, caller, mut cx) = self.lend_placement_of_calls();
+            let Some(broker) = caller.pick(placement.available(), &cx) else { break };
+            placement.spend_any_probe(broker, &mut cx);
             caller.place(broker, &mut cx);
             self.route();
         }

@@ -1,8 +1,10 @@
 //! Per-broker and per-subscription state shared by topics, lists, calls and broadcast.
 
 mod agenda;
+mod balancer;
 mod credit;
 mod identity;
+mod latency;
 mod probe;
 mod running;
 mod state;
@@ -12,6 +14,7 @@ mod trim;
 mod window;
 
 pub(crate) use agenda::Agenda;
+pub(crate) use balancer::Balancer;
 pub(crate) use credit::Credit;
 pub(crate) use identity::{Identity, StoreMatch};
 pub(crate) use probe::Probe;

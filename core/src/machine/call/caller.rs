@@ -29,6 +29,7 @@ use crate::reply::{ErrorClass, ErrorReply, Reply};
 use crate::rng::{Purpose, Rng, Seed};
 use crate::script::Script;
 use crate::send::{NotSent, Refused};
+use crate::session::Balancer;
 use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
 
@@ -55,6 +56,9 @@ pub(crate) struct Caller {
     /// Requests that were sent and are not confirmed as stored, by command serial.
     unconfirmed: BTreeMap<u32, Vec<CallId>>,
     commands: u32,
+    /// The rotation of calls. If it were shared with sends, an application that alternates calls and sends could direct
+    /// all calls to one broker. A call counts as load until it is stored, because the rest is the responder's time.
+    balancer: Balancer,
     /// Brokers that may need a read for replies, and whether replies may already be waiting there.
     dirty: Vec<(BrokerId, bool)>,
     /// Generates unguessable names for reply lists.
@@ -87,6 +91,7 @@ impl Caller {
             placed: Vec::new(),
             unconfirmed: BTreeMap::new(),
             commands: 0,
+            balancer: Balancer::new("calls"),
             dirty: Vec::new(),
             names: Rng::new(seed, Purpose::Channels),
             connection: format!("{client_name}:calls").into(),
@@ -135,11 +140,11 @@ impl Caller {
         false
     }
 
-    /// Whether replies cannot be read from a broker, so that a call placed there would probably time out.
-    pub(crate) fn is_unreadable(&self, broker: BrokerId, now: Mono) -> bool {
-        self.sessions
-            .get(broker)
-            .is_some_and(|session| session.backoff_until.is_some() || (!session.read_up && session.connect_by <= now))
+    /// Chooses the broker for the next call. It is an unreadable one only if all are.
+    pub(crate) fn pick(&mut self, available: &[BrokerId], cx: &Cx<'_>) -> Option<BrokerId> {
+        let sessions = &self.sessions;
+        let is_unreadable = |broker| sessions.get(broker).is_some_and(|session| session.is_unreadable(cx.now.mono));
+        self.balancer.pick_avoiding(available, is_unreadable, cx)
     }
 
     /// Assigns the first waiting call to a broker. [`send`](Self::send) sends its request in a batch.
@@ -166,6 +171,7 @@ impl Caller {
         };
         call.broker = Some(broker);
         session.calls += 1;
+        self.balancer.on_assigned(broker, cx.now.mono);
         if session.placed.is_empty() {
             self.placed.push(broker);
         }
@@ -207,9 +213,12 @@ impl Caller {
 
     /// Handles the broker's reply to a batch of requests.
     pub(crate) fn on_stored(&mut self, command: u32, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
-        let unconfirmed = self.unconfirmed.remove(&command);
+        let Some(calls) = self.unconfirmed.remove(&command) else { return };
         if let Reply::Error(error) = reply {
-            unconfirmed.into_iter().flatten().for_each(|id| self.on_refused(id, broker, error, cx));
+            self.balancer.on_failed(broker, count(&calls));
+            calls.into_iter().for_each(|id| self.on_refused(id, broker, error, cx));
+        } else if let Some(change) = self.balancer.on_confirmed(broker, count(&calls), cx.now.mono) {
+            cx.report(change.with_broker(self.sessions.get(broker).map(|session| session.at.clone())));
         }
     }
 
@@ -231,7 +240,9 @@ impl Caller {
 
     /// Handles a batch of requests that will get no reply. `sent` says whether it was written to the socket.
     pub(crate) fn on_orphan(&mut self, command: u32, broker: BrokerId, sent: bool, cx: &mut Cx<'_>) {
-        for id in self.unconfirmed.remove(&command).into_iter().flatten() {
+        let Some(calls) = self.unconfirmed.remove(&command) else { return };
+        self.balancer.on_failed(broker, count(&calls));
+        for id in calls {
             if self.calls.get(id).is_none_or(|call| call.broker != Some(broker)) {
                 continue;
             }
@@ -471,6 +482,10 @@ impl Caller {
     pub(crate) fn owns_timer(&self, slot: TimerSlot) -> bool {
         self.timer == slot
     }
+}
+
+fn count(calls: &[CallId]) -> u32 {
+    u32::try_from(calls.len()).unwrap_or(u32::MAX)
 }
 
 /// A new name for a reply list.

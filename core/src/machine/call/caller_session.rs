@@ -72,6 +72,11 @@ enum Read {
 }
 
 impl CallerSession {
+    /// Whether replies cannot be read from the broker, so that a call placed there would probably time out.
+    pub(super) fn is_unreadable(&self, now: Mono) -> bool {
+        self.backoff_until.is_some() || (!self.read_up && self.connect_by <= now)
+    }
+
     pub(super) fn new(at: Endpoint, inbox: Key) -> Self {
         Self {
             at,

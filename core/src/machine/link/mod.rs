@@ -328,20 +328,14 @@ impl Links {
         }
     }
 
-    /// Records that `commands` more commands were fully written; 0 means that part of a large command was. Returns the
-    /// broker if whole commands were written on its command connection.
-    pub(crate) fn on_sent(&mut self, id: ConnId, commands: u64, cx: &mut Cx<'_>) -> Option<BrokerId> {
-        let Some(conn) = self.conns.get_mut(id) else {
-            stale(cx);
-            return None;
-        };
+    /// Records that `commands` more commands were fully written; 0 means that part of a large command was.
+    pub(crate) fn on_sent(&mut self, id: ConnId, commands: u64, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id) else { return stale(cx) };
         if commands == 0 {
-            conn.accept_part(&cx.config.timing, cx.now.mono);
-            return None;
+            return conn.accept_part(&cx.config.timing, cx.now.mono);
         }
         let commands = commands.saturating_sub(u64::from(cx.mutant(Mutant::SentShort)));
         conn.accept(commands, &cx.config.timing, cx.now.mono);
-        (conn.role == Role::Command).then_some(conn.broker)
     }
 
     pub(crate) fn on_partial(&mut self, id: ConnId, cx: &mut Cx<'_>) {

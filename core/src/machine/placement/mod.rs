@@ -1,13 +1,8 @@
 //! Chooses the broker for each send and call.
 //!
 //! A broker is eligible if it is present, ready, neither draining nor on standby, and has free memory and pipeline
-//! capacity. Messages without a key rotate over the eligible brokers. Messages with a key go to the key's home; see
-//! `homes`.
-//!
-//! With eight or more brokers, up to 32 messages that are flushed together go to the same broker, which then skips
-//! turns until the others have caught up. A socket write costs more than all other work for a message, and a burst
-//! spread over 64 brokers would need 64 writes. Messages sent one at a time still rotate, and with fewer brokers a
-//! burst is large enough to batch on each. The [`Router`] implements this.
+//! capacity. Messages without a key rotate over the eligible brokers; see [`Balancer`]. Messages with a key go to the
+//! key's home; see `homes`.
 
 mod homes;
 
@@ -22,18 +17,16 @@ use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, Table};
 use crate::mutant::Mutant;
 use crate::router::Router;
+use crate::session::Balancer;
 use crate::timers::TimerSlot;
 
-/// The send rotation, and the state that decides which brokers are in it.
+/// The brokers that can take messages, and the state that decides which they are.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
     router: Router,
     /// The homes of keys. A keyed message goes to its home even if the pipeline there is full: that lasts only
     /// milliseconds, and using another broker would break the order.
     homes: Homes,
-    /// The position of calls in the rotation. If it were shared with messages, an application that alternates calls and
-    /// sends could direct all calls to one broker.
-    next_call: usize,
     /// Whether any message so far has had a key.
     keyed: bool,
     brokers: Table<BrokerId, BrokerState>,
@@ -239,27 +232,18 @@ impl Placement {
         self.homes.was_home(key, left)
     }
 
-    /// Resets the rotation. Only a mutant uses this.
-    pub(crate) fn restart(&mut self) {
-        self.router.restart();
-    }
-
     /// Picks the broker for a message: the key's home, or the next in the rotation if there is no key. Returns `None`
     /// if this message has to wait; messages with other keys may still be sendable.
-    pub(crate) fn pick(&mut self, key: Option<u64>, cx: &mut Cx<'_>) -> Option<BrokerId> {
+    pub(crate) fn pick(&mut self, key: Option<u64>, balancer: &mut Balancer, cx: &mut Cx<'_>) -> Option<BrokerId> {
         if let Some(key) = key {
             if !core::mem::replace(&mut self.keyed, true) {
                 self.brokers.iter().for_each(|(broker, _)| self.schedule_memory_probe(broker, cx));
             }
+            balancer.update_threshold(self.router.ready());
             return self.homes.pick(key);
         }
-        let broker = if cx.mutant(Mutant::UnkeyedByHash) {
-            self.homes.pick(0)
-        } else if cx.mutant(Mutant::RunForGood) {
-            self.router.latest().or_else(|| self.router.pick())
-        } else {
-            self.router.pick()
-        }?;
+        let broker =
+            if cx.mutant(Mutant::UnkeyedByHash) { self.homes.pick(0) } else { balancer.pick(self.router.ready(), cx) }?;
         self.spend_any_probe(broker, cx);
         Some(broker)
     }
@@ -270,30 +254,13 @@ impl Placement {
         self.router.has_many()
     }
 
-    /// Ends a broker's current batch, because its commands have been written.
-    pub(crate) fn on_written(&mut self, broker: BrokerId) {
-        self.router.close(broker);
+    /// The brokers that can take a message without a key.
+    pub(crate) fn available(&self) -> &[BrokerId] {
+        self.router.ready()
     }
 
-    /// Advances the rotation of calls past the brokers to avoid. If all are to be avoided, it stays where it was.
-    pub(crate) fn skip_for_call(&mut self, avoid: impl Fn(BrokerId) -> bool) {
-        for _ in 0..self.router.len() {
-            let mut next = self.next_call;
-            if !self.router.pick_by(&mut next).is_some_and(&avoid) {
-                return;
-            }
-            self.next_call = next;
-        }
-    }
-
-    /// Picks the next broker in the rotation of calls.
-    pub(crate) fn pick_for_call(&mut self, cx: &mut Cx<'_>) -> Option<BrokerId> {
-        let broker = self.router.pick_by(&mut self.next_call)?;
-        self.spend_any_probe(broker, cx);
-        Some(broker)
-    }
-
-    fn spend_any_probe(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    /// Records that a message was assigned to `broker`, which may use up its memory probe.
+    pub(crate) fn spend_any_probe(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         if self.brokers.get(broker).is_some_and(|state| state.memory == Memory::Probe) {
             self.spend_probe(broker, cx);
         }

@@ -10,6 +10,7 @@ use core::time::Duration;
 /// What a test does with brokers that a placement knows.
 struct World {
     placement: Placement,
+    balancer: Balancer,
     config: Config,
     timers: Timers<Timer>,
     at: Mono,
@@ -25,7 +26,13 @@ impl World {
     /// Three members that nobody has heard of yet.
     fn cold(policy: Policy) -> Self {
         let config = Config { placement: policy, ..Config::default() };
-        let mut world = Self { placement: Placement::default(), config, timers: Timers::new(), at: Mono(0) };
+        let mut world = Self {
+            placement: Placement::default(),
+            balancer: Balancer::new("sends"),
+            config,
+            timers: Timers::new(),
+            at: Mono(0),
+        };
         IDS.into_iter().for_each(|n| {
             world.with(|placement, cx| placement.join(id(n), &alloc::format!("10.0.0.{n}:6379"), cx));
         });
@@ -63,7 +70,10 @@ impl World {
     }
 
     fn pick(&mut self, key: Option<u64>) -> Option<BrokerId> {
-        self.with(|placement, cx| placement.pick(key, cx))
+        let mut balancer = core::mem::replace(&mut self.balancer, Balancer::new("sends"));
+        let broker = self.with(|placement, cx| placement.pick(key, &mut balancer, cx));
+        self.balancer = balancer;
+        broker
     }
 
     fn pass(&mut self, seconds: u64) {
@@ -234,17 +244,4 @@ fn keys_keep_waiting_for_a_store_that_is_split_off_from_its_member() {
     assert!(keys.iter().any(|key| world.pick(Some(*key)).is_none()));
     world.pass(1);
     assert!(keys.iter().all(|key| world.pick(Some(*key)).is_some()));
-}
-
-#[test]
-fn calls_skip_unreadable_brokers_unless_all_are() {
-    let mut world = World::ready();
-    let mut picks = |avoid: fn(BrokerId) -> bool| {
-        [(); 4].map(|()| {
-            world.placement.skip_for_call(avoid);
-            world.with(Placement::pick_for_call).unwrap().index()
-        })
-    };
-    assert_eq!(picks(|broker| broker == id(1)), [0, 2, 0, 2]);
-    assert_eq!(picks(|_| true), [0, 1, 2, 0]);
 }

@@ -17,6 +17,8 @@ impl Producer {
         same("backlog", "waiting operations", self.waiting, self.queued().count())?;
         let bytes = self.queued().map(|(_, sending)| sending.bytes).sum();
         same("backlog", "waiting bytes", size(self.waiting_bytes), size(bytes))?;
+        let assigned = self.ops.iter().filter(|(_, op)| matches!(op, Pending::Send(Sending { broker: Some(_), .. })));
+        same("rotation", "unconfirmed sends", self.balancer.unconfirmed(), assigned.count())?;
         let mut listed = BTreeSet::new();
         let parked = self.brokers.iter().flat_map(|(_, contact)| contact.registrations()).flat_map(|of| &of.parked);
         for op in self

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use super::{Pending, Producer, Sending};
 use crate::id::{BrokerId, OpId};
+use crate::time::Mono;
 
 /// The ordering queues of all keys.
 #[derive(Debug, Default)]
@@ -176,9 +177,10 @@ impl Producer {
     }
 
     /// Assigns a message to a broker. Under strict placement, this blocks its key.
-    pub(super) fn assign(&mut self, op: OpId, broker: BrokerId) {
+    pub(super) fn assign(&mut self, op: OpId, broker: BrokerId, now: Mono) {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return };
         sending.broker = Some(broker);
+        self.balancer.on_assigned(broker, now);
         sending.key_state = KeyState::Next;
         if let Some(key) = sending.key_hash.filter(|_| self.key_queues.single) {
             sending.key_state = KeyState::Blocking;
@@ -189,7 +191,9 @@ impl Producer {
     /// Unassigns a message that must be placed again. Returns true if it is now held in its key's ordering queue.
     pub(super) fn unassign(&mut self, op: OpId) -> bool {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return false };
-        sending.broker = None;
+        if let Some(broker) = sending.broker.take() {
+            self.balancer.on_failed(broker, 1);
+        }
         self.key_queues.leave(sending);
         let Some(key) = sending.key_hash.filter(|key| self.key_queues.is_holding(*key)) else { return false };
         // Have the key checked again: otherwise only a reply or a change of its home would release the message.

@@ -44,6 +44,7 @@ use crate::output::Event;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::script::Script;
 use crate::send::{NotSent, Policy, Refused};
+use crate::session::Balancer;
 use crate::time::{Mono, Wall};
 use crate::timers::{TimerSlot, Timers};
 use crate::topic::partitions::Count;
@@ -76,6 +77,7 @@ pub(crate) struct Producer {
     /// Idle topics are evicted when the number of topics reaches this value.
     eviction_threshold: usize,
     brokers: Table<BrokerId, BrokerState>,
+    balancer: Balancer,
     registry: Registry,
     ids: Rng,
     stopping: bool,
@@ -177,6 +179,7 @@ impl Producer {
             last: None,
             eviction_threshold: topics::KEPT,
             brokers: Table::default(),
+            balancer: Balancer::new("sends"),
             registry: Registry::default(),
             ids: Rng::new(seed, Purpose::MessageIds),
             stopping: false,
@@ -290,6 +293,11 @@ impl Producer {
         }
     }
 
+    /// The rotation of sends.
+    pub(crate) fn balancer(&mut self) -> &mut Balancer {
+        &mut self.balancer
+    }
+
     /// Dequeues the operation returned by [`next_waiting`](Self::next_waiting) and returns its command for `broker`.
     /// Parks the operation instead if the broker has not reported the topic's partition count yet.
     pub(crate) fn place(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<Command> {
@@ -299,7 +307,7 @@ impl Producer {
             self.deadlines.remove(&(sending.deadline, op));
         }
         let topic = if let To::Topic(topic) = sending.to { topic } else { TopicId::QUEUES };
-        self.assign(op, broker);
+        self.assign(op, broker, cx.now.mono);
         if let Some(status) = self.register(topic, broker, cx) {
             return self.send_or_refuse(op, broker, status, cx);
         }

@@ -182,6 +182,15 @@ impl Producer {
     pub(super) fn finish(&mut self, op: OpId, result: Result<Outcome, OpError>, cx: &mut Cx<'_>) {
         if let Some(Pending::Send(mut sending)) = self.ops.remove(op) {
             self.key_queues.leave(&mut sending);
+            match sending.broker {
+                Some(broker) if result.is_ok() => {
+                    if let Some(change) = self.balancer.on_confirmed(broker, 1, cx.now.mono) {
+                        cx.report(change.with_broker(self.at(broker)));
+                    }
+                }
+                Some(broker) => self.balancer.on_failed(broker, 1),
+                None => {}
+            }
             if sending.queued {
                 self.waiting -= 1;
                 let freed = if cx.mutant(Mutant::BacklogBytesLeaked) { 0 } else { sending.bytes };

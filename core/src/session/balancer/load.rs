@@ -1,0 +1,122 @@
+//! One broker's unconfirmed messages and latency, as one [`Balancer`](super::Balancer) sees them.
+
+use core::time::Duration;
+
+use crate::session::latency::{Latency, Threshold};
+use crate::time::Mono;
+
+/// A slow broker gets a probe after this many times its latency, so that a sender that awaits each message spends at
+/// most 5% of its time on probes.
+const PROBE_FACTOR: u32 = 20;
+/// The bounds of the time between probes.
+const PROBE_MIN: Duration = Duration::from_secs(1);
+const PROBE_MAX: Duration = Duration::from_secs(10);
+/// A slow broker is reported once its replies have been late for this long.
+const REPORT_AFTER: Duration = Duration::from_secs(1);
+
+/// The load on one broker.
+#[derive(Debug, Default)]
+pub(super) struct Load {
+    /// Messages that are assigned to the broker and not confirmed.
+    unconfirmed: u32,
+    /// One message at a time is timed, as in TCP, so that the others cost only a counter.
+    timed: Option<Timed>,
+    latency: Latency,
+    /// When a slow broker may get its next probe.
+    probe_at: Mono,
+    /// The broker was reported as slow, and its recovery was not.
+    reported: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Timed {
+    sent: Mono,
+    /// The number of confirmations up to and including this message's. A broker answers in order.
+    remaining: u32,
+    /// No other message was ahead of this one, so its latency includes no queue of this process.
+    alone: bool,
+}
+
+/// Whether a broker should get messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    Responsive,
+    /// A confirmation is late.
+    Overdue,
+    /// The broker is slow, and no probe is due.
+    Slow,
+    /// The broker is slow, and the next message is its probe.
+    ProbeDue,
+}
+
+/// A change that the application should know about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Slow,
+    Recovered,
+}
+
+impl Load {
+    pub(super) fn unconfirmed(&self) -> u32 {
+        self.unconfirmed
+    }
+
+    pub(super) fn latency(&self) -> &Latency {
+        &self.latency
+    }
+
+    pub(super) fn health(&self, threshold: Threshold, now: Mono) -> Health {
+        if self.latency.is_slow(threshold) {
+            if self.unconfirmed == 0 && now >= self.probe_at { Health::ProbeDue } else { Health::Slow }
+        } else if self.timed.is_some_and(|timed| threshold.is_late(timed.sent, now)) {
+            Health::Overdue
+        } else {
+            Health::Responsive
+        }
+    }
+
+    pub(super) fn on_assigned(&mut self, now: Mono) {
+        self.unconfirmed += 1;
+        if self.timed.is_none() {
+            self.timed = Some(Timed { sent: now, remaining: self.unconfirmed, alone: self.unconfirmed == 1 });
+        }
+    }
+
+    /// Records the confirmation of `count` messages. Returns whether that produced a latency sample.
+    pub(super) fn on_confirmed(&mut self, count: u32, threshold: Threshold, now: Mono) -> bool {
+        let Some(timed) = self.remove(count) else { return false };
+        self.latency.record(timed.sent, now, threshold);
+        // A broker that was only busy is probed as soon as its queue is empty, so that its capacity stays in use.
+        if timed.alone && self.latency.is_slow(threshold) {
+            self.probe_at = now + self.latency.latest().saturating_mul(PROBE_FACTOR).clamp(PROBE_MIN, PROBE_MAX);
+        }
+        true
+    }
+
+    /// Removes messages that were refused, lost or cancelled. They give no sample: a broker that fails fast is not
+    /// fast.
+    pub(super) fn on_failed(&mut self, count: u32) {
+        self.remove(count);
+    }
+
+    /// Returns what has changed since the last report.
+    pub(super) fn take_change(&mut self, now: Mono) -> Option<Change> {
+        let change = match self.latency.late_for(now) {
+            // Requiring a late probe leaves out a broker that is merely working at its capacity.
+            Some(late) if !self.reported && late >= REPORT_AFTER && self.probe_at > now => Change::Slow,
+            None if self.reported => Change::Recovered,
+            _ => return None,
+        };
+        self.reported = change == Change::Slow;
+        Some(change)
+    }
+
+    /// Returns the timed message if it is among the removed ones.
+    fn remove(&mut self, count: u32) -> Option<Timed> {
+        self.unconfirmed = self.unconfirmed.saturating_sub(count);
+        self.timed.take_if(|timed| {
+            timed.remaining = timed.remaining.saturating_sub(count);
+            timed.remaining == 0
+        })
+    }
+}

@@ -28,11 +28,14 @@ use crate::sync::{Arc, Mutex};
 mod future;
 #[cfg(all(test, loom))]
 mod loom;
+mod pipeline;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
 use future::Phase;
 pub(crate) use future::{Receipt, Submit};
+use pipeline::Outlet;
+pub(crate) use pipeline::Pipeline;
 
 /// Identifies one completion slot. The generation distinguishes it from earlier uses of the slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,15 +78,6 @@ pub(crate) struct Credits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Closed<T>(pub(crate) T);
 
-/// Why a message was not submitted. Holds the unused message constructor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused<F> {
-    /// No credit is available, or earlier submitters are waiting for it.
-    Full(F),
-    /// The driver has stopped.
-    Closed(F),
-}
-
 /// The result of [`Inbox::take`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Taken {
@@ -107,6 +101,7 @@ impl<M, R> Inbox<M, R> {
                 queue: Vec::new(),
                 sleeper: None,
                 slots: Slab::new(),
+                outlets: Slab::new(),
                 credit: Credit { limit: credits, ops: 0, bytes: 0 },
                 line: Line { tickets: VecDeque::new(), left: 0 },
                 last_handle_gone: false,
@@ -117,6 +112,10 @@ impl<M, R> Inbox<M, R> {
     }
 
     // The application's side.
+
+    pub(crate) fn limits(&self) -> Credits {
+        self.state.lock().credit.limit
+    }
 
     /// Queues a message that needs no credit and has no result.
     ///
@@ -153,31 +152,6 @@ impl<M, R> Inbox<M, R> {
         drop(state);
         wake(sleeper);
         Ok(())
-    }
-
-    /// Submits a message if credit is available now. `make` runs under the lock, so it must only build the message.
-    ///
-    /// # Errors
-    ///
-    /// [`Refused`] with `make`, which was not called.
-    pub(crate) fn try_submit<F>(self: &Arc<Self>, bytes: usize, make: F) -> Result<Receipt<M, R>, Refused<F>>
-    where
-        F: FnOnce(Ticket) -> M,
-    {
-        let mut state = self.state.lock();
-        if state.closed {
-            return Err(Refused::Closed(make));
-        }
-        if !state.may_submit(bytes) {
-            return Err(Refused::Full(make));
-        }
-        state.credit.charge(bytes);
-        let ticket = state.slots.insert(Slot::Pending { waker: None, cost: Some(bytes) });
-        state.queue.push(make(ticket));
-        let sleeper = state.sleeper.take();
-        drop(state);
-        wake(sleeper);
-        Ok(self.receipt(Some(ticket)))
     }
 
     /// Returns a future that waits for credit, submits the message and resolves with its result.
@@ -285,7 +259,7 @@ impl<M, R> Inbox<M, R> {
         let tickets: Vec<Ticket> = state.slots.keys().collect();
         for ticket in tickets {
             match state.slots.get(ticket) {
-                Some(Slot::Pending { .. } | Slot::Abandoned { .. }) => {
+                Some(Slot::Pending { .. } | Slot::Pipelined { .. } | Slot::Abandoned { .. }) => {
                     state.resolve(ticket, remaining(), &mut wakers, &mut unread);
                 }
                 Some(Slot::Waiting { .. } | Slot::Granted { .. }) => state.refuse(ticket, &mut wakers),
@@ -357,6 +331,7 @@ struct State<M, R> {
     /// The driver's waker while it sleeps. Code that takes it must wake it.
     sleeper: Option<Waker>,
     slots: Slab<Ticket, Slot<R>>,
+    outlets: Slab<Ticket, Outlet<R>>,
     credit: Credit,
     line: Line,
     last_handle_gone: bool,
@@ -371,6 +346,8 @@ enum Slot<R> {
     Granted { bytes: usize },
     /// Submitted, and a future awaits the result.
     Pending { waker: Option<Waker>, cost: Option<usize> },
+    /// Submitted by a [`Pipeline`]. The result goes to its outlet, unless the pipeline was dropped.
+    Pipelined { outlet: Ticket, tag: Ticket, bytes: usize },
     /// Submitted, and the future was dropped.
     Abandoned { cost: Option<usize> },
     /// Completed, and the result is unread. The credit has been refunded.
@@ -389,6 +366,15 @@ impl<M, R> State<M, R> {
             Some(Slot::Pending { waker, cost }) => {
                 wakers.extend(waker.take());
                 self.credit.refund(*cost);
+            }
+            Some(&mut Slot::Pipelined { outlet, tag, bytes }) => {
+                self.credit.refund(Some(bytes));
+                self.slots.remove(ticket);
+                match self.outlets.get_mut(outlet) {
+                    Some(outlet) => wakers.extend(outlet.push(tag, result)),
+                    None => unread.push(result),
+                }
+                return true;
             }
             Some(Slot::Abandoned { cost }) => {
                 self.credit.refund(*cost);

@@ -43,6 +43,7 @@ pub use client::json::{AnsweringJson, CallJsonError, Typed};
 #[cfg(feature = "lists")]
 pub use client::list::{List, Mail, Mails};
 pub use client::run::{Batch, Batches, Each, Run, Spawned, Stopper};
+pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
 pub use client::topic::Topic;
 pub use client::verdict::{HandlerResult, IntoVerdict, Reject};
@@ -64,8 +65,8 @@ pub mod app {
         Coverage, DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents,
         Group, GroupChange, GroupReport, GroupState, GroupStatus, Grown, HandlerResult, InUse, Inspection, IntoAnswer,
         IntoVerdict, Job, Left, LeftKind, Letters, Listener, Moment, Overflow, PartitionReport, Position, Published,
-        Receipt, Reject, Request, Retained, Run, Seen, Service, SocketInfo, Spawned, Stopped, Stopper, Subscription,
-        Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
+        Receipt, Reject, Request, Retained, Run, Seen, Sends, Service, SocketInfo, Spawned, Stopped, Stopper,
+        Subscription, Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
     };
     #[cfg(feature = "serde")]
     pub use super::{AnsweringJson, CallJsonError, Typed};

@@ -34,6 +34,7 @@ mod messages;
 mod modules;
 mod names;
 mod oversized;
+mod pipelining;
 mod retention;
 #[cfg(feature = "lists")]
 mod shapes;

@@ -14,6 +14,7 @@ use futures_core::Stream;
 use self::queue::Batch;
 pub(crate) use self::queue::ListenerQueue;
 use super::job::body_text;
+use super::sends::Sends;
 use super::topic::Topic;
 use super::verdict::Reject;
 use super::{Client, Error};
@@ -172,6 +173,15 @@ impl Broadcast {
         I::Item: Into<Message>,
     {
         self.topic.send_all(messages).await
+    }
+
+    /// Publishes a stream of tagged messages in order, and returns each result as soon as it is known; see
+    /// [`Topic::send_stream`].
+    pub fn publish_stream<'a, T, M: Into<Message>>(
+        &self,
+        messages: impl Stream<Item = (T, M)> + Send + 'a,
+    ) -> Sends<'a, T> {
+        self.topic.send_stream(messages)
     }
 
     /// Subscribes to the channel.

@@ -20,6 +20,7 @@ use super::group::Plan;
 use super::job::{Job, Origin};
 use super::run::capacity::{Capacity, Jobs};
 use super::run::{Each, Run};
+use super::sends::Sends;
 use super::verdict::IntoVerdict;
 use super::{Client, Error, Stopped, stored};
 use crate::config::Config;
@@ -242,6 +243,17 @@ impl List {
     {
         let ops = messages.into_iter().map(|message| self.op(&message, when));
         self.client.store_all(ops).await
+    }
+
+    /// Pushes a stream of tagged messages in order, and returns each result as soon as it is known; see
+    /// [`Topic::send_stream`](crate::driver::Topic::send_stream).
+    pub fn push_stream<'a, T, M: Serialize>(
+        &self,
+        messages: impl Stream<Item = (T, M)> + Send + 'a,
+        when: When,
+    ) -> Sends<'a, T> {
+        let list = self.clone();
+        Sends::new(&self.client, messages, move |message: M| list.op(&message, when))
     }
 
     fn op<T: Serialize + ?Sized>(&self, message: &T, when: When) -> Result<Op, Error> {

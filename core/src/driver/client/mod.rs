@@ -9,6 +9,7 @@ pub(super) mod json;
 #[cfg(feature = "lists")]
 pub(crate) mod list;
 pub(super) mod run;
+pub(super) mod sends;
 pub(super) mod service;
 pub(super) mod topic;
 pub(super) mod verdict;

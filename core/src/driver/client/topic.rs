@@ -1,21 +1,17 @@
 //! The topic handle, and sending.
 
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use futures_core::Stream;
+
 use super::group::Group;
+use super::sends::Sends;
 use super::{Client, Error, stored};
-use crate::driver::inbox::{Receipt, Refused};
-use crate::driver::message::{self, Completion};
 use crate::op::{Op, Retention, Send, Stored};
 use crate::send::Policy;
 use crate::sync::Arc;
 use crate::topic::{BadName, Message, TopicSpec};
-
-/// The most unconfirmed messages of one [`Topic::send_all`]. This keeps a broker busy between replies, and leaves
-/// backlog capacity for other senders.
-const WINDOW: usize = 256;
 
 /// A work queue that spans the fleet. Created by [`Client::topic`], and cheap to clone.
 ///
@@ -49,45 +45,6 @@ impl Client {
     #[must_use]
     pub fn topic(&self, name: &str) -> Topic {
         Topic::from_spec(self.clone(), name, TopicSpec::following(name))
-    }
-}
-
-impl Client {
-    /// Submits the operations in order, and returns their results in the same order.
-    pub(super) async fn store_all(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
-        let mut results = Vec::new();
-        let mut unconfirmed: VecDeque<Receipt<message::Message, Completion>> = VecDeque::with_capacity(WINDOW);
-        for op in ops {
-            let op = match op {
-                Ok(op) => op,
-                Err(error) => {
-                    for receipt in unconfirmed.drain(..) {
-                        results.push(stored(receipt.await.ok()));
-                    }
-                    results.push(Err(error));
-                    continue;
-                }
-            };
-            let bytes = op.weight();
-            let mut make = |ticket| message::Message::Submit { op, ticket };
-            loop {
-                if unconfirmed.len() < WINDOW {
-                    match self.inbox().try_submit(bytes, make) {
-                        Ok(receipt) => break unconfirmed.push_back(receipt),
-                        Err(Refused::Full(unused) | Refused::Closed(unused)) => make = unused,
-                    }
-                }
-                match unconfirmed.pop_front() {
-                    Some(receipt) => results.push(stored(receipt.await.ok())),
-                    // Other senders have filled the backlog, so queue up behind them.
-                    None => break results.push(stored(self.inbox().submit(bytes, make).await.ok())),
-                }
-            }
-        }
-        for receipt in unconfirmed {
-            results.push(stored(receipt.await.ok()));
-        }
-        results
     }
 }
 
@@ -173,8 +130,10 @@ impl Topic {
 
     /// Sends the messages in order, and returns their results in the same order.
     ///
-    /// Up to 256 sends are pipelined, so one task can send as fast as many. If you drop the future, those sends
-    /// continue and the remaining messages are not sent.
+    /// The sends are pipelined, so one task can send as fast as many. Up to 256 messages per ready broker are
+    /// unconfirmed at a time, within half of the client's backlog (`limits.backlog_ops`, `limits.backlog_bytes`). Later
+    /// messages do not wait for one that a slow broker has yet to confirm. If you drop the future, the unconfirmed
+    /// sends continue and the remaining messages are not sent.
     ///
     /// ```
     /// # use flota_core::driver::Client;
@@ -191,6 +150,32 @@ impl Topic {
     {
         let ops = messages.into_iter().map(|message| self.request(message.into()).map(Op::Send));
         self.client.store_all(ops).await
+    }
+
+    /// Sends a stream of messages in order, and returns each result as soon as it is known.
+    ///
+    /// This is [`send_all`](Self::send_all) for input that is endless or arrives over time: memory use does not grow
+    /// with the input. Results come in any order, so pair each message with a tag that identifies it, such as a row
+    /// id, or with `()`.
+    ///
+    /// ```
+    /// # use flota_core::driver::Client;
+    /// # async fn example(client: Client, rows: impl futures_core::Stream<Item = (u64, String)> + Send) {
+    /// let mut sends = client.topic("orders").send_stream(rows);
+    /// while let Some((row, result)) = sends.next().await {
+    ///     if let Err(error) = result {
+    ///         eprintln!("row {row}: {error}");
+    ///         sends.stop();
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn send_stream<'a, T, M: Into<Message>>(
+        &self,
+        messages: impl Stream<Item = (T, M)> + core::marker::Send + 'a,
+    ) -> Sends<'a, T> {
+        let topic = self.clone();
+        Sends::new(&self.client, messages, move |message: M| topic.request(message.into()).map(Op::Send))
     }
 
     /// Returns a builder for a consumer in the group `name`. Each group receives every message of the topic, and its

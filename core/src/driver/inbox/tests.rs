@@ -85,6 +85,60 @@ fn send(inbox: &Small, value: u32, bytes: usize) -> Submit<'_, Message, u32, imp
     inbox.submit(bytes, move |ticket| (value, Some(ticket)))
 }
 
+/// Whether a new submitter has to wait for credit.
+fn must_wait(inbox: &Small) -> bool {
+    let mut newcomer = send(inbox, 9, 1);
+    poll(&mut newcomer, Waker::noop()).is_pending() && newcomer.is_in_line()
+}
+
+/// Submits `value`, tagged with itself.
+fn pipe(pipeline: &mut Pipeline<Message, u32, u32>, value: u32, waker: &Waker) -> Poll<()> {
+    let make = |value, ticket| (value, Some(ticket));
+    pipeline.poll_submit(&mut Context::from_waker(waker), 1, &mut Some((value, value)), make)
+}
+
+#[test]
+fn a_pipeline_gets_results_in_completion_order_with_one_wake_up() {
+    let inbox = Small::new(PLENTY);
+    let (count, waker) = Count::new();
+    let (mut pipeline, cx) = (Pipeline::new(&inbox), &mut Context::from_waker(&waker));
+    (0..4).for_each(|n| assert!(pipe(&mut pipeline, n, &waker).is_ready()));
+    assert!(pipeline.poll_result(cx).is_pending());
+    let messages = taken(&inbox);
+    answer(&inbox, messages[2].1, 12);
+    answer(&inbox, messages[1].1, 11);
+    assert_eq!(count.wakes(), 1);
+    assert_eq!(pipeline.poll_result(cx), Poll::Ready((2, 12)));
+    assert_eq!(pipeline.pop_collected(), Some((1, 11)));
+    assert_eq!(pipeline.tags().copied().collect::<Vec<_>>(), [0, 3]);
+
+    inbox.close(|| 99);
+    assert_eq!([pipeline.poll_result(cx), pipeline.poll_result(cx)], [(0, 99), (3, 99)].map(Poll::Ready));
+    assert!(pipe(&mut pipeline, 4, &waker).is_ready());
+    assert_eq!(pipeline.len(), 0, "a closed inbox accepts nothing");
+    assert_idle(&inbox);
+}
+
+#[test]
+fn a_pipeline_waits_for_credit_in_turn_and_returns_it_when_dropped() {
+    let inbox = Small::new(Credits { ops: 1, bytes: 100 });
+    let (count, waker) = Count::new();
+    let (mut other, mut pipeline) = (send(&inbox, 0, 1), Pipeline::new(&inbox));
+    assert!(poll(&mut other, Waker::noop()).is_pending());
+    assert!(pipe(&mut pipeline, 1, Waker::noop()).is_pending());
+    assert!(pipe(&mut pipeline, 1, &waker).is_pending());
+    answer(&inbox, taken(&inbox)[0].1, 0);
+    assert!(count.wakes() == 1 && must_wait(&inbox));
+    assert!(pipe(&mut pipeline, 1, &waker).is_ready());
+    assert!(pipe(&mut pipeline, 2, &waker).is_pending());
+    drop((other, pipeline));
+
+    let mut successor = Pipeline::<_, _, u32>::new(&inbox);
+    answer(&inbox, taken(&inbox)[0].1, 1);
+    assert!(successor.poll_result(&mut Context::from_waker(&waker)).is_pending());
+    assert_idle(&inbox);
+}
+
 #[test]
 fn messages_come_out_whole_and_in_order() {
     let inbox = Small::new(PLENTY);
@@ -182,7 +236,7 @@ fn credit_limits_messages_and_is_handed_over_in_order_of_arrival() {
     answer(&inbox, first[0].1, 0);
     assert_eq!(count.wakes(), 2, "the sender and the next in line");
     // A newcomer does not overtake who was promised the credit, whoever is polled first.
-    assert!(matches!(inbox.try_submit(1, |ticket| (9, Some(ticket))), Err(Refused::Full(_))));
+    assert!(must_wait(&inbox));
     assert!(poll(&mut futures[3], &waker).is_pending());
     assert!(poll(&mut futures[2], &waker).is_pending());
     assert_eq!(taken(&inbox).iter().map(|m| m.0).collect::<Vec<_>>(), [2]);
@@ -212,15 +266,16 @@ fn bytes_are_credit_too_and_the_line_does_not_let_light_messages_overtake() {
 #[test]
 fn a_message_heavier_than_the_limit_goes_alone() {
     let inbox = Small::new(Credits { ops: 10, bytes: 100 });
-    let small = inbox.try_submit(1, |ticket| (0, Some(ticket))).ok().expect("credit");
+    let mut small = send(&inbox, 0, 1);
+    assert!(poll(&mut small, Waker::noop()).is_pending());
     let mut giant = send(&inbox, 1, usize::MAX);
     assert!(poll(&mut giant, Waker::noop()).is_pending());
-    answer(&inbox, small.ticket(), 0);
+    answer(&inbox, taken(&inbox)[0].1, 0);
     assert!(poll(&mut giant, Waker::noop()).is_pending());
-    assert!(matches!(inbox.try_submit(1, |ticket| (2, Some(ticket))), Err(Refused::Full(_))));
+    assert!(must_wait(&inbox));
     let messages = taken(&inbox);
-    assert_eq!(messages.len(), 2);
-    answer(&inbox, messages[1].1, 7);
+    assert_eq!(messages.len(), 1);
+    answer(&inbox, messages[0].1, 7);
     assert!(matches!(poll(&mut giant, Waker::noop()), Poll::Ready(Ok(7))));
     drop(small);
     assert_idle(&inbox);
@@ -312,7 +367,8 @@ fn a_slot_that_nobody_awaits_can_be_freed_without_a_result() {
 #[test]
 fn a_receipt_needs_no_credit_and_may_be_answered_before_it_is_polled() {
     let inbox = Small::new(Credits { ops: 1, bytes: 1 });
-    let _full = inbox.try_submit(1, |ticket| (0, Some(ticket)));
+    let mut full = send(&inbox, 0, 1);
+    assert!(poll(&mut full, Waker::noop()).is_pending());
     let mut receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
     let messages = taken(&inbox);
     assert_eq!(receipt.ticket(), messages[1].1);
@@ -352,7 +408,6 @@ fn closing_resolves_everything_and_refuses_what_comes() {
     assert_eq!(inbox.push_all(&mut batch), Err(Closed(())));
     assert_eq!(batch.len(), 1);
     assert!(matches!(poll(&mut send(&inbox, 8, 1), &waker), Poll::Ready(Err(_))));
-    assert!(matches!(inbox.try_submit(1, |ticket| (9, Some(ticket))), Err(Refused::Closed(_))));
     let mut receipt = inbox.push_with_ticket(|ticket| (10, Some(ticket)));
     assert_eq!(poll(&mut receipt, &waker), Poll::Ready(Err(Closed(()))));
     assert!(inbox.close(|| 98).is_empty());
@@ -549,11 +604,10 @@ fn what_sharing_costs() {
         let began = std::time::Instant::now();
         let sharing = (0..producers).map(|_| handle.clone()).map(|handle| {
             thread::spawn(move || {
+                let mut pipeline = Pipeline::new(&handle);
                 for _ in 0..ALL / producers / AT_ONCE {
-                    let submit = |n| handle.try_submit(64, |ticket| (n, Some(ticket))).map_err(drop);
-                    let receipts = (0..AT_ONCE).map(|n| submit(n).expect("plenty of credit"));
-                    let receipts: Vec<_> = receipts.collect();
-                    receipts.into_iter().for_each(|receipt| assert!(block_on(receipt).is_ok()));
+                    (0..AT_ONCE).for_each(|n| assert!(pipe(&mut pipeline, n, Waker::noop()).is_ready()));
+                    (0..AT_ONCE).for_each(|_| _ = block_on(core::future::poll_fn(|cx| pipeline.poll_result(cx))));
                 }
             })
         });

@@ -14,9 +14,7 @@ pub(crate) async fn run(args: &PublishArgs) -> Outcome {
     let sending = Sending::new(&args.channel, args.body.as_deref(), args.lines, Format::Bytes, args.json);
     let fleet = Fleet::connect(&args.fleet).await?;
     let channel = fleet.client.broadcast(&args.channel).keep(args.keep);
-    let store =
-        async |bodies: Vec<Bytes>| channel.publish_all(bodies.into_iter().map(|body| message(args, body))).await;
-    sending.run(&fleet, signals, store).await
+    sending.run(&fleet, signals, |body| message(args, body), |messages| channel.publish_stream(messages)).await
 }
 
 fn message(args: &PublishArgs, body: Bytes) -> Message {

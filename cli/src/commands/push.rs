@@ -1,11 +1,9 @@
 //! `flota push`: sends messages to a list queue.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use flota_core::topic::When;
 use flota_tokio::List;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::args::{ListArgs, PushArgs};
@@ -22,8 +20,7 @@ pub(crate) async fn run(args: &PushArgs) -> Outcome {
     let list = args.from.as_ref().map_or(list.clone(), |from| list.from(from));
     let list = if args.gzip { list.gzip() } else { list };
     let when = args.delay.map_or(When::Now, When::After);
-    let store = async |bodies: Vec<Bytes>| list.push_all(bodies.iter().map(|body| Body::new(body)), when).await;
-    sending.run(&fleet, signals, store).await
+    sending.run(&fleet, signals, Body, |messages| list.push_stream(messages, when)).await
 }
 
 /// The queue that the flags identify.
@@ -32,17 +29,15 @@ pub(crate) fn list(fleet: &Fleet, args: &ListArgs) -> List {
 }
 
 /// A message in its envelope. JSON is not decoded, because that would change its numbers and the order of its keys.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Body<'a> {
-    Json(&'a RawValue),
-    Text(Cow<'a, str>),
-}
+struct Body(Bytes);
 
-impl<'a> Body<'a> {
-    /// `body` is UTF-8: [`Format::Json`] refuses other input.
-    fn new(body: &'a [u8]) -> Self {
-        serde_json::from_slice(body).map_or_else(|_| Self::Text(String::from_utf8_lossy(body)), Self::Json)
+impl Serialize for Body {
+    /// The body is UTF-8: [`Format::Json`] refuses other input.
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serde_json::from_slice::<&RawValue>(&self.0) {
+            Ok(json) => json.serialize(serializer),
+            Err(_) => serializer.serialize_str(&String::from_utf8_lossy(&self.0)),
+        }
     }
 }
 
@@ -53,7 +48,7 @@ mod tests {
     #[test]
     fn what_is_no_json_is_a_text() {
         for (body, expected) in [(r#"{"n":1}"#, r#"{"n":1}"#), ("17", "17"), ("hello", r#""hello""#), ("", r#""""#)] {
-            assert_eq!(serde_json::to_string(&Body::new(body.as_bytes())).unwrap(), expected, "{body}");
+            assert_eq!(serde_json::to_string(&Body(body.into())).unwrap(), expected, "{body}");
         }
     }
 }

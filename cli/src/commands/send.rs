@@ -9,24 +9,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flota_core::config::Placement;
-use flota_core::op::{Reject, Stored};
 use flota_core::topic::Message;
-use flota_tokio::Error;
-use tokio::time::{Instant, timeout};
+use flota_tokio::Sends;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::{Instant, sleep};
 
-use self::bodies::{BatchEnd, Bodies};
+use self::bodies::{Bodies, Place};
 pub(crate) use self::bodies::{Format, not_utf8};
 use self::tally::Tally;
 pub(crate) use self::tally::blocked;
 use crate::args::{LineArgs, SendArgs};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
-use crate::input::body_limit;
 use crate::output::Progress;
 use crate::signal::Signals;
 
-/// How long the sends in flight may take after a signal.
-const LAST_BATCH: Duration = Duration::from_secs(1);
+/// How long the sends in flight may take after a signal, or after a message has waited out `--wait`.
+const LAST_SENDS: Duration = Duration::from_secs(1);
+/// The most results that are counted between two checks for a signal.
+const RESULTS_AT_ONCE: usize = 1_024;
 
 pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let signals = Signals::new()?;
@@ -38,8 +40,7 @@ pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let fleet = Fleet::connect_as(options).await?;
     let topic = fleet.client.topic(&args.topic);
     let topic = args.partitions.map_or(topic.clone(), |partitions| topic.partitions(partitions));
-    let store = async |bodies: Vec<Bytes>| topic.send_all(bodies.into_iter().map(|body| message(args, body))).await;
-    sending.run(&fleet, signals, store).await
+    sending.run(&fleet, signals, |body| message(args, body), |messages| topic.send_stream(messages)).await
 }
 
 /// Sends the command-line argument or standard input to a topic, channel or list queue.
@@ -56,22 +57,37 @@ impl<'a> Sending<'a> {
         Self { to, many: body.is_none(), json, bodies: Bodies::read(body, lines, format) }
     }
 
-    /// Passes each batch of bodies to `store` as it is read, then prints the summary.
-    pub(crate) async fn run(
+    /// Passes the stream of messages to `send`, counts the results, and prints the summary.
+    pub(crate) async fn run<M>(
         mut self,
         fleet: &Fleet,
         mut signals: Signals,
-        store: impl AsyncFn(Vec<Bytes>) -> Vec<Result<Stored, Error>>,
+        message: impl Fn(Bytes) -> M + Send,
+        send: impl for<'s> FnOnce(BoxStream<'s, (Place, M)>) -> Sends<'s, Place>,
     ) -> Outcome {
-        let mut tally = Tally::new(fleet, self.many);
-        let mut waited = Duration::ZERO;
-        let ended = self.store_all(fleet, &mut signals, store, &mut tally, &mut waited).await;
-        self.bodies.finish();
+        let begun = Instant::now();
+        let mut ended = tokio::select! {
+            _ = signals.next() => Ok(End::Interrupted),
+            ready = self.wait_for_fleet(fleet) => ready.map(|()| End::Done),
+        };
+        let mut tally = Tally::new(fleet, self.many, begun.elapsed());
+        if matches!(ended, Ok(End::Done)) {
+            let bodies = stream::poll_fn(|cx| self.bodies.poll_next(cx));
+            let messages = bodies.map(move |(place, body)| (place, message(body))).boxed();
+            ended = Ok(count_results(send(messages), &mut signals, &mut tally).await);
+        }
+        let unsent = self.bodies.finish();
+        if let Some((first, lines)) = unsent.oversized {
+            tally.count_oversized(first, lines);
+        }
+        if let Some(invalid) = unsent.invalid.filter(|_| matches!(ended, Ok(End::Done)) && !tally.is_stopped()) {
+            ended = Err(invalid);
+        }
         if !matches!(ended, Ok(End::Done)) {
             tally.stop();
         }
         let outcome = match ended {
-            Ok(End::Done) => tally.failure(fleet, self.to, waited).await?.map_or(Ok(End::Done), Err),
+            Ok(End::Done) => tally.failure(fleet, self.to).await?.map_or(Ok(End::Done), Err),
             Ok(end) => Ok(end),
             Err(bad) if self.many => Err(tally.before(bad)),
             Err(bad) => return Err(bad),
@@ -86,61 +102,61 @@ impl<'a> Sending<'a> {
         if end == End::Done { printed.map(|()| end) } else { Ok(end) }
     }
 
-    /// Stores batches until the input ends or `tally` stops. `waited` receives the time that the last batch waited.
-    async fn store_all(
-        &mut self,
-        fleet: &Fleet,
-        signals: &mut Signals,
-        store: impl AsyncFn(Vec<Bytes>) -> Vec<Result<Stored, Error>>,
-        tally: &mut Tally,
-        waited: &mut Duration,
-    ) -> Outcome {
-        let begun = Instant::now();
-        tokio::select! {
-            _ = signals.next() => return Ok(End::Interrupted),
-            admitted = fleet.check_accepted() => admitted?,
-        }
+    async fn wait_for_fleet(&self, fleet: &Fleet) -> Result<(), Failure> {
+        fleet.check_accepted().await?;
         if self.many {
             // Wait for discovery, or the first ready broker would get all messages.
-            tokio::select! {
-                _ = signals.next() => return Ok(End::Interrupted),
-                gathered = fleet.wait_for_discovery() => gathered?,
-            }
+            fleet.wait_for_discovery().await?;
         }
-        *waited = begun.elapsed();
-        let mut progress = Progress::new();
-        loop {
-            let batch = tokio::select! {
-                biased;
-                _ = signals.next() => return Ok(End::Interrupted),
-                batch = self.bodies.next_batch() => batch,
-            };
-            if batch.bodies.is_empty() && matches!(batch.end, Some(BatchEnd::EndOfInput)) {
-                return Ok(End::Done);
+        Ok(())
+    }
+}
+
+/// Counts results until every message has one. A signal or a failure stops the input.
+async fn count_results(mut sends: Sends<'_, Place>, signals: &mut Signals, tally: &mut Tally) -> End {
+    let mut progress = Progress::new();
+    let (mut end, mut is_ending) = (End::Done, false);
+    let last_sends = sleep(LAST_SENDS);
+    tokio::pin!(last_sends);
+    loop {
+        tokio::select! {
+            biased;
+            _ = signals.next(), if end == End::Done => {
+                end = End::Interrupted;
+                sends.stop();
             }
-            let begun = Instant::now();
-            let stored = store(batch.bodies);
-            tokio::pin!(stored);
-            let (results, end) = tokio::select! {
-                _ = signals.next() => (timeout(LAST_BATCH, stored).await.unwrap_or_default(), End::Interrupted),
-                results = &mut stored => (results, End::Done),
-            };
-            batch.numbers.into_iter().zip(results).for_each(|(line, result)| tally.count(line, result));
-            progress.update(format_args!("{} sent", tally.sent()));
-            if end == End::Interrupted || tally.is_stopped() {
-                *waited += begun.elapsed();
-                return Ok(end);
-            }
-            *waited = Duration::ZERO;
-            match batch.end {
-                Some(BatchEnd::Invalid(failure)) => return Err(failure),
-                Some(BatchEnd::Oversized(line)) => {
-                    tally.count(line, Err(Error::Rejected(Reject::BodyTooLarge(body_limit()))));
-                }
-                Some(BatchEnd::EndOfInput) | None => {}
-            }
+            more = count_ready(&mut sends, tally) => if !more { break },
+            () = &mut last_sends, if is_ending => break,
+        }
+        progress.update(format_args!("{} sent", tally.sent()));
+        // Lines that were read later would otherwise extend the wait for a broker to twice `--wait`.
+        if !is_ending && (end == End::Interrupted || tally.is_blocked()) {
+            is_ending = true;
+            last_sends.as_mut().reset(Instant::now() + LAST_SENDS);
         }
     }
+    sends.unconfirmed().for_each(|place| tally.count_unconfirmed(*place));
+    end
+}
+
+/// Waits for a result, and counts it and those that are ready too. Returns `false` after the last. Cancel safe.
+async fn count_ready(sends: &mut Sends<'_, Place>, tally: &mut Tally) -> bool {
+    let mut next = sends.next().await;
+    let mut counted = 0;
+    let more = loop {
+        let Some((place, result)) = next else { break false };
+        tally.count(place, result);
+        if tally.is_stopped() {
+            sends.stop();
+        }
+        counted += 1;
+        match (counted < RESULTS_AT_ONCE).then(|| sends.next().now_or_never()).flatten() {
+            Some(ready) => next = ready,
+            None => break true,
+        }
+    };
+    tally.resolve_addresses();
+    more
 }
 
 fn message(args: &SendArgs, body: Bytes) -> Message {

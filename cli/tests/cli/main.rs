@@ -30,6 +30,7 @@ mod no_broadcast;
 mod outages;
 mod partitions;
 mod pid_one;
+mod pipelining;
 mod signing;
 mod spread;
 mod tail;

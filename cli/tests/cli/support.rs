@@ -247,8 +247,12 @@ impl Running {
         Self::of(flota(args))
     }
 
-    pub(crate) fn of(mut command: Command) -> Self {
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    pub(crate) fn of(command: Command) -> Self {
+        Self::reading(command, Stdio::null())
+    }
+
+    pub(crate) fn reading(mut command: Command, input: impl Into<Stdio>) -> Self {
+        let mut child = command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (out, err) = (Lines::of(child.stdout.take().unwrap()), Lines::of(child.stderr.take().unwrap()));
         Self { child, out, err }
     }

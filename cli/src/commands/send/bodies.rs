@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
@@ -17,10 +19,6 @@ use crate::input::{self, Line, Lines};
 /// The most lines and bytes that are read ahead of those being sent. One longer line may be read ahead alone.
 const LINES_AHEAD: usize = 1_024;
 const BYTES_AHEAD: u32 = 8 << 20;
-/// Lines are sent together as they come, up to this many bytes at a time.
-const BATCH_BYTES: usize = 4 << 20;
-/// The client has this many sends in flight. A larger batch would wait out `--wait` several times before it fails.
-const BATCH_LINES: usize = 256;
 
 /// The content that a command can send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,23 +36,29 @@ pub(super) struct Bodies {
     format: Format,
     skip_blank: bool,
     lint: Lint,
+    /// The number of bodies so far, including oversized ones.
+    count: u64,
+    unsent: Unsent,
 }
 
-/// Consecutive bodies.
+/// Where a body is in the input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    /// Counted from 1.
+    pub(super) line: u64,
+    /// The number of bodies before this one. Skipped blank lines are not bodies.
+    pub(super) index: u64,
+    /// When the body was passed on to be sent.
+    pub(super) taken: Instant,
+}
+
+/// Input that was read and could not be sent.
 #[derive(Default)]
-pub(super) struct Batch {
-    pub(super) bodies: Vec<Bytes>,
-    /// The line number of each body.
-    pub(super) numbers: Vec<u64>,
-    /// The line or event that ended the batch, if it needs handling.
-    pub(super) end: Option<BatchEnd>,
-}
-
-pub(super) enum BatchEnd {
-    EndOfInput,
-    /// The line with this number exceeds the body limit. More lines may follow.
-    Oversized(u64),
-    Invalid(Failure),
+pub(super) struct Unsent {
+    /// The first line that exceeds the body limit, and the number of such lines.
+    pub(super) oversized: Option<(Place, u64)>,
+    /// The error that ended the input.
+    pub(super) invalid: Option<Failure>,
 }
 
 impl Bodies {
@@ -76,50 +80,53 @@ impl Bodies {
             }
         }
         let lint = Lint::new(body.is_none(), args.raw, format);
-        Self { lines, room, format, skip_blank: args.skip_blank && body.is_none(), lint }
+        let skip_blank = args.skip_blank && body.is_none();
+        Self { lines, room, format, skip_blank, lint, count: 0, unsent: Unsent::default() }
     }
 
-    /// Waits for a line, and adds those that have already been read. Cancel safe.
-    pub(super) async fn next_batch(&mut self) -> Batch {
-        let (mut batch, mut size) = (Batch::default(), 0);
-        while size < BATCH_BYTES && batch.bodies.len() < BATCH_LINES && batch.end.is_none() {
-            let line = if batch.bodies.is_empty() {
-                self.lines.recv().await
-            } else {
-                let Ok(line) = self.lines.try_recv() else { break };
-                Some(line)
-            };
-            match line {
-                None => batch.end = Some(BatchEnd::EndOfInput),
-                Some(Err(failure)) => batch.end = Some(BatchEnd::Invalid(failure)),
+    /// Returns the next body, or `None` at the end of the input or at invalid input.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<(Place, Bytes)>> {
+        // The runtime's cooperative budget ends a long run of skipped lines.
+        while self.unsent.invalid.is_none() {
+            match ready!(self.lines.poll_recv(cx)) {
+                None => break,
+                Some(Err(failure)) => self.unsent.invalid = Some(failure),
                 Some(Ok(line)) => {
                     self.room.add_permits(permits(&line) as usize);
-                    size += line.bytes.as_ref().map_or(0, Vec::len);
-                    self.add(line, &mut batch);
+                    if let Some(body) = self.accept(line) {
+                        return Poll::Ready(Some(body));
+                    }
                 }
             }
         }
-        batch
+        Poll::Ready(None)
     }
 
-    fn add(&mut self, Line { number, bytes }: Line, batch: &mut Batch) {
+    /// Returns the line's body, unless the line is skipped or cannot be sent.
+    fn accept(&mut self, Line { number, bytes }: Line) -> Option<(Place, Bytes)> {
+        let place = Place { line: number, index: self.count, taken: Instant::now() };
         match bytes {
-            None => batch.end = Some(BatchEnd::Oversized(number)),
+            None => {
+                self.count += 1;
+                self.unsent.oversized.get_or_insert((place, 0)).1 += 1;
+            }
             Some(bytes) if self.skip_blank && bytes.trim_ascii().is_empty() => {}
             Some(bytes) if self.format == Format::Json && std::str::from_utf8(&bytes).is_err() => {
-                batch.end = Some(BatchEnd::Invalid(not_utf8(&self.lint.subject(number))));
+                self.unsent.invalid = Some(not_utf8(&self.lint.subject(number)));
             }
             Some(bytes) => {
                 self.lint.check(number, &bytes);
-                batch.bodies.push(bytes.into());
-                batch.numbers.push(number);
+                self.count += 1;
+                return Some((place, bytes.into()));
             }
         }
+        None
     }
 
-    /// Reports the suspicious lines that got no warning of their own.
-    pub(super) fn finish(&self) {
+    /// Reports the suspicious lines that got no warning of their own, and returns the input that could not be sent.
+    pub(super) fn finish(&mut self) -> Unsent {
         self.lint.summarize();
+        std::mem::take(&mut self.unsent)
     }
 }
 

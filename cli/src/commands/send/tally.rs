@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use flota_core::op::{NotSent, OpError, Stored};
+use flota_core::id::BrokerId;
+use flota_core::op::{NotSent, OpError, Reject, Stored};
 use flota_core::reply::ErrorClass;
 use flota_tokio::Error;
 use serde::Serialize;
 
+use super::bodies::Place;
 use crate::error::Failure;
 use crate::fleet::{Addresses, Fleet};
+use crate::input::body_limit;
 use crate::output;
 
-/// The results so far, counted in input order.
+/// The results so far. They can be counted in any order.
 pub(super) struct Tally {
     addresses: Addresses,
     /// Whether each message is a line of standard input.
@@ -20,59 +23,87 @@ pub(super) struct Tally {
     sent: u64,
     failed: u64,
     by_broker: BTreeMap<String, u64>,
+    /// Stored messages that `by_broker` does not include yet. Looking up an address for each would slow sending down.
+    by_id: BTreeMap<BrokerId, u64>,
     /// For each error text: its count and its first line.
     errors: BTreeMap<String, (u64, u64)>,
-    /// The first line that is not known to be stored, from 1.
-    first_failed: Option<u64>,
-    /// The line of the latest result. Skipped blank lines have no result.
+    /// The first body that failed or was left unconfirmed.
+    first_missing: Option<Place>,
+    /// The highest line that has a result. Skipped blank lines have none.
     last_line: u64,
-    /// The number of stored lines after `first_failed`.
-    sent_after_failure: u64,
+    /// How long the command waited for the fleet before it sent the first message.
+    startup: Duration,
+    /// How long the first message that found no broker waited for one.
+    no_broker: Option<Duration>,
     stopped: bool,
-    no_broker: bool,
     out_of_memory: bool,
 }
 
 impl Tally {
-    pub(super) fn new(fleet: &Fleet, lines: bool) -> Self {
+    pub(super) fn new(fleet: &Fleet, lines: bool, startup: Duration) -> Self {
         Self {
             addresses: Addresses::of(&fleet.client),
             lines,
             sent: 0,
             failed: 0,
             by_broker: BTreeMap::new(),
+            by_id: BTreeMap::new(),
             errors: BTreeMap::new(),
-            first_failed: None,
+            first_missing: None,
             last_line: 0,
-            sent_after_failure: 0,
+            startup,
+            no_broker: None,
             stopped: false,
-            no_broker: false,
             out_of_memory: false,
         }
     }
 
-    pub(super) fn count(&mut self, line: u64, result: Result<Stored, Error>) {
-        self.last_line = line;
-        let error = match result {
+    /// Counts one result. Call [`resolve_addresses`](Self::resolve_addresses) soon after, while the broker is known.
+    pub(super) fn count(&mut self, place: Place, result: Result<Stored, Error>) {
+        self.last_line = self.last_line.max(place.line);
+        match result {
             Ok(stored) => {
                 self.sent += 1;
-                self.sent_after_failure += u64::from(self.first_failed.is_some());
-                *self.by_broker.entry(self.addresses.of_broker(stored.broker)).or_default() += 1;
-                return;
+                *self.by_id.entry(stored.broker).or_default() += 1;
             }
-            Err(error) => error,
-        };
-        self.failed += 1;
-        self.first_failed.get_or_insert(line);
+            Err(error) => self.count_failed(place, 1, &error),
+        }
+    }
+
+    pub(super) fn resolve_addresses(&mut self) {
+        while let Some((broker, count)) = self.by_id.pop_first() {
+            *self.by_broker.entry(self.addresses.of_broker(broker)).or_default() += count;
+        }
+    }
+
+    pub(super) fn count_oversized(&mut self, first: Place, lines: u64) {
+        self.count_failed(first, lines, &Error::Rejected(Reject::BodyTooLarge(body_limit())));
+    }
+
+    /// Records a body whose result the command does not wait for.
+    pub(super) fn count_unconfirmed(&mut self, place: Place) {
+        self.first_missing = Some(self.first_missing.map_or(place, |first| first.min(place)));
+    }
+
+    fn count_failed(&mut self, first: Place, messages: u64, error: &Error) {
+        self.failed += messages;
+        self.count_unconfirmed(first);
         // Unless the message itself is at fault, the following lines would fail too.
         self.stopped |= !matches!(error, Error::Rejected(_) | Error::Encode(_));
-        self.out_of_memory |=
-            matches!(&error, Error::Op(OpError::Refused(why)) if why.error.class() == ErrorClass::Oom);
-        if error == Error::Op(OpError::NotSent(NotSent::NoBroker)) {
-            self.no_broker = true;
+        self.out_of_memory |= matches!(error, Error::Op(OpError::Refused(why)) if why.error.class() == ErrorClass::Oom);
+        if *error == Error::Op(OpError::NotSent(NotSent::NoBroker)) {
+            let startup = if self.sent == 0 { self.startup } else { Duration::ZERO };
+            self.no_broker.get_or_insert_with(|| startup + first.taken.elapsed());
         } else {
-            self.errors.entry(error.to_string()).or_insert((0, line)).0 += 1;
+            let (count, line) = self.errors.entry(error.to_string()).or_insert((0, first.line));
+            *count += messages;
+            *line = first.line.min(*line);
         }
+    }
+
+    /// Whether a message has failed because no broker was ready or had free memory.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.no_broker.is_some() || self.out_of_memory
     }
 
     pub(super) fn sent(&self) -> u64 {
@@ -97,17 +128,17 @@ impl Tally {
     }
 
     /// Explains the failed messages, if there are any.
-    pub(super) async fn failure(&self, fleet: &Fleet, to: &str, waited: Duration) -> Result<Option<Failure>, Failure> {
+    pub(super) async fn failure(&self, fleet: &Fleet, to: &str) -> Result<Option<Failure>, Failure> {
         if self.failed == 0 {
             return Ok(None);
         }
         let sum =
             format!("failed to send {} of {} to {to}", self.failed, output::count(self.failed + self.sent, "message"));
-        let blocked = if self.no_broker || self.out_of_memory { blocked(fleet, "not_sent", &sum).await? } else { None };
-        let mut failure = match blocked {
-            Some(failure) => failure,
-            None if self.no_broker && !self.out_of_memory => fleet.no_broker_error(waited).await?.detail(sum),
-            None => Failure::new("not_sent", sum).hint("fix the cause, then send the failed messages again"),
+        let blocked = if self.is_blocked() { blocked(fleet, "not_sent", &sum).await? } else { None };
+        let mut failure = match (blocked, self.no_broker) {
+            (Some(failure), _) => failure,
+            (None, Some(waited)) if !self.out_of_memory => fleet.no_broker_error(waited).await?.detail(sum),
+            (None, _) => Failure::new("not_sent", sum).hint("fix the cause, then send the failed messages again"),
         };
         for (error, (count, line)) in &self.errors {
             let place = if self.lines { format!(", first at line {line}") } else { String::new() };
@@ -120,7 +151,8 @@ impl Tally {
     pub(super) fn resume(&self) -> Option<String> {
         let line = self.stopped_at_line().filter(|_| self.sent > 0)?;
         let how = if line == 1 { "send the input again".to_string() } else { format!("resume with `tail -n +{line}`") };
-        let repeats = match self.sent_after_failure {
+        // Every body before the first missing one is stored.
+        let repeats = match self.first_missing.map_or(0, |first| self.sent - first.index) {
             0 => String::new(),
             later => format!(", which duplicates {}", output::count(later, "stored line")),
         };
@@ -147,7 +179,7 @@ impl Tally {
 
     /// Every line before this one is stored or skipped.
     fn stopped_at_line(&self) -> Option<u64> {
-        (self.lines && self.stopped).then(|| self.first_failed.unwrap_or(self.last_line + 1))
+        (self.lines && self.stopped).then(|| self.first_missing.map_or(self.last_line + 1, |first| first.line))
     }
 }
 

@@ -8,7 +8,8 @@
 //!
 //! In a small fleet, each message goes to the next broker. In a large one, that would need a separate write for almost
 //! every message of a burst, and the write is most of a message's cost. With 8 or more brokers, up to 32 messages that
-//! are written together therefore go to one broker, which then skips turns until the others have caught up.
+//! are written together therefore go to one broker, which then skips turns until the others have caught up. With 16 or
+//! more, up to 64 do.
 
 use alloc::vec::Vec;
 
@@ -28,17 +29,27 @@ pub struct Router {
 }
 
 const NOWHERE: u32 = u32::MAX;
-/// The maximum number of consecutive messages for one broker in a large fleet.
-pub(crate) const RUN: u32 = 32;
 /// The fleet size from which messages are batched. Below it, a burst gives every broker several messages anyway.
 pub(crate) const MANY: usize = 8;
+
+/// The maximum number of consecutive messages for one of `brokers` brokers.
+///
+/// Longer runs cost less CPU, but keep fewer brokers busy at a time: 256 messages in flight make 8 runs of 32, or 4 of
+/// 64. The longer runs are for fleets in which consumers would otherwise read a few messages at a time.
+pub(crate) const fn run_length(brokers: usize) -> u32 {
+    match brokers {
+        ..MANY => 1,
+        MANY..16 => 32,
+        _ => 64,
+    }
+}
 
 /// The maximum difference between the message counts of any two of `brokers` available brokers, since that set last
 /// changed.
 #[must_use]
 pub const fn apart(brokers: usize) -> u64 {
     // One broker may have been a run ahead at the start, and another may be a run ahead now.
-    if brokers < MANY { 1 } else { 2 * RUN as u64 }
+    if brokers < MANY { 1 } else { 2 * run_length(brokers) as u64 }
 }
 
 impl Router {
@@ -82,7 +93,7 @@ impl Router {
             && many
             && self.find(broker).is_some()
             && let Some(ahead) = self.ahead.get_mut(broker.index() as usize)
-            && *ahead + 1 < RUN
+            && *ahead + 1 < run_length(self.ready.len())
         {
             *ahead += 1;
             return Some(broker);
@@ -175,6 +186,7 @@ mod tests {
 
     #[test]
     fn of_many_brokers_one_gets_what_leaves_together_and_the_others_get_as_much() {
+        const RUN: u32 = run_length(16);
         let mut router = Router::new();
         (0..16).for_each(|n| router.add(id(n)));
         let mut counts = BTreeMap::new();

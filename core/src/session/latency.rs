@@ -27,10 +27,9 @@ impl Default for Threshold {
 }
 
 impl Threshold {
-    /// Computes the threshold from the brokers' [`average`](Latency::average) latencies, and reorders them. A single
-    /// broker has nothing to be compared with.
+    /// Computes the threshold from the brokers' [`average`](Latency::average) latencies, and reorders them.
     pub(crate) fn of(averages: &mut [u64]) -> Self {
-        if averages.len() < 2 {
+        if averages.is_empty() {
             return Self::default();
         }
         let (_, median, _) = averages.select_nth_unstable((averages.len() - 1) / 2);

@@ -27,7 +27,7 @@ use crate::diagnostic::Diagnostic;
 use crate::effect::Cx;
 use crate::id::{BrokerId, Table};
 use crate::mutant::Mutant;
-use crate::router::{MANY, RUN};
+use crate::router::run_length;
 use crate::time::Mono;
 
 /// A broker may always have this many more unconfirmed messages than the least loaded one.
@@ -93,7 +93,7 @@ impl Balancer {
         let usable = |broker| !(any_usable && avoid(broker));
         let current = self.current.filter(|(at, broker)| available.get(*at) == Some(broker) && usable(*broker));
         Some(match current {
-            Some((_, broker)) if self.continues_turn(broker, run_length(available), cx) => broker,
+            Some((_, broker)) if self.continues_turn(broker, run_length(available.len()), cx) => broker,
             _ => self.next_turn(available, usable, cx),
         })
     }
@@ -162,14 +162,15 @@ impl Balancer {
             (least, total, count) = (least.min(unconfirmed), total.saturating_add(unconfirmed), count + 1);
         }
         // The rest of a run comes on top of the limit.
-        let slack = total.checked_div(2 * count)?.saturating_sub(run_length(available) - 1).max(SLACK);
+        let slack = total.checked_div(2 * count)?.saturating_sub(run_length(available.len()) - 1).max(SLACK);
         Some(least.saturating_add(slack))
     }
 
-    /// Recomputes the threshold for late replies after one sample per broker, on average.
+    /// Recomputes the threshold for late replies after the first sample, and then after one sample per broker.
     #[inline]
     pub(crate) fn update_threshold(&mut self, available: &[BrokerId]) {
-        if self.samples >= available.len() {
+        let needed = if self.threshold == Threshold::default() { 1 } else { available.len() };
+        if self.samples >= needed {
             self.samples = 0;
             self.averages.clear();
             let members = available.iter().filter_map(|broker| self.brokers.get(*broker));
@@ -214,11 +215,6 @@ impl Balancer {
     pub(crate) fn unconfirmed(&self) -> usize {
         self.brokers.iter().map(|(_, member)| member.load.unconfirmed() as usize).sum()
     }
-}
-
-/// The most consecutive messages for one broker, apart from turns that it makes up.
-fn run_length(available: &[BrokerId]) -> u32 {
-    if available.len() >= MANY { RUN } else { 1 }
 }
 
 #[cold]

@@ -208,10 +208,12 @@ fn a_single_fast_broker_does_not_attract_all_messages() {
 
 #[test]
 fn a_large_fleet_gets_a_burst_in_runs() {
-    let mut fleet = Fleet::with_delays(&[FAST; 16]);
-    let mut brokers: Vec<_> = (0..4 * RUN).map(|_| fleet.send()).collect();
-    brokers.dedup();
-    assert_eq!(brokers, [0, 1, 2, 3]);
+    for (size, runs) in [(8, 8), (16, 4), (64, 4)] {
+        let mut fleet = Fleet::with_delays(&alloc::vec![FAST; size]);
+        let mut brokers: Vec<_> = (0..256).map(|_| fleet.send()).collect();
+        brokers.dedup();
+        assert_eq!(brokers, Vec::from_iter(0..runs));
+    }
 }
 
 #[test]

@@ -107,6 +107,7 @@ mutants! {
     RotationRestarts, "rotation-restarts", [16], "the rotation restarts at its first broker with every burst";
     LoadIgnored, "load-ignored", [70], "a slow broker gets the same share of sends and calls as the others";
     SlowNeverProbed, "slow-never-probed", [70], "a slow broker is never probed, so it does not regain its share";
+    SlowBrokerHoardsCredit, "slow-broker-hoards-credit", [71], "a read on a slow broker reserves all available credit";
     UnkeyedByHash, "unkeyed-by-hash", [16], "unkeyed messages are routed as if they all had the same key";
     DrainKeepsRotation, "drain-keeps-rotation", [17], "a draining broker stays in the rotation";
     RefusingKept, "refusing-kept", [17], "a connected broker that refuses every command stays in the rotation";
@@ -355,7 +356,7 @@ mod tests {
     #[test]
     fn every_invariant_has_a_mutant() {
         let proved: BTreeSet<u8> = Mutant::ALL.iter().map(|mutant| mutant.invariants()[0]).collect();
-        let all: BTreeSet<u8> = (1..=70).collect();
+        let all: BTreeSet<u8> = (1..=71).collect();
         assert_eq!(proved, all);
     }
 }

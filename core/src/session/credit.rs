@@ -6,6 +6,7 @@ pub(crate) struct Credit {
     held: u32,
     reserved: u32,
     next_broker: usize,
+    backlog_read: u64,
 }
 
 impl Credit {
@@ -51,6 +52,15 @@ impl Credit {
     /// Takes credit that is never freed. Only mutants call this.
     pub(crate) fn leak(&mut self, count: u32) {
         self.held = self.held.saturating_add(count);
+    }
+
+    /// The number of messages so far in reads that came back full. A [`Share`](super::Share) uses it as its clock.
+    pub(super) fn backlog_read(&self) -> u64 {
+        self.backlog_read
+    }
+
+    pub(super) fn on_backlog_read(&mut self, count: u32) {
+        self.backlog_read += u64::from(count);
     }
 
     /// The index of the broker that is offered credit first. It rotates, so that scarce credit reaches every broker.

@@ -35,7 +35,7 @@ use crate::op::Settled;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::{Entries, ErrorClass, ErrorReply, Reply};
 use crate::script::Script;
-use crate::session::{Contact, Session};
+use crate::session::{Contact, Offer, Session, Share, Window};
 use crate::time::{Mono, Wall};
 
 /// The maximum number of requests in one read.
@@ -78,6 +78,7 @@ pub(super) struct ServerSession {
     last_heartbeat: Option<Mono>,
     /// The last poll found several requests.
     busy: bool,
+    share: Share,
     read: Option<Read>,
     lost: Lost,
     pub(super) settlements: Vec<Settlement>,
@@ -139,6 +140,7 @@ impl ServerSession {
             found: true,
             last_heartbeat: None,
             busy: false,
+            share: Share::default(),
             read: None,
             lost: Lost::Nothing,
             settlements: Vec::new(),
@@ -261,6 +263,8 @@ impl Server {
             return;
         }
         let mut with_backlog = self.sessions.iter().filter(|state| state.may_read() && state.found).count();
+        let total = self.window.as_ref().map_or(u32::MAX, Window::expected_limit).min(self.spec.in_flight);
+        let brokers = self.sessions.iter().filter(|state| state.session.is_read_ready()).count();
         let (from, count) = (self.credit.next_broker(), self.sessions.len());
         for at in (0..count).map(|n| (from + n) % count) {
             let available = self.available();
@@ -273,8 +277,8 @@ impl Server {
                 .last_heartbeat
                 .map(|last_heartbeat| last_heartbeat + if available == 0 { HEARTBEAT } else { POLL });
             if due.is_none_or(|due| due <= cx.now.mono) || (state.found && available > 0) {
-                let share = available / u32::try_from(with_backlog).unwrap_or(u32::MAX).max(1);
-                self.take(at, share.clamp(u32::from(available > 0), MAX_BATCH), cx);
+                let size = state.share.read_size(Offer::new(total, available, brokers, with_backlog));
+                self.take(at, size.min(MAX_BATCH), cx);
                 self.credit.rotate_past(at);
             } else if available > 0 {
                 self.wait(at, cx);
@@ -321,6 +325,7 @@ impl Server {
     fn read(&mut self, at: usize, command: Command, read: Read, cx: &mut Cx<'_>) {
         let Some(state) = self.sessions.get_mut(at) else { return };
         state.read = Some(read);
+        state.share.on_read_sent(&self.credit);
         let route = Route::Serve(self.id, ServeTag::Requests);
         cx.effect(Effect::ReaderCommand { sub: self.id, broker: state.broker, command, route });
     }
@@ -358,8 +363,9 @@ impl Server {
         // reply to the settlement says whether more requests wait. Under load, when the last poll found several, poll
         // again.
         state.found = !requests.is_empty() && (read != Read::Waits || state.found || state.busy);
-        if read != Read::Waits {
+        if let Read::Takes(most) = read {
             state.busy = requests.len() > 1;
+            state.share.on_read(requests.len(), most, 1, &mut self.credit);
         }
         *(if requests.is_empty() { &mut cx.stats.empty_reads } else { &mut cx.stats.reads }) += 1;
         for request in requests {

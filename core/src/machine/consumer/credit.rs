@@ -6,9 +6,37 @@
 //! [`fetch`](super::fetch) describes how a reader reads in each case.
 
 use super::Consumer;
+use super::fetch::Backlog;
 use super::reader::Reader;
 use crate::effect::Cx;
 use crate::mutant::Mutant;
+use crate::router::{MANY, run_length};
+use crate::session::Offer;
+
+/// The idle readers that have not been offered credit yet.
+#[derive(Clone, Copy, Debug, Default)]
+struct Demand {
+    /// The number of readers with a backlog.
+    with_backlog: usize,
+    /// The credit that the others need for their blocking reads.
+    to_block: u32,
+}
+
+impl Demand {
+    fn add(&mut self, reader: &Reader) {
+        match reader.fetch.backlog() {
+            Backlog::Likely => self.with_backlog += 1,
+            Backlog::CaughtUp | Backlog::Idle => self.to_block += reader.read_width(),
+        }
+    }
+
+    fn remove(&mut self, reader: &Reader) {
+        match reader.fetch.backlog() {
+            Backlog::Likely => self.with_backlog -= 1,
+            Backlog::CaughtUp | Backlog::Idle => self.to_block -= reader.read_width(),
+        }
+    }
+}
 
 impl Consumer {
     /// Starts a read on each idle reader, as far as the credit allows. The first reader rotates, so that none starves.
@@ -22,8 +50,8 @@ impl Consumer {
         let first = self.credit.next_broker() % count;
         let mut idle = core::mem::take(&mut self.dirty.idle);
         idle.sort_unstable_by_key(|at| (*at as usize + count - first) % count);
-        let streams = |at: &u32| self.readers.get(*at).map_or(0, Reader::read_width);
-        let mut waiting: u32 = idle.iter().map(streams).sum();
+        let mut demand = Demand::default();
+        idle.iter().filter_map(|at| self.readers.get(*at)).for_each(|reader| demand.add(reader));
         let mut starving = false;
         for at in &idle {
             let Some(reader) = self.readers.get_mut(*at).filter(|reader| !reader.claims.is_recovering()) else {
@@ -36,9 +64,8 @@ impl Consumer {
             } else if scarce {
                 self.read_scarce(*at, cx);
             } else {
-                let own = reader.read_width();
-                waiting = waiting.saturating_sub(own);
-                starving |= !self.read_ample(*at, own, active, waiting, cx);
+                demand.remove(reader);
+                starving |= !self.read_ample(*at, demand, cx);
             }
         }
         idle.retain(|at| self.readers.get(*at).is_some_and(|reader| reader.fetch.is_idle()));
@@ -46,6 +73,40 @@ impl Consumer {
         if scarce || starving {
             self.reclaim_credit(scarce, cx);
         }
+    }
+
+    /// Sends one read of all streams of a reader, leaving the credit that the `others` need. Returns false if there is
+    /// not enough credit.
+    fn read_ample(&mut self, at: u32, others: Demand, cx: &mut Cx<'_>) -> bool {
+        let Some(reader) = self.readers.get(at) else { return true };
+        let (free, own, brokers) = (self.free(), reader.read_width(), self.dirty.active);
+        if free < own {
+            return false;
+        }
+        let available = free.saturating_sub(others.to_block);
+        let total = self.total_credit();
+        let offer = Offer::new(total, available, brokers as usize, others.with_backlog + 1);
+        let is_large = brokers as usize >= MANY;
+        let (most, blocks) = match reader.fetch.backlog() {
+            Backlog::Likely | Backlog::CaughtUp if brokers == 1 => (free, true),
+            Backlog::Likely if cx.mutant(Mutant::SlowBrokerHoardsCredit) => (available, false),
+            // An outstanding read will return more credit shortly, and a small read would keep the credit fragmented.
+            Backlog::Likely if is_large && available < offer.batch() / 2 && self.dirty.batch_reads > 0 => return true,
+            Backlog::Likely => (reader.fetch.share().read_size(offer), false),
+            Backlog::CaughtUp => {
+                // Blocked reads share at most half of the credit, because they usually return a single entry. In a
+                // large fleet with little credit, they leave all of it to the readers with a backlog.
+                let share = total / brokers / 2;
+                (if is_large && share < run_length(MANY) { own } else { available.min(share) }, true)
+            }
+            Backlog::Idle => (own, true),
+        };
+        // A blocked read that passed the turn on could make a reader with a backlog miss its turn every time.
+        if !blocks {
+            self.credit.rotate_past(at as usize);
+        }
+        self.read_all_streams(at, most, blocks, cx);
+        true
     }
 
     /// Unblocks the reads that reserve more credit than they need, so that it can be allocated again. Otherwise a

@@ -2,8 +2,8 @@
 //!
 //! [`credit`](super::credit) chooses between two ways to read:
 //!
-//! - With *ample* credit, one `XREADGROUP` names all streams. A reader that has just found entries asks for all the
-//!   credit it may use. This is self-clocking, because credit accumulates while the read is outstanding. A reader that
+//! - With *ample* credit, one `XREADGROUP` names all streams. A reader that has just found entries asks for its
+//!   [`Share`] of the credit. This is self-clocking, because credit accumulates while the read is outstanding. A reader that
 //!   has caught up blocks with a share of the credit, and then with the minimum, so idle brokers reserve almost none.
 //! - With *scarce* credit, a blocked `XREADGROUP` would reserve credit that another broker could use. The reader
 //!   waits with `XREAD` instead, which takes no entries. To miss no wake-up, it records the last id of each stream,
@@ -22,6 +22,7 @@ use crate::key::Key;
 use crate::mutant::Mutant;
 use crate::reply::{ErrorClass, ErrorReply, Reply, StreamId};
 use crate::script::Script;
+use crate::session::Share;
 
 /// The most entries in one read. A reply with this many small entries takes a few megabytes.
 const MAX_BATCH: u32 = 16_384;
@@ -35,6 +36,7 @@ pub(super) struct Fetch {
     /// The number of reads sent so far.
     reads: u64,
     backlog: Backlog,
+    share: Share,
     watch: Watch,
     /// The most entries in one read or claim.
     batch: u32,
@@ -56,7 +58,7 @@ struct Outstanding {
 
 /// The backlog on the broker, estimated from the last read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Backlog {
+pub(super) enum Backlog {
     /// The read found entries, and there are probably more.
     Likely,
     /// A non-blocking read returned everything that was available.
@@ -84,8 +86,8 @@ impl Default for Watch {
 
 impl Default for Fetch {
     fn default() -> Self {
-        let watch = Watch::default();
-        Self { read: None, reads: 0, backlog: Backlog::Likely, watch, batch: MAX_BATCH, capacity: u32::MAX }
+        let (share, watch) = (Share::default(), Watch::default());
+        Self { read: None, reads: 0, backlog: Backlog::Likely, share, watch, batch: MAX_BATCH, capacity: u32::MAX }
     }
 }
 
@@ -99,6 +101,14 @@ impl Fetch {
     /// Discards the recorded last ids, so that every stream is read before the next `XREAD`.
     pub(super) fn restart_watch(&mut self) {
         self.watch = Watch::default();
+    }
+
+    pub(super) fn backlog(&self) -> Backlog {
+        self.backlog
+    }
+
+    pub(super) fn share(&self) -> &Share {
+        &self.share
     }
 
     /// Whether the last reads found no entries in any stream.
@@ -157,31 +167,15 @@ impl Fetch {
 }
 
 impl Consumer {
-    /// Sends one read of all `own` streams of a reader, leaving the credit that the `others` without a read need at
-    /// least. Returns false if there is not enough credit.
-    pub(super) fn read_ample(&mut self, at: u32, own: u32, active: u32, others: u32, cx: &mut Cx<'_>) -> bool {
-        let free = self.free();
-        if free < own {
-            return false;
-        }
-        // Blocked reads share only half of the credit, because they usually return a single entry. The other half is
-        // for readers with a backlog.
-        let share = self.total_credit() / active / 2;
-        let Some(backlog) = self.readers.get(at).map(|reader| reader.fetch.backlog) else { return true };
-        let (most, blocks) = match backlog {
-            Backlog::Likely | Backlog::CaughtUp if active == 1 => (free, true),
-            Backlog::Likely => (free.saturating_sub(others), false),
-            Backlog::CaughtUp => (free.saturating_sub(others).min(share), true),
-            Backlog::Idle => (own, true),
-        };
-        let Some(reader) = self.readers.get_mut(at) else { return true };
-        let count = (most.min(reader.fetch.limit()) / own).max(1);
+    /// Reads all streams of a reader: at most `most` entries, but at least one from each stream.
+    pub(super) fn read_all_streams(&mut self, at: u32, most: u32, blocks: bool, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get(at) else { return };
+        let width = reader.read_width();
+        let count = (most.min(reader.fetch.limit()) / width).max(1);
         let keys = reader.readable().map(|(key, _)| key.clone()).collect();
-        self.credit.rotate_past(at as usize);
-        let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { count * own };
+        let reserved = if cx.mutant(Mutant::CreditNotReserved) { 0 } else { count * width };
         self.reserve(at, TopicTag::Read, reserved, blocks);
         self.read_group(at, keys, count, blocks, cx);
-        true
     }
 
     /// A non-blocking read of one retry stream that holds back its partition. Returns false if there is no credit for
@@ -250,6 +244,8 @@ impl Consumer {
             let number = reader.fetch.reads;
             reader.fetch.read = Some(Outstanding { tag, number, reserved, blocks, woken: false });
             self.credit.reserve(reserved);
+            reader.fetch.share.on_read_sent(&self.credit);
+            self.dirty.batch_reads += u32::from(!blocks);
         }
     }
 
@@ -319,7 +315,11 @@ impl Consumer {
     fn after_read(&mut self, at: u32, found: u32, read: Outstanding) {
         let Some(reader) = self.readers.get_mut(at) else { return };
         // If the reply has `COUNT` entries, one stream may have more.
-        let all = found >= read.reserved / reader.read_width();
+        let width = reader.read_width();
+        let all = found >= read.reserved / width;
+        if !read.blocks {
+            reader.fetch.share.on_read(found as usize, read.reserved / width, width, &mut self.credit);
+        }
         let (found, blocked) = (found > 0, read.blocks);
         if found {
             reader.fetch.grow_batch();
@@ -407,6 +407,7 @@ impl Consumer {
         let outstanding = reader.fetch.read.take()?;
         reader.wake_lease();
         self.credit.unreserve(outstanding.reserved);
+        self.dirty.batch_reads -= u32::from(!outstanding.blocks);
         Some(outstanding)
     }
 }

@@ -22,11 +22,13 @@ pub(super) struct Dirty {
     /// The number of active readers. `streams` is the number of streams that they read together.
     pub(super) active: u32,
     pub(super) streams: u32,
+    /// The number of outstanding reads that do not block.
+    pub(super) batch_reads: u32,
 }
 
 impl Default for Dirty {
     fn default() -> Self {
-        Self { all: true, readers: Vec::new(), idle: Vec::new(), active: 0, streams: 0 }
+        Self { all: true, readers: Vec::new(), idle: Vec::new(), active: 0, streams: 0, batch_reads: 0 }
     }
 }
 

@@ -24,7 +24,7 @@ use crate::op::Settled;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::{Entries, ErrorClass, ErrorReply, Reply};
 use crate::script::Script;
-use crate::session::{Contact, Session, StoreMatch};
+use crate::session::{Contact, Offer, Session, Share, StoreMatch, Window};
 use crate::time::Mono;
 
 /// The maximum number of messages in one reply, and its approximate maximum size.
@@ -45,6 +45,7 @@ pub(super) struct Reader {
     pub(super) backing_off: bool,
     /// The last read returned messages, or there has been no read yet.
     pub(super) found: bool,
+    share: Share,
     pub(super) read: Option<Read>,
     /// The number of in-flight messages.
     pub(super) held: u32,
@@ -76,6 +77,7 @@ impl Reader {
             session: Session::new(contact),
             backing_off: false,
             found: true,
+            share: Share::default(),
             read: None,
             held: 0,
             settlements: VecDeque::new(),
@@ -229,6 +231,8 @@ impl Consumer {
             return;
         }
         let mut with_backlog = self.readers.iter().filter(|reader| reader.may_read() && reader.found).count();
+        let total = self.window.as_ref().map_or(u32::MAX, Window::expected_limit).min(self.spec.in_flight);
+        let brokers = self.readers.iter().filter(|reader| reader.session.is_read_ready()).count();
         let (from, count) = (self.credit.next_broker(), self.readers.len());
         for at in (0..count).map(|n| (from + n) % count) {
             let Some(reader) = self.readers.get(at).filter(|reader| reader.may_read()) else { continue };
@@ -238,8 +242,8 @@ impl Consumer {
             }
             let available = self.available();
             if available > 0 {
-                let share = available / u32::try_from(with_backlog).unwrap_or(u32::MAX).max(1);
-                self.take_many(at, share.clamp(1, MAX_BATCH), cx);
+                let size = reader.share.read_size(Offer::new(total, available, brokers, with_backlog));
+                self.take_many(at, size.min(MAX_BATCH), cx);
                 self.credit.rotate_past(at);
             }
             with_backlog -= 1;
@@ -280,6 +284,7 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(broker) = reader.broker else { return };
         reader.read = Some(read);
+        reader.share.on_read_sent(&self.credit);
         let route = Route::List(self.id, ListTag::Read);
         cx.effect(Effect::ReaderCommand { sub: self.id, broker, command, route });
     }
@@ -295,6 +300,9 @@ impl Consumer {
         // `BRPOP` returns the name of the list before the message.
         let batch = Entries::of_values(reply, usize::from(read.waits && read.leases.is_empty()));
         reader.found = !batch.is_empty();
+        if !read.waits {
+            reader.share.on_read(batch.len(), read.reserved, 1, &mut self.credit);
+        }
         *(if batch.is_empty() { &mut cx.stats.empty_reads } else { &mut cx.stats.reads }) += 1;
         self.deliver(at, &Arc::new(batch), &read, deliveries, cx);
     }

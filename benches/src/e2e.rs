@@ -162,7 +162,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 }
 
 /// Warns on a busy machine, where time spent waiting for a core distorts rates and latencies.
-fn warn_if_busy() {
+pub(crate) fn warn_if_busy() {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split(' ').next().and_then(|last_minute| last_minute.parse().ok()).unwrap_or(0.0);
     if load > 0.5 {

@@ -3,6 +3,7 @@
 use clap::Parser;
 
 mod e2e;
+mod fleet;
 mod hearing;
 mod plot;
 mod producers;
@@ -24,6 +25,12 @@ enum Command {
   flota-benches e2e --rows send,consume --contenders flota
   flota-benches e2e --rounds 5 --json > docs/performance/e2e.jsonl")]
     E2e(e2e::Options),
+    /// Measure fleets with a slow broker, capped brokers, many brokers, a replica or a million keys, against their aims
+    #[command(after_help = "Examples:
+  flota-benches fleet --rows late-send --rounds 1
+  flota-benches fleet --rows equal,mixed
+  flota-benches fleet --json > docs/performance/fleet.jsonl")]
+    Fleet(fleet::Options),
     /// Measure the cost of more brokers, partitions and messages in flight, and of discovering 10,000 brokers
     #[command(after_help = "Examples:
   flota-benches scale --rounds 1
@@ -37,7 +44,7 @@ enum Command {
     #[command(after_help = "Examples:
   flota-benches producers --messages 50000")]
     Producers(producers::Options),
-    /// Regenerate the tables and plots of docs/performance.md from the saved results, without measuring
+    /// Regenerate the tables and plots of docs/performance.md and docs/performance/ from the saved results, without measuring
     #[command(after_help = "Examples:
   flota-benches publish")]
     Publish,
@@ -46,15 +53,23 @@ enum Command {
     #[command(after_help = "Examples:
   flota-benches contender flota 0 256 PORT send 1000 64 0")]
     Contender(e2e::Play),
+    /// Run one client of `fleet` (used internally)
+    #[command(hide = true)]
+    FleetClient {
+        /// The workload and its brokers, as JSON
+        plan: String,
+    },
 }
 
 fn main() -> Outcome<()> {
     match Command::parse() {
         Command::E2e(options) => e2e::run(&options),
+        Command::Fleet(options) => fleet::run(&options),
         Command::Scale(options) => scale::run(&options),
         Command::Tls(options) => e2e::tls::run(&options),
         Command::Producers(options) => producers::run(&options),
         Command::Publish => publish::run(),
         Command::Contender(play) => e2e::play(play),
+        Command::FleetClient { plan } => fleet::client::play(&plan),
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::e2e::contender::{Contender, DEFAULT_RUNTIME, Task, Turn};
 use crate::e2e::job::{Outcome, percentiles};
 use crate::e2e::placements;
+use crate::fleet::figure::thousands;
 use crate::hearing::{Hearing, announcements};
 use flota_benches::server::Server;
 
@@ -24,6 +25,8 @@ pub(crate) struct Options {
 }
 
 const BROKERS: [usize; 4] = [1, 4, 16, 64];
+/// Enough messages in flight to keep 64 brokers busy. The `cpu` rows of `fleet` measure a moderate load.
+const IN_FLIGHT: usize = 16_384;
 /// Ends the row ids of the baseline.
 const RAW_SUFFIX: &str = ", by hand";
 
@@ -119,38 +122,22 @@ fn messages(options: &Options) -> Outcome<Vec<PerMessage>> {
     let (_, server_core, client_core) = placements()?[0];
     let most = BROKERS[BROKERS.len() - 1];
     let mut servers = (0..most).map(|_| Server::start(server_core)).collect::<Outcome<Vec<_>>>()?;
+    let mut rounds: Vec<Vec<[Turn; 2]>> = Vec::new();
+    for _ in 0..=options.rounds {
+        let turns = |brokers: &usize| flota_and_raw(&mut servers[..*brokers], client_core, IN_FLIGHT, options.messages);
+        rounds.push(BROKERS.iter().map(turns).collect::<Outcome<_>>()?);
+    }
+    // Discard the warm-up round.
+    rounds.remove(0);
     let mut rows = Vec::new();
-    for (load, tasks, by_hand) in [
-        ("256 tasks", 256, false),
-        ("256 tasks, by hand", 256, true),
-        ("16,384 tasks", 16_384, false),
-        ("16,384 tasks, by hand", 16_384, true),
-    ] {
-        let mut rounds: Vec<Vec<Turn>> = Vec::new();
-        for _ in 0..=options.rounds {
-            let turn = |brokers: &usize| {
-                let player = if by_hand { "raw" } else { "flota" };
-                let load = if by_hand { tasks as u64 } else { 0 };
-                // With few tasks, each message costs several times as much, so send fewer.
-                let count = if tasks > 256 { options.messages } else { options.messages / 4 };
-                let task = Task { what: "both", count, size: 64, load };
-                Contender::own(player, player, DEFAULT_RUNTIME, tasks)?.turn(
-                    &mut servers[..*brokers],
-                    client_core,
-                    task,
-                )
-            };
-            rounds.push(BROKERS.iter().map(turn).collect::<Outcome<_>>()?);
-        }
-        // Discard the warm-up round.
-        rounds.remove(0);
+    for (who, suffix) in ["", RAW_SUFFIX].into_iter().enumerate() {
         for (at, brokers) in BROKERS.into_iter().enumerate() {
             let median = |of: &dyn Fn(&Turn, &Turn) -> f64| {
-                percentiles(rounds.iter().map(|turns| of(&turns[at], &turns[0])).collect())[0]
+                percentiles(rounds.iter().map(|turns| of(&turns[at][who], &turns[0][who])).collect())[0]
             };
             rows.push(PerMessage {
                 brokers,
-                load: load.into(),
+                load: format!("{} tasks{suffix}", thousands(IN_FLIGHT as f64)),
                 per_second: median(&|turn, _| turn.count as f64 / turn.seconds),
                 client_cpu: median(&|turn, _| turn.cpu * 1e6 / turn.count as f64),
                 server_cpu: median(&|turn, _| turn.server_cpu * 1e6 / turn.count as f64),
@@ -160,6 +147,20 @@ fn messages(options: &Options) -> Outcome<Vec<PerMessage>> {
         }
     }
     Ok(rows)
+}
+
+/// Runs Flota and then the baseline on `core`. Each sends and consumes `count` messages at once, with at most
+/// `in_flight` in each direction over all servers.
+///
+/// # Errors
+///
+/// A contender fails.
+pub(crate) fn flota_and_raw(servers: &mut [Server], core: u32, in_flight: usize, count: u64) -> Outcome<[Turn; 2]> {
+    let mut turn = |player, load| {
+        let task = Task { what: "both", count, size: 64, load };
+        Contender::own(player, player, DEFAULT_RUNTIME, in_flight)?.turn(servers, core, task)
+    };
+    Ok([turn("flota", 0)?, turn("raw", in_flight as u64)?])
 }
 
 /// Measures one broker with few and many partitions, and with few and many unsettled messages.

@@ -1,5 +1,6 @@
 //! Starts and stops a `redis-server` for a benchmark.
 
+use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use flota_test_certs::Authority;
 
 use crate::Outcome;
 
-/// A server without persistence, pinned to one core. Dropping it kills the process.
+/// A server that is pinned to one core, by default without persistence. Dropping it kills the process.
 pub struct Server {
     process: Child,
     /// The server's port on the loopback interface.
@@ -27,7 +28,16 @@ impl Server {
     ///
     /// No port is free, `redis-server`, `setpriv` or `taskset` is missing, or the server exits.
     pub fn start(core: u32) -> Outcome<Self> {
-        Self::spawn(core, free_port(20_000)?, &[])
+        Self::start_with(core, &[])
+    }
+
+    /// Like [`start`](Self::start), with additional arguments that override the defaults.
+    ///
+    /// # Errors
+    ///
+    /// As for `start`.
+    pub fn start_with(core: u32, args: &[&str]) -> Outcome<Self> {
+        Self::spawn(core, free_port(first_port())?, args)
     }
 
     /// Like [`start`](Self::start), with an additional listener for mutual TLS.
@@ -36,7 +46,7 @@ impl Server {
     ///
     /// As for `start`, or the server was built without TLS.
     pub fn start_with_tls(core: u32) -> Outcome<Self> {
-        let (port, ca) = (free_port(20_000)?, Authority::new());
+        let (port, ca) = (free_port(first_port())?, Authority::new());
         let tls_port = free_port(port + 1)?;
         let mut server = Self::spawn(core, port, &ca.server_args(tls_port, &ca.issue("server", &["127.0.0.1"])))?;
         server.tls = Some((tls_port, ca));
@@ -51,7 +61,7 @@ impl Server {
         Some((*port, [("FLOTA_TLS_CA", ca.ca()), ("FLOTA_TLS_CERT", client.cert), ("FLOTA_TLS_KEY", client.key)]))
     }
 
-    fn spawn(core: u32, port: u16, more: &[String]) -> Outcome<Self> {
+    fn spawn(core: u32, port: u16, more: &[impl AsRef<OsStr>]) -> Outcome<Self> {
         let folder = std::env::temp_dir().join(format!("flota-bench-{}-{port}", std::process::id()));
         std::fs::create_dir_all(&folder)?;
         // `--pdeathsig` kills the server even if this process is killed.
@@ -80,7 +90,25 @@ impl Server {
     ///
     /// The server does not reply.
     pub fn flush(&mut self) -> Outcome<()> {
-        Ok(redis::cmd("FLUSHALL").query(&mut self.connection)?)
+        self.query(&redis::cmd("FLUSHALL"))
+    }
+
+    /// Runs a command and returns its reply.
+    ///
+    /// # Errors
+    ///
+    /// The server does not reply, refuses the command, or replies with another type.
+    pub fn query<T: redis::FromRedisValue>(&mut self, command: &redis::Cmd) -> Outcome<T> {
+        Ok(command.query(&mut self.connection)?)
+    }
+
+    /// The CPU seconds that all `servers` have used.
+    ///
+    /// # Errors
+    ///
+    /// As for [`cpu`](Self::cpu).
+    pub fn total_cpu(servers: &mut [Self]) -> Outcome<f64> {
+        servers.iter_mut().map(Self::cpu).sum()
     }
 
     /// The CPU seconds that the server has used.
@@ -96,6 +124,11 @@ impl Server {
         };
         Ok(value("used_cpu_sys")? + value("used_cpu_user")?)
     }
+}
+
+/// Where the search for a free port begins. It differs between processes, so that they rarely pick the same port.
+fn first_port() -> u16 {
+    20_000 + (std::process::id() % 100) as u16 * 100
 }
 
 fn free_port(from: u16) -> Outcome<u16> {

@@ -1,12 +1,10 @@
-//! The end-to-end measurements run, and say something about everybody.
+//! The benchmark commands run against real servers and print a result for each row. No test asserts a speed.
 
 use std::process::Command;
 
 #[test]
 fn every_row_is_measured_for_everybody() {
-    if Command::new("redis-server").arg("--version").output().is_err() {
-        assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "redis-server is not installed");
-        flota_test_support::report_skip("redis-server is not installed");
+    if !has_redis() {
         return;
     }
     // Without those that take a second or more, however few messages there are.
@@ -26,4 +24,44 @@ fn every_row_is_measured_for_everybody() {
             assert!(!line.contains(r#""per_second":0.0"#), "{line}");
         }
     }
+}
+
+#[test]
+fn fleet_prints_a_ratio_and_a_verdict_for_each_row() {
+    if !has_redis() {
+        return;
+    }
+    // `cpu-64` runs the code of `cpu-16` with more servers.
+    let output = Command::new(env!("CARGO_BIN_EXE_flota-benches"))
+        .args([
+            "fleet",
+            "--json",
+            "--rounds",
+            "1",
+            "--seconds",
+            "0.01",
+            "--rows",
+            "late,equal-send,mixed-consume,cpu-16,idle",
+        ])
+        .output()
+        .expect("the program starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    let figures: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    for figure in &figures {
+        assert!(figure["ratio"].as_f64().is_some_and(|ratio| ratio > 0.0), "{figure}");
+    }
+    let judged = figures.iter().filter(|figure| figure["met"].is_boolean());
+    let rows: Vec<&str> = judged.filter_map(|figure| figure["row"].as_str()).collect();
+    let late = "late-send late-send-all late-push late-consume late-pop late-call late-p99";
+    assert_eq!(rows.join(" "), format!("{late} equal-send mixed-consume cpu-16 idle-list"));
+}
+
+fn has_redis() -> bool {
+    let is_installed = Command::new("redis-server").arg("--version").output().is_ok();
+    if !is_installed {
+        assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "redis-server is not installed");
+        flota_test_support::report_skip("redis-server is not installed");
+    }
+    is_installed
 }

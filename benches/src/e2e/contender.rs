@@ -123,22 +123,31 @@ impl Contender {
         if matches!(task.what, "consume" | "hold") {
             self.play(servers, core, Task { what: "send", ..task })?;
         }
-        let before = cpu(servers)?;
+        let before = Server::total_cpu(servers)?;
         let turn = self.play(servers, core, task)?;
         let is_timed = matches!(task.what, "latency" | "loaded" | "call");
         let latency = if is_timed { turn.latency } else { [0.0; 3] };
-        Ok(Turn { server_cpu: cpu(servers)? - before, latency, ..turn })
+        Ok(Turn { server_cpu: Server::total_cpu(servers)? - before, latency, ..turn })
     }
 
     fn play(&self, servers: &[Server], core: u32, task: Task) -> Outcome<Turn> {
         let ports = servers.iter().map(|server| server.port.to_string()).collect::<Vec<_>>().join(",");
         let tls = servers.first().filter(|_| self.tls).and_then(Server::tls);
         let ports = tls.as_ref().map_or(ports, |(port, _)| port.to_string());
+        self.play_on(&ports, tls.as_ref().map_or(&[], |(_, variables)| variables), core, task)
+    }
+
+    /// Runs the contender's program once, with additional environment `variables`. Commas separate the `ports`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`turn`](Self::turn).
+    pub(crate) fn play_on(&self, ports: &str, variables: &[(&str, String)], core: u32, task: Task) -> Outcome<Turn> {
         let output = Command::new("taskset")
-            .envs(tls.into_iter().flat_map(|(_, variables)| variables))
+            .envs(variables.iter().cloned())
             .args(["-c", &core.to_string()])
             .args(&self.command)
-            .args([&ports, task.what, &task.count.to_string(), &task.size.to_string(), &task.load.to_string()])
+            .args([ports, task.what, &task.count.to_string(), &task.size.to_string(), &task.load.to_string()])
             .stderr(Stdio::inherit())
             .output()?;
         let text = String::from_utf8(output.stdout)?;
@@ -146,8 +155,4 @@ impl Contender {
         serde_json::from_str(said)
             .map_err(|_| format!("{} printed no valid result for {task:?}; last line: {said:?}", self.name).into())
     }
-}
-
-fn cpu(servers: &mut [Server]) -> Outcome<f64> {
-    servers.iter_mut().map(Server::cpu).sum()
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) mod contender;
 mod flota;
 pub(crate) mod job;
+pub(crate) mod nats;
 mod peers;
 mod raw;
 mod table;
@@ -120,6 +121,15 @@ pub(crate) struct Score {
     pub(crate) latency_ratio: f64,
     /// Bytes of memory per 10,000 messages in flight.
     pub(crate) bytes: f64,
+}
+
+impl Score {
+    /// The workload and its body size, as shown in tables and plots.
+    pub(crate) fn workload(&self) -> String {
+        let size = if self.size == 1024 { "1 KiB".into() } else { format!("{} B", self.size) };
+        let what = if self.what == "both" { "send + consume" } else { &self.what };
+        format!("{what}, {size}")
+    }
 }
 
 /// Runs the selected workloads and prints the results.

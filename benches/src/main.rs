@@ -31,6 +31,11 @@ enum Command {
   flota-benches fleet --rows equal,mixed
   flota-benches fleet --json > docs/performance/fleet.jsonl")]
     Fleet(fleet::Options),
+    /// Measure throughput and latency against NATS JetStream (needs nats-server)
+    #[command(after_help = "Examples:
+  flota-benches nats --rows send --rounds 1
+  flota-benches nats --json > docs/performance/nats.jsonl")]
+    Nats(e2e::nats::Options),
     /// Measure the cost of more brokers, partitions and messages in flight, and of discovering 10,000 brokers
     #[command(after_help = "Examples:
   flota-benches scale --rounds 1
@@ -65,6 +70,7 @@ fn main() -> Outcome<()> {
     match Command::parse() {
         Command::E2e(options) => e2e::run(&options),
         Command::Fleet(options) => fleet::run(&options),
+        Command::Nats(options) => e2e::nats::run(&options),
         Command::Scale(options) => scale::run(&options),
         Command::Tls(options) => e2e::tls::run(&options),
         Command::Producers(options) => producers::run(&options),

@@ -1,30 +1,26 @@
 //! Other libraries as contenders. They have their own dependencies, and are built or installed only for `--peers`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::contender::{ACK_EACH, Contender};
+use super::job::Outcome;
 
 const JOBS: &[&str] = &["send", "consume", "both", "latency"];
 
 /// The libraries that can be built or installed here. The others are reported on standard error as skipped.
 pub(crate) fn all() -> Vec<Contender> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers");
     let mut all = Vec::new();
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let target = folder.join("target");
-    let mut build = Command::new(cargo);
-    build.args(["build", "--locked", "--release", "--target-dir"]).arg(&target);
-    if has("shove, apalis", build.current_dir(&folder)) {
+    if has("shove, apalis", &mut build("flota-peers")) {
         let contender = |name, setup, promise, jobs, most| {
-            let command = vec![target.join("release").join(name).into()];
+            let command = vec![program(name).into()];
             Contender { name, setup, promise, jobs, most, tls: false, command }
         };
         let jobs = &["send", "consume", "both", "latency", "loaded"];
         all.push(contender("shove", "default runtime, 256 tasks", ACK_EACH, jobs, 100_000));
         all.push(contender("apalis", "default runtime, 64 tasks, polls every 5 ms", ACK_EACH, JOBS, 7_000));
     }
-    let node = folder.join("node");
+    let node = folder().join("node");
     let mut install = Command::new("npm");
     install.args(["ci", "--no-audit", "--no-fund", "--loglevel", "error"]);
     if has("bullmq, imqueue", install.current_dir(&node)) {
@@ -41,6 +37,34 @@ pub(crate) fn all() -> Vec<Contender> {
         ));
     }
     all
+}
+
+/// Builds the NATS client and returns its path.
+///
+/// # Errors
+///
+/// The build fails. Cargo's own error is on standard error.
+pub(super) fn build_nats() -> Outcome<PathBuf> {
+    const PACKAGE: &str = "flota-peer-nats";
+    if has("nats", &mut build(PACKAGE)) {
+        Ok(program(PACKAGE))
+    } else {
+        Err("cannot build benches/peers/nats; build it yourself and pass the program with --peer".into())
+    }
+}
+
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("peers")
+}
+
+fn build(package: &str) -> Command {
+    let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    build.args(["build", "--locked", "--release", "--target-dir", "target", "-p", package]).current_dir(folder());
+    build
+}
+
+fn program(name: &str) -> PathBuf {
+    folder().join("target/release").join(name)
 }
 
 /// Runs the command that builds or installs `contenders`, and returns whether it succeeded.

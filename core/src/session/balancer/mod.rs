@@ -27,7 +27,7 @@ use crate::diagnostic::Diagnostic;
 use crate::effect::Cx;
 use crate::id::{BrokerId, Table};
 use crate::mutant::Mutant;
-use crate::router::run_length;
+use crate::router::{MANY, run_length};
 use crate::time::Mono;
 
 /// A broker may always have this many more unconfirmed messages than the least loaded one.
@@ -41,6 +41,8 @@ pub(crate) struct Balancer {
     /// The kind of traffic, for diagnostics.
     traffic: &'static str,
     brokers: Table<BrokerId, Member>,
+    /// The number of unconfirmed messages on all brokers.
+    unconfirmed: usize,
     /// The position of the next turn among the available brokers.
     next: usize,
     /// The position and the broker of the current turn.
@@ -66,7 +68,7 @@ impl Balancer {
     /// `traffic` names what the balancer spreads, in the plural.
     pub(crate) fn new(traffic: &'static str) -> Self {
         let (brokers, threshold, averages) = (Table::default(), Threshold::default(), Vec::new());
-        Self { traffic, brokers, next: 0, current: None, limit: None, threshold, samples: 0, averages }
+        Self { traffic, brokers, unconfirmed: 0, next: 0, current: None, limit: None, threshold, samples: 0, averages }
     }
 
     /// Chooses one of the `available` brokers, or returns `None` if there is none. The caller reports the message with
@@ -93,9 +95,15 @@ impl Balancer {
         let usable = |broker| !(any_usable && avoid(broker));
         let current = self.current.filter(|(at, broker)| available.get(*at) == Some(broker) && usable(*broker));
         Some(match current {
-            Some((_, broker)) if self.continues_turn(broker, run_length(available.len()), cx) => broker,
+            Some((_, broker)) if self.continues_turn(broker, self.run(available), cx) => broker,
             _ => self.next_turn(available, usable, cx),
         })
+    }
+
+    /// The length of a run. Once the load is enough for a short run on every broker, longer runs would save little.
+    fn run(&self, available: &[BrokerId]) -> u32 {
+        let is_busy = self.unconfirmed >= available.len() * run_length(MANY) as usize;
+        run_length(if is_busy { available.len().min(MANY) } else { available.len() })
     }
 
     /// Whether a broker's run goes on, or it has turns to make up.
@@ -162,7 +170,7 @@ impl Balancer {
             (least, total, count) = (least.min(unconfirmed), total.saturating_add(unconfirmed), count + 1);
         }
         // The rest of a run comes on top of the limit.
-        let slack = total.checked_div(2 * count)?.saturating_sub(run_length(available.len()) - 1).max(SLACK);
+        let slack = total.checked_div(2 * count)?.saturating_sub(self.run(available) - 1).max(SLACK);
         Some(least.saturating_add(slack))
     }
 
@@ -182,6 +190,7 @@ impl Balancer {
     /// Counts a message towards a broker's load until it is confirmed or has failed. Keyed messages count too.
     #[inline]
     pub(crate) fn on_assigned(&mut self, broker: BrokerId, now: Mono) {
+        self.unconfirmed += 1;
         self.brokers.get_or_default(broker).load.on_assigned(now);
     }
 
@@ -189,6 +198,7 @@ impl Balancer {
     /// broker has become slow or has recovered.
     #[inline]
     pub(crate) fn on_confirmed(&mut self, broker: BrokerId, count: u32, now: Mono) -> Option<Diagnostic> {
+        self.unconfirmed = self.unconfirmed.saturating_sub(count as usize);
         let load = &mut self.brokers.get_mut(broker)?.load;
         if !load.on_confirmed(count, self.threshold, now) {
             return None;
@@ -200,6 +210,7 @@ impl Balancer {
 
     /// Records that `count` messages have left a broker without being confirmed.
     pub(crate) fn on_failed(&mut self, broker: BrokerId, count: u32) {
+        self.unconfirmed = self.unconfirmed.saturating_sub(count as usize);
         if let Some(member) = self.brokers.get_mut(broker) {
             member.load.on_failed(count);
         }
@@ -213,7 +224,9 @@ impl Balancer {
     /// The number of unconfirmed messages on all brokers.
     #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn unconfirmed(&self) -> usize {
-        self.brokers.iter().map(|(_, member)| member.load.unconfirmed() as usize).sum()
+        let sum = self.brokers.iter().map(|(_, member)| member.load.unconfirmed() as usize).sum();
+        assert_eq!(self.unconfirmed, sum, "the total of unconfirmed messages");
+        sum
     }
 }
 

@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
-pub(crate) use self::route::{BroadcastTag, DuplicateTag, ListTag, Own, Route, ServeTag, TopicTag};
+pub(crate) use self::route::{BroadcastTag, DuplicateTag, ListTag, Own, ReplicatedTag, Route, ServeTag, TopicTag};
 use crate::command::Command;
 use crate::config::Config;
 use crate::diagnostic::Diagnostic;
@@ -163,6 +163,8 @@ pub(crate) enum Timer {
     Draining(BrokerId),
     /// The oldest waiting operation times out.
     Backlog,
+    /// A `WAIT` that reported too few replicas is repeated.
+    Replication,
     /// A topic subscription renews its in-flight messages.
     Renew(SubId),
     /// A topic subscription looks for the messages of dead consumers.

@@ -17,6 +17,7 @@ mod monitor;
 mod placing;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod property;
+mod replicated;
 mod routing;
 mod shutdown;
 mod signatures;
@@ -203,7 +204,7 @@ impl Engine {
             },
             caller: Caller::new(seed, &client_name(service, who.0), &mut timers),
             servers: Servers::new(consumer_name.clone()),
-            producer: Producer::new(seed, one_of_a_key, &mut timers),
+            producer: Producer::new(seed, &client_name(service, who.0), one_of_a_key, &mut timers),
             broadcasts: Broadcasts::new(seed, &consumer_name),
             lists: Lists::new(seed, &consumer_name),
             consumers: Consumers::new(seed, consumer_name),
@@ -530,7 +531,9 @@ impl Engine {
             Some(Timer::Liveness(_) | Timer::AdmissionReport) => WaitReason::Liveness,
             Some(Timer::Conn(_)) => WaitReason::Connection,
             Some(Timer::Link(_) | Timer::ReaderDial(..)) => WaitReason::Backoff,
-            Some(Timer::Backlog | Timer::Calls | Timer::Memory(_) | Timer::Home(_)) => WaitReason::Backlog,
+            Some(Timer::Backlog | Timer::Replication | Timer::Calls | Timer::Memory(_) | Timer::Home(_)) => {
+                WaitReason::Backlog
+            }
             Some(
                 Timer::Renew(_)
                 | Timer::Claim(_)
@@ -646,6 +649,9 @@ impl Engine {
             self.producer.balancer().restart();
         }
         self.place_waiting();
+        if self.producer.has_replicated_work() {
+            self.flush_replicated();
+        }
         self.place_calls();
         self.monitor_fleet();
         while self.consumers.has_dirty()

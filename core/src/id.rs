@@ -84,6 +84,20 @@ impl SubId {
     pub(crate) const BELLS: Self = Self { generation: u32::MAX, index: u32::MAX - 2 };
 }
 
+impl SubId {
+    const REPLICATED: u32 = u32::MAX - 3;
+
+    /// A pseudo-subscription for the one connection per broker that carries the sends which want this many replicas.
+    pub(crate) fn replicated(replicas: u32) -> Self {
+        Self { generation: replicas, index: Self::REPLICATED }
+    }
+
+    /// The replica count, if this id was made by [`replicated`](Self::replicated).
+    pub(crate) fn replicas(self) -> Option<u32> {
+        (self.index == Self::REPLICATED).then_some(self.generation)
+    }
+}
+
 impl TopicId {
     /// A pseudo-topic for all list queues. They have no registration, but the producer must still check whether a
     /// broker is draining.

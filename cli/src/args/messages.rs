@@ -21,6 +21,7 @@ use super::values::{header, name, positive_seconds, seconds};
     ("Send a whole file as one message", "flota send invoices - < invoice.pdf"),
     ("Keep one customer's messages in order", r#"flota send orders "4 apples" --key customer-42 --partitions 8"#),
     ("Deliver a message in 10 minutes", r#"flota send reminders "call back" --delay 10m"#),
+    ("Wait until a replica has the message", r#"flota send payments "invoice 4711" --replicas 1"#),
 ]))]
 pub(crate) struct SendArgs {
     /// The topic to send to
@@ -48,6 +49,10 @@ pub(crate) struct SendArgs {
     /// duplicates [default: a new id for each message]
     #[arg(long, value_name = "NAME", requires = "body")]
     pub(crate) unique: Option<String>,
+    /// Wait until N replicas of the broker have each message, 0 to 100; the exit status is 1 if they have not confirmed
+    /// it within --wait [default: 0, wait only for the primary]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = clap::value_parser!(u32).range(0..=100))]
+    pub(crate) replicas: Option<u32>,
     /// Never move a key to another broker, even while its own is unavailable; requires a fixed fleet (--broker)
     #[arg(long)]
     pub(crate) strict: bool,

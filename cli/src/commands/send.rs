@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &SendArgs) -> Outcome {
         options.config_mut().placement = Placement::Strict;
     }
     let fleet = Fleet::connect_as(options).await?;
-    let topic = fleet.client.topic(&args.topic);
+    let topic = fleet.client.topic(&args.topic).replicas(args.replicas.unwrap_or(0));
     let topic = args.partitions.map_or(topic.clone(), |partitions| topic.partitions(partitions));
     sending.run(&fleet, signals, |body| message(args, body), |messages| topic.send_stream(messages)).await
 }

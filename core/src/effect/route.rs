@@ -17,6 +17,8 @@ pub(crate) enum Route {
     Memory,
     /// An operation of the application.
     Op(OpId),
+    /// A command of the sends that want this many replicas.
+    Replicated(u32, ReplicatedTag),
     /// The registration of a topic by the producer.
     Register(TopicId),
     /// The producer's trim of a partition, by topic and partition number.
@@ -61,6 +63,17 @@ pub(crate) enum Own {
     ReaderStore,
     /// Sent on the command connection to verify this read connection.
     Verify(ConnId),
+}
+
+/// Identifies a command on a connection for replicated sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicatedTag {
+    /// `XADD`, or the script that schedules a delayed message.
+    Message(OpId),
+    /// A write that makes `WAIT` cover a message that was already scheduled.
+    Marker,
+    /// `WAIT`.
+    Wait,
 }
 
 /// Identifies a command sent by a topic consumer. Unless a command is named, it is a script.

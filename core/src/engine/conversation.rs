@@ -16,7 +16,7 @@
 //! | `connected c0`, `sent c0 5`, `closed c0 refused` | what the socket reports |
 //! | `reply c0 +PONG` | an answer, see [`literal`] |
 //! | `handshake c0 run=R store=S client=7` | connected, and the usual answers up to the last |
-//! | `send orders "body" key=K once wait=5s` | submit; `once` is at most once |
+//! | `send orders "body" key=K once wait=5s replicas=1` | submit; `once` is at most once |
 //! | `call b0 DBSIZE`, `cancel o0` | |
 //! | `subscribe orders billing in_flight=1 partitions=2 retain=acked,100,60s …` | |
 //! | `push mail "body" delay=1s once`, `pop mail in_flight=2 plain` | to and from a list queue |
@@ -182,6 +182,15 @@ conversations! {
     lost_claim
     lost_read
     lost_read_and_commands
+    replicated
+    replicated_absent
+    replicated_elsewhere
+    replicated_pipeline
+    replicated_reconnect
+    replicated_refused
+    replicated_scheduled
+    replicated_shutdown
+    replicated_timeout
     restarted_reader
     memory_full
     memory_full_and_back

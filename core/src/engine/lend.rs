@@ -65,6 +65,10 @@ impl Engine {
         (&mut self.brokers.placement, self.producer.balancer(), cx!(self))
     }
 
+    pub(super) fn lend_placement_of_replicated(&mut self) -> (&mut Placement, &mut Producer, Cx<'_>) {
+        (&mut self.brokers.placement, &mut self.producer, cx!(self))
+    }
+
     pub(super) fn lend_placement_of_calls(&mut self) -> (&mut Placement, &mut Caller, Cx<'_>) {
         (&mut self.brokers.placement, &mut self.caller, cx!(self))
     }

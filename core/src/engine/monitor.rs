@@ -7,6 +7,7 @@ use super::Engine;
 use crate::diagnostic::{Diagnostic, remedy};
 use crate::effect::{BroadcastTag, Effect, ListTag, Route, ServeTag, TopicTag};
 use crate::id::{BrokerId, SubId};
+use crate::machine::producer::SessionId;
 use crate::machine::stalls::{Activity, Failure, Step};
 use crate::output::Unready;
 use crate::reply::{ErrorClass, Reply};
@@ -88,6 +89,9 @@ impl Engine {
     pub(super) fn connection_failed(&mut self, broker: BrokerId, sub: Option<SubId>, why: &Unready, since: Mono) {
         let cause = if why.detail.is_empty() { why.reason.to_string() } else { why.detail.clone() };
         let remedy = remedy::for_connection(why);
+        if let Some(replicas) = sub.and_then(SubId::replicas) {
+            return self.on_session_failed(SessionId { broker, replicas }, since, &cause, remedy);
+        }
         if let Some(sub) = sub {
             return self.read_failed((broker, sub), Step::Dial, since, &cause, remedy);
         }

@@ -8,6 +8,7 @@ use alloc::string::ToString;
 use super::{Engine, Life};
 use crate::effect::{Answered, Effect, Route};
 use crate::id::{BrokerId, SubId};
+use crate::machine::producer::SessionId;
 use crate::mutant::Mutant;
 use crate::output::Unready;
 use crate::reply::{ErrorClass, Reply};
@@ -120,6 +121,11 @@ impl Engine {
                 let (lists, mut cx) = self.lend_lists();
                 lists.on_bell_ready(broker, pushes, database, &mut cx);
             }
+            Effect::ReaderReady { sub, broker, .. } if sub.replicas().is_some() => {
+                self.on_session_ready(SessionId { broker, replicas: sub.replicas().unwrap_or(0) });
+            }
+            // `ConnectionFailed` has already reported this, as it does a failed dial.
+            Effect::ReaderLost { sub, .. } if sub.replicas().is_some() => {}
             // The notification connection is reopened. Until then, list consumers poll for due messages.
             Effect::ReaderLost { sub: SubId::BELLS, .. } => {}
             Effect::ReaderReady { sub, broker, .. } if self.lists.has(sub) => self.lists.on_reader_ready(sub, broker),
@@ -322,6 +328,7 @@ impl Engine {
                     self.effects.push_back(Effect::Memory(broker, false));
                 }
             }
+            Route::Replicated(replicas, tag) => self.on_session_reply(SessionId { broker, replicas }, tag, reply),
             Route::Register(topic) => {
                 // On a full broker, send one waiting message as a probe. The others go to other brokers.
                 let full = self.brokers.placement.is_memory_full(broker);
@@ -403,6 +410,10 @@ impl Engine {
             Route::Op(op) => {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_orphan(op, broker, sent, &mut cx);
+            }
+            Route::Replicated(replicas, tag) => {
+                let (producer, mut cx) = self.lend_producer();
+                producer.on_session_orphan(SessionId { broker, replicas }, tag, sent, &mut cx);
             }
             Route::Consumer(sub, answer) => {
                 let (consumers, mut cx) = self.lend_consumers();

@@ -71,9 +71,11 @@ impl Engine {
         // Only pending operations and calls still need a result: those that were sent are ambiguous.
         while let Some(effect) = self.effects.pop_front() {
             match effect {
-                Effect::Orphan { broker, route: route @ (Route::Op(_) | Route::Ask(_)), sent } => {
-                    self.on_orphan(broker, route, sent)
-                }
+                Effect::Orphan {
+                    broker,
+                    route: route @ (Route::Op(_) | Route::Replicated(..) | Route::Ask(_)),
+                    sent,
+                } => self.on_orphan(broker, route, sent),
                 Effect::Report(diagnostic) => self.diagnostics.push(*diagnostic),
                 _ => {}
             }

@@ -50,6 +50,7 @@ impl Engine {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_deadline(&mut cx);
             }
+            Timer::Replication => self.producer.on_replication_timer(),
             Timer::Renew(sub) => {
                 let (consumers, mut cx) = self.lend_consumers();
                 consumers.on_renew_timer(sub, &mut cx);
@@ -103,8 +104,8 @@ impl Engine {
         let consumed =
             self.consumers.is_drained(broker) && self.broadcasts.is_drained(broker) && self.lists.is_drained(broker);
         let nobody_needs_it = consumed && self.caller.is_drained(broker) && self.servers.is_drained(broker);
-        let empty =
-            nobody_needs_it && self.brokers.links.is_quiet(broker) && !self.brokers.placement.waits_with_keys(broker);
+        let is_quiet = self.brokers.links.is_quiet(broker) && !self.producer.awaits_replicas(broker);
+        let empty = nobody_needs_it && is_quiet && !self.brokers.placement.waits_with_keys(broker);
         let status = DepartureStatus { connected: self.brokers.links.is_connected(broker), empty };
         let (departures, mut cx) = self.lend_departures();
         departures.check(broker, status, &mut cx);

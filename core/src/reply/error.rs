@@ -52,6 +52,11 @@ pub enum ErrorClass {
 }
 
 impl ErrorReply {
+    /// Whether a server refused `WAIT` because it is a replica. The error has no code of its own.
+    pub(crate) fn is_wait_on_replica(&self) -> bool {
+        self.text().starts_with("ERR WAIT cannot be used with replica")
+    }
+
     /// Creates an error from the server's text. Invalid UTF-8 is replaced.
     #[must_use]
     pub fn new(text: &[u8]) -> Self {

@@ -57,6 +57,7 @@ pub struct TopicSpec {
     retention: Option<Retention>,
     /// For a channel, the number of messages that each broker keeps.
     keeps: Option<u32>,
+    replicas: u32,
 }
 
 impl TopicSpec {
@@ -86,7 +87,7 @@ impl TopicSpec {
             return Err(BadName(name.into()));
         }
         let partitions = (0..partitions.clamp(1, MAX_PARTITIONS)).map(|i| key::partition(name, i)).collect();
-        Ok(Arc::new(Self { name: name.into(), partitions, stated, retention: None, keeps: None }))
+        Ok(Arc::new(Self { name: name.into(), partitions, stated, retention: None, keeps: None, replicas: 0 }))
     }
 
     /// Describes a broadcast channel, which has [subscribers](crate::Engine::listen) instead of consumer groups.
@@ -103,7 +104,7 @@ impl TopicSpec {
         }
         let partitions = alloc::vec![key::broadcast(name)];
         let keeps = Some(keeps.max(LEAST_KEPT));
-        Ok(Arc::new(Self { name: name.into(), partitions, stated: false, retention: None, keeps }))
+        Ok(Arc::new(Self { name: name.into(), partitions, stated: false, retention: None, keeps, replicas: 0 }))
     }
 
     /// Returns how many messages each broker keeps of a channel, or `None` for a topic.
@@ -124,6 +125,24 @@ impl TopicSpec {
     #[must_use]
     pub fn retention(&self) -> Option<Retention> {
         self.retention
+    }
+
+    /// Returns a copy whose sends succeed only after this many replicas of the broker have confirmed them with `WAIT`.
+    /// 0, the default, is a plain send.
+    ///
+    /// The setting applies only to the [sends](crate::op::Send) that use the returned value. The engine opens one more
+    /// connection to each broker for them. If replicas are missing, a send follows its [`Policy`](crate::op::Policy)
+    /// and its wait time, and the engine reports the diagnostic `replicas_missing`. `Topic::replicas` in the client has
+    /// the details.
+    #[must_use]
+    pub fn replicated(&self, replicas: u32) -> Arc<Self> {
+        Arc::new(Self { replicas, ..self.clone() })
+    }
+
+    /// Returns the number of replicas that must confirm a send.
+    #[must_use]
+    pub fn replicas(&self) -> u32 {
+        self.replicas
     }
 
     /// Returns the topic's name.

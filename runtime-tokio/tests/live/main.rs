@@ -35,6 +35,7 @@ mod modules;
 mod names;
 mod oversized;
 mod pipelining;
+mod replicated;
 mod retention;
 #[cfg(feature = "lists")]
 mod shapes;

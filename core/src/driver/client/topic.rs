@@ -63,7 +63,8 @@ impl Topic {
     #[must_use]
     pub fn partitions(mut self, partitions: u32) -> Self {
         let retention = self.spec.as_ref().ok().and_then(|spec| spec.retention());
-        let spec = TopicSpec::new(&self.name, partitions);
+        let replicas = self.spec.as_ref().map_or(0, |spec| spec.replicas());
+        let spec = TopicSpec::new(&self.name, partitions).map(|spec| spec.replicated(replicas));
         self.spec = spec.map(|spec| retention.map_or(Arc::clone(&spec), |retention| spec.retaining(retention)));
         self
     }
@@ -75,6 +76,59 @@ impl Topic {
     #[must_use]
     pub fn retention(mut self, retention: Retention) -> Self {
         self.spec = self.spec.map(|spec| spec.retaining(retention));
+        self
+    }
+
+    /// Makes each send through this handle wait until `replicas` replicas of its broker have received the message.
+    /// Default: 0, which waits only for the primary.
+    ///
+    /// The client confirms each batch of sends with one `WAIT`. It uses a separate connection for each broker and replica
+    /// count, so plain sends, acknowledgements and leases never wait for a replica.
+    ///
+    /// A confirmed message is in the memory of the primary and of that many replicas. It survives the loss of the primary
+    /// if one of those replicas is promoted. `WAIT` does not wait for a disk.
+    ///
+    /// # Missing replicas
+    ///
+    /// The client checks the replicas before the first write on a connection. If that check fails, or a `WAIT` times out
+    /// after 1 s, the broker gets no more replicated sends until its replicas have caught up, and the client reports
+    /// the diagnostic `replicas_missing`. Messages without a key go to other brokers, and messages with a key wait for
+    /// theirs.
+    ///
+    /// | The message was | Result |
+    /// | --- | --- |
+    /// | not written | It waits for a broker with enough replicas. After the [wait time](Self::wait), it fails with [`OpError::NotSent`]. |
+    /// | written, with [`Policy::AtMostOnce`] | It fails with [`OpError::Ambiguous`] when `WAIT` times out. |
+    /// | written, with [`Policy::AtLeastOnce`] | The client repeats `WAIT`. If the message has no key, the client also sends it to another broker, with the same id. The first confirmation counts. After the wait time, the send fails with [`OpError::Ambiguous`]. |
+    ///
+    /// A pending `WAIT` is not interrupted, so a send can outlast its wait time by about a second. A lost connection
+    /// follows the [policy](Self::policy), as for a plain send. If a broker forbids or lacks `WAIT`, the sends that go
+    /// there fail with [`OpError::Refused`].
+    ///
+    /// # Limits
+    ///
+    /// - Consumers can receive a message before it is confirmed, and even if its send fails as ambiguous.
+    /// - Only the send is confirmed, which for a delayed message is the write that schedules it. Later writes rely on
+    ///   asynchronous replication: acknowledgements, retries, dead letters, replays and the moves of a drain. A failover
+    ///   can undo them, so a message may be delivered again. A message that a drain has moved can be lost if its new
+    ///   broker fails before replicating it.
+    /// - Concurrent sends with one key keep their order only if they have the same replica count.
+    ///
+    /// ```
+    /// # use flota_core::driver::{Client, Error};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let payments = client.topic("payments").replicas(1);
+    /// payments.send("invoice 4711 paid").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// [`OpError::NotSent`]: crate::op::OpError::NotSent
+    /// [`OpError::Ambiguous`]: crate::op::OpError::Ambiguous
+    /// [`OpError::Refused`]: crate::op::OpError::Refused
+    #[must_use]
+    pub fn replicas(mut self, replicas: u32) -> Self {
+        self.spec = self.spec.map(|spec| spec.replicated(replicas));
         self
     }
 

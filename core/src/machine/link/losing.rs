@@ -17,7 +17,7 @@ impl Links {
     /// Handles an error reply that describes the state of the server rather than the command.
     pub(super) fn on_refusal(&mut self, id: ConnId, class: ErrorClass, text: String, cx: &mut Cx<'_>) {
         match class {
-            ErrorClass::ReadOnly => self.fail(id, UnreadyReason::Replica, &text, cx),
+            ErrorClass::ReadOnly => self.on_read_only(id, &text, cx),
             ErrorClass::NoAuth | ErrorClass::WrongPass => self.fail(id, UnreadyReason::Auth, &text, cx),
             ErrorClass::Loading => self.refuse(id, UnreadyReason::Loading, text, cx),
             ErrorClass::Misconf | ErrorClass::NoReplicas | ErrorClass::Busy | ErrorClass::MasterDown => {
@@ -34,6 +34,17 @@ impl Links {
             | ErrorClass::NoProto
             | ErrorClass::UnknownCommand
             | ErrorClass::Other => {}
+        }
+    }
+
+    /// Closes a connection to a server that has become a replica. If the connection carries replicated sends, the
+    /// command connection is closed too: it may have no write of its own that would reveal the failover.
+    fn on_read_only(&mut self, id: ConnId, text: &str, cx: &mut Cx<'_>) {
+        let sends =
+            self.conns.get(id).filter(|conn| matches!(conn.role, Role::Reader(sub) if sub.replicas().is_some()));
+        let command = sends.and_then(|conn| self.links.get(conn.broker)?.command);
+        for id in [id].into_iter().chain(command) {
+            self.fail(id, UnreadyReason::Replica, text, cx);
         }
     }
 

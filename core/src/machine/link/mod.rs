@@ -1,7 +1,9 @@
 //! Manages the connections to each broker.
 //!
 //! A broker has one pipelined command connection, plus one read connection for each subscription that makes blocking
-//! reads there. This state machine dials, performs handshakes, detects timeouts, backs off and matches replies with
+//! reads there. Replicated sends use a read connection too, because `WAIT` blocks.
+//!
+//! This state machine dials, performs handshakes, detects timeouts, backs off and matches replies with
 //! commands. When a connection is lost, its unanswered commands become *orphans*: their owners learn that no reply will
 //! come, and whether the command may have reached the server.
 

@@ -69,7 +69,8 @@ impl Links {
             let command = Command::Eval(eval, By::Text);
             // On this connection the script would have to wait behind a blocked read.
             let has_read = |conn: &Conn| conn.role != Role::Command && conn.unanswered() > 0;
-            if self.conns.get(id).is_some_and(has_read) {
+            // A replicated send must stay on the connection of its `WAIT`.
+            if self.conns.get(id).is_some_and(has_read) && !matches!(matched.route, Route::Replicated(..)) {
                 self.send(broker, command, matched.route, cx);
             } else {
                 self.emit(id, command, matched.route, cx);
@@ -82,7 +83,8 @@ impl Links {
             if matched.route == Route::Broadcast(BroadcastTag::Wake) {
                 self.on_unblocked(id, &reply);
             }
-            self.on_refusal(id, error.class(), error.text().to_string(), cx);
+            let class = if error.is_wait_on_replica() { ErrorClass::ReadOnly } else { error.class() };
+            self.on_refusal(id, class, error.text().to_string(), cx);
         }
         self.update_capacity(broker, cx);
         let has_owner = !matches!(matched.route, Route::Own(_) | Route::Discard);

@@ -18,7 +18,7 @@ impl Producer {
         let bytes = self.queued().map(|(_, sending)| sending.bytes).sum();
         same("backlog", "waiting bytes", size(self.waiting_bytes), size(bytes))?;
         let assigned = self.ops.iter().filter(|(_, op)| matches!(op, Pending::Send(Sending { broker: Some(_), .. })));
-        same("rotation", "unconfirmed sends", self.balancer.unconfirmed(), assigned.count())?;
+        same("rotation", "unconfirmed sends", self.rotations.unconfirmed(), assigned.count())?;
         let mut listed = BTreeSet::new();
         let parked = self.brokers.iter().flat_map(|(_, contact)| contact.registrations()).flat_map(|of| &of.parked);
         for op in self
@@ -26,6 +26,7 @@ impl Producer {
             .values()
             .chain(&self.backlog)
             .chain(parked)
+            .chain(self.replication.waiting())
             .chain(self.key_queues.waiting())
             .filter(|op| self.ops.contains(**op))
         {
@@ -72,11 +73,11 @@ impl Producer {
 
     /// The brokers for which the producer has state.
     pub(crate) fn contacts(&self) -> impl Iterator<Item = BrokerId> + '_ {
-        self.brokers.iter().map(|(broker, _)| broker)
+        self.brokers.iter().map(|(broker, _)| broker).chain(self.replication.brokers())
     }
 
     pub(crate) fn owns_timer(&self, slot: TimerSlot) -> bool {
-        self.timer == slot
+        self.timer == slot || self.replication.owns_timer(slot)
     }
 
     pub(crate) fn op_count(&self) -> usize {

@@ -180,7 +180,7 @@ impl Producer {
     pub(super) fn assign(&mut self, op: OpId, broker: BrokerId, now: Mono) {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return };
         sending.broker = Some(broker);
-        self.balancer.on_assigned(broker, now);
+        self.rotations.of(sending.replicas).on_assigned(broker, now);
         sending.key_state = KeyState::Next;
         if let Some(key) = sending.key_hash.filter(|_| self.key_queues.single) {
             sending.key_state = KeyState::Blocking;
@@ -192,7 +192,7 @@ impl Producer {
     pub(super) fn unassign(&mut self, op: OpId) -> bool {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return false };
         if let Some(broker) = sending.broker.take() {
-            self.balancer.on_failed(broker, 1);
+            self.rotations.of(sending.replicas).on_failed(broker, 1);
         }
         self.key_queues.leave(sending);
         let Some(key) = sending.key_hash.filter(|key| self.key_queues.is_holding(*key)) else { return false };

@@ -15,6 +15,8 @@ mod outcome;
 mod pushed;
 mod reclaim;
 mod registration;
+mod replicated;
+mod rotations;
 mod topics;
 mod trim;
 
@@ -31,6 +33,9 @@ use bytes::Bytes;
 use self::keyed::{KeyQueues, KeyState};
 use self::reclaim::Reclaim;
 use self::registration::{PARKED, PartitionStatus, Registration};
+use self::replicated::Replication;
+pub(crate) use self::replicated::SessionId;
+use self::rotations::Rotations;
 use crate::command::{Add, Arg, By, Command, Eval, Extra};
 use crate::config::{Endpoint, Limits};
 use crate::effect::{Cx, Effect, Route, Timer};
@@ -77,7 +82,8 @@ pub(crate) struct Producer {
     /// Idle topics are evicted when the number of topics reaches this value.
     eviction_threshold: usize,
     brokers: Table<BrokerId, BrokerState>,
-    balancer: Balancer,
+    rotations: Rotations,
+    replication: Replication,
     registry: Registry,
     ids: Rng,
     stopping: bool,
@@ -131,6 +137,8 @@ struct Sending {
     due: Option<Due>,
     bytes: u64,
     policy: Policy,
+    /// The number of replicas that must confirm the message; 0 for a plain send.
+    replicas: u32,
     deadline: Mono,
     /// When the message expires and must no longer be sent.
     expires: Mono,
@@ -163,7 +171,7 @@ enum Due {
 
 impl Producer {
     /// Creates a producer. If `single` is set, only one message per key is in flight at a time.
-    pub(crate) fn new(seed: Seed, single: bool, timers: &mut Timers<Timer>) -> Self {
+    pub(crate) fn new(seed: Seed, client_name: &str, single: bool, timers: &mut Timers<Timer>) -> Self {
         Self {
             ops: Slab::new(),
             requeued: BTreeMap::new(),
@@ -179,7 +187,8 @@ impl Producer {
             last: None,
             eviction_threshold: topics::KEPT,
             brokers: Table::default(),
-            balancer: Balancer::new("sends"),
+            rotations: Rotations::new(),
+            replication: Replication::new(client_name.into()),
             registry: Registry::default(),
             ids: Rng::new(seed, Purpose::MessageIds),
             stopping: false,
@@ -210,6 +219,7 @@ impl Producer {
             extra = extra_fields(*attributes);
         }
         let sending = Sending {
+            replicas: topic.replicas(),
             to: To::Topic(self.topic_id(topic, cx.now.mono)),
             broker: None,
             sequence: self.accepted,
@@ -286,6 +296,7 @@ impl Producer {
             let op = *self.requeued.values().next().or_else(|| self.backlog.front())?;
             match self.ops.get(op) {
                 Some(Pending::Send(sending)) if self.waits_for_key(sending) => self.hold(op),
+                Some(Pending::Send(Sending { replicas: 1.., key_hash: None, .. })) => self.set_aside(op),
                 Some(Pending::Send(sending)) => return Some((op, sending.key_hash)),
                 // The operation finished while it was queued.
                 _ => self.pop_waiting(),
@@ -293,15 +304,20 @@ impl Producer {
         }
     }
 
-    /// The rotation of sends.
+    /// The rotation of plain sends.
     pub(crate) fn balancer(&mut self) -> &mut Balancer {
-        &mut self.balancer
+        self.rotations.of(0)
     }
 
     /// Dequeues the operation returned by [`next_waiting`](Self::next_waiting) and returns its command for `broker`.
     /// Parks the operation instead if the broker has not reported the topic's partition count yet.
     pub(crate) fn place(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<Command> {
         self.pop_waiting();
+        self.place_on(op, broker, cx)
+    }
+
+    #[inline]
+    fn place_on(&mut self, op: OpId, broker: BrokerId, cx: &mut Cx<'_>) -> Option<Command> {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return None };
         if !cx.mutant(Mutant::DeadlineSurvivesPlacement) {
             self.deadlines.remove(&(sending.deadline, op));
@@ -332,7 +348,7 @@ impl Producer {
         cx: &mut Cx<'_>,
     ) -> Option<Command> {
         match status {
-            PartitionStatus::Partitions(count) => self.send(op, broker, count, cx),
+            PartitionStatus::Partitions(count) => self.send::<false>(op, broker, count, cx),
             PartitionStatus::Differs(theirs) => {
                 let Some(Pending::Send(Sending { to: To::Topic(topic), ambiguous, .. })) = self.ops.get(op) else {
                     return None;
@@ -346,8 +362,20 @@ impl Producer {
         }
     }
 
-    fn send(&mut self, op: OpId, broker: BrokerId, count: u32, cx: &mut Cx<'_>) -> Option<Command> {
+    /// Returns the command that stores a message. A replicated message is passed to its session instead, which calls
+    /// this again with `IN_SESSION` when it can write.
+    fn send<const IN_SESSION: bool>(
+        &mut self,
+        op: OpId,
+        broker: BrokerId,
+        count: u32,
+        cx: &mut Cx<'_>,
+    ) -> Option<Command> {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return None };
+        if !IN_SESSION && sending.replicas > 0 {
+            self.enqueue_replicated(op, broker, count, cx);
+            return None;
+        }
         // The message is in flight from here on.
         sending.queued = false;
         self.waiting -= 1;
@@ -426,6 +454,7 @@ impl Producer {
         while let Some((op, _)) = self.next_waiting() {
             self.fail(op, NotSent::Stopping, cx);
         }
+        self.stop_replicated(cx);
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -434,6 +463,7 @@ impl Producer {
 
     /// Fails all remaining operations at the end of the shutdown grace period.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
+        self.abandon_replicated(cx);
         let open: Vec<OpId> = self.ops.keys().collect();
         for op in open {
             self.fail(op, NotSent::Stopping, cx);

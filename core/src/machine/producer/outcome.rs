@@ -184,11 +184,11 @@ impl Producer {
             self.key_queues.leave(&mut sending);
             match sending.broker {
                 Some(broker) if result.is_ok() => {
-                    if let Some(change) = self.balancer.on_confirmed(broker, 1, cx.now.mono) {
+                    if let Some(change) = self.rotations.of(sending.replicas).on_confirmed(broker, 1, cx.now.mono) {
                         cx.report(change.with_broker(self.at(broker)));
                     }
                 }
-                Some(broker) => self.balancer.on_failed(broker, 1),
+                Some(broker) => self.rotations.of(sending.replicas).on_failed(broker, 1),
                 None => {}
             }
             if sending.queued {
@@ -222,12 +222,12 @@ pub(super) fn is_oom(reply: &Reply) -> bool {
 }
 
 /// The first word of a script's reply.
-fn status(reply: &Reply) -> Option<&str> {
+pub(super) fn status(reply: &Reply) -> Option<&str> {
     reply.view().items()?.next()?.as_str()
 }
 
 #[cold]
-fn already_scheduled(id: MessageId) -> Diagnostic {
+pub(super) fn already_scheduled(id: MessageId) -> Diagnostic {
     let message = alloc::format!(
         "message {id} is already scheduled: it keeps its first body and due time, and this send is ignored"
     );

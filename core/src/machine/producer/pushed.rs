@@ -35,6 +35,7 @@ impl Producer {
             key_hash: None,
             due: Due::of(when, true, cx.now.mono),
             policy,
+            replicas: 0,
             deadline: cx.now.mono + wait.unwrap_or(cx.config.timing.send_init),
             expires: Mono::NEVER,
             ambiguous: None,

@@ -86,7 +86,7 @@ impl BrokerState {
 impl Producer {
     /// Resets the state for a broker that has become ready, because it may have lost its registrations.
     pub(crate) fn on_ready(&mut self, broker: BrokerId, at: Endpoint, cx: &mut Cx<'_>) {
-        self.forget(broker, cx);
+        self.unpark(broker, cx);
         let queues = Registration::default();
         let (registered, reclaim) = (BTreeMap::new(), Reclaim::default());
         let contact = BrokerState { at, registered, queues, reclaim, crowded: false, next_partition: 0 };
@@ -95,6 +95,7 @@ impl Producer {
 
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.unpark(broker, cx);
+        self.forget_replicated(broker);
         self.brokers.remove(broker);
     }
 
@@ -103,6 +104,7 @@ impl Producer {
         let all = self.brokers.get_mut(broker).into_iter().flat_map(BrokerState::registrations_mut);
         let parked: Vec<OpId> = all.flat_map(|of| core::mem::take(&mut of.parked)).collect();
         parked.into_iter().for_each(|op| self.place_again(op, cx));
+        self.unpark_replicated(broker, cx);
         self.set_crowded(broker, false, cx);
     }
 

@@ -111,7 +111,7 @@ mod tests {
     impl World {
         fn new() -> Self {
             let mut timers = Timers::new();
-            let producer = Producer::new(Seed::from_u64(1), false, &mut timers);
+            let producer = Producer::new(Seed::from_u64(1), "test", false, &mut timers);
             let mut world = Self { producer, timers, at: Mono(0) };
             for n in 0..2 {
                 world.with(|producer, cx| producer.on_ready(broker(n), "10.0.0.1:6379".parse().unwrap(), cx));

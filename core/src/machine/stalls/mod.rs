@@ -32,6 +32,8 @@ pub(crate) enum Activity {
     Store(BrokerId),
     /// One subscription's reads from a broker.
     Read(BrokerId, SubId),
+    /// Sends to a broker that require this many replicas.
+    Replicate(BrokerId, u32),
     /// Sending announcements to one address, or to those that have no warning of their own.
     Announce(Option<SocketAddr>),
 }
@@ -203,7 +205,9 @@ impl Stalls {
 
     /// The outage of the whole broker, which hides the stalls of its other activities.
     fn outage(&self, activity: Activity) -> Option<&Stall> {
-        let (Activity::Store(broker) | Activity::Read(broker, _)) = activity else { return None };
+        let (Activity::Store(broker) | Activity::Read(broker, _) | Activity::Replicate(broker, _)) = activity else {
+            return None;
+        };
         self.stalls.get(&Activity::Connect(broker))
     }
 
@@ -255,6 +259,7 @@ impl Stall {
             Activity::Connect(_) => "the broker is available again",
             Activity::Store(_) => "the broker accepts messages again",
             Activity::Read(..) => "reading has resumed",
+            Activity::Replicate(..) => "replicated sends have resumed",
             Activity::Announce(Some(to)) => &format!("announcements to {to} have resumed"),
             Activity::Announce(None) => "announcements to the other addresses have resumed",
         };
@@ -266,7 +271,9 @@ impl Stall {
 impl Activity {
     fn broker(self) -> Option<BrokerId> {
         match self {
-            Self::Connect(broker) | Self::Store(broker) | Self::Read(broker, _) => Some(broker),
+            Self::Connect(broker) | Self::Store(broker) | Self::Read(broker, _) | Self::Replicate(broker, _) => {
+                Some(broker)
+            }
             Self::Discover | Self::Announce(_) => None,
         }
     }

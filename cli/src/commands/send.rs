@@ -2,6 +2,7 @@
 
 mod bodies;
 mod lint;
+mod replicas;
 mod tally;
 
 use std::ffi::OsStr;

@@ -31,6 +31,7 @@ mod outages;
 mod partitions;
 mod pid_one;
 mod pipelining;
+mod replicas;
 mod signing;
 mod spread;
 mod tail;

@@ -37,6 +37,7 @@ pub(super) struct Tally {
     no_broker: Option<Duration>,
     stopped: bool,
     out_of_memory: bool,
+    ambiguous: bool,
 }
 
 impl Tally {
@@ -55,6 +56,7 @@ impl Tally {
             no_broker: None,
             stopped: false,
             out_of_memory: false,
+            ambiguous: false,
         }
     }
 
@@ -90,12 +92,13 @@ impl Tally {
         self.count_unconfirmed(first);
         // Unless the message itself is at fault, the following lines would fail too.
         self.stopped |= !matches!(error, Error::Rejected(_) | Error::Encode(_));
+        self.ambiguous |= matches!(error, Error::Op(OpError::Ambiguous(_)));
         self.out_of_memory |= matches!(error, Error::Op(OpError::Refused(why)) if why.error.class() == ErrorClass::Oom);
         if *error == Error::Op(OpError::NotSent(NotSent::NoBroker)) {
             let startup = if self.sent == 0 { self.startup } else { Duration::ZERO };
             self.no_broker.get_or_insert_with(|| startup + first.taken.elapsed());
         } else {
-            let (count, line) = self.errors.entry(error.to_string()).or_insert((0, first.line));
+            let (count, line) = self.errors.entry(describe(error)).or_insert((0, first.line));
             *count += messages;
             *line = first.line.min(*line);
         }
@@ -135,6 +138,8 @@ impl Tally {
         let sum =
             format!("failed to send {} of {} to {to}", self.failed, output::count(self.failed + self.sent, "message"));
         let blocked = if self.is_blocked() { blocked(fleet, "not_sent", &sum).await? } else { None };
+        let unwritten = self.failed - self.errors.values().map(|(count, _)| count).sum::<u64>();
+        let blocked = super::replicas::explain(fleet, &sum, unwritten, self.ambiguous).await?.or(blocked);
         let mut failure = match (blocked, self.no_broker) {
             (Some(failure), _) => failure,
             (None, Some(waited)) if !self.out_of_memory => fleet.no_broker_error(waited).await?.detail(sum),
@@ -180,6 +185,16 @@ impl Tally {
     /// Every line before this one is stored or skipped.
     fn stopped_at_line(&self) -> Option<u64> {
         (self.lines && self.stopped).then(|| self.first_missing.map_or(self.last_line + 1, |first| first.line))
+    }
+}
+
+/// A replicated send can be ambiguous although its broker replied, so this text does not blame a missing reply.
+fn describe(error: &Error) -> String {
+    match error {
+        Error::Op(OpError::Ambiguous(broker)) => {
+            format!("ambiguous: not confirmed by {broker}; the message may have been stored")
+        }
+        error => error.to_string(),
     }
 }
 

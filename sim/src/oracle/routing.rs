@@ -5,6 +5,7 @@
 //! are exempt from 16 and 18, because they may wait for their key's broker. Messages also wait for a broker's
 //! registration reply, which gives the number of partitions, and are then written together.
 
+mod fairness;
 #[cfg(test)]
 mod tests;
 
@@ -14,8 +15,9 @@ use flota_core::config::Endpoint;
 use flota_core::router::apart;
 use flota_core::script::Script;
 
+use self::fairness::{Candidate, Fairness};
 use super::address::Address;
-use super::track::{Members, News, Standing, mono_us, seconds};
+use super::track::{Members, News, Standing, Wire, mono_us, seconds};
 use super::{Oracle, Scene, Verdict};
 use crate::plan::{Plan, Trouble};
 use crate::seen::{Host, Item, Line, Seen, What, Word};
@@ -33,8 +35,8 @@ pub(super) struct Routing {
 struct Sender {
     /// Accepted unkeyed messages that are not on any connection.
     unplaced: BTreeSet<Item>,
-    /// The number of unkeyed messages sent to each address since the set of ready brokers last changed.
-    counts: BTreeMap<Address, u64>,
+    /// Counts the unkeyed messages to each broker since the set of ready brokers last changed.
+    fairness: Fairness,
     /// Whether a connection reached its pipeline limit and has not yet drained to half of it.
     crowded: bool,
     /// Whether a registration reply arrived in this turn. The messages that it releases were routed earlier.
@@ -80,10 +82,16 @@ impl Oracle for Routing {
                 } else if let Word::Add(Some(item)) = word {
                     sender.placed(service, *item, *line, seen, scene, verdict);
                 }
+                if let Some((broker, accepted_at)) = scene.lines.get(*line).and_then(|wire| send(wire, word, scene)) {
+                    sender.fairness.on_written(broker, accepted_at);
+                }
                 sender.note_room(service, *line, scene, verdict);
             }
             News::Answered(line, word) => {
                 sender.read_after += usize::from(sender.dealt_before);
+                if let Some((broker, accepted_at)) = scene.lines.get(*line).and_then(|wire| send(wire, word, scene)) {
+                    sender.fairness.on_ended(broker, accepted_at, seen.at);
+                }
                 match word {
                     Word::Add(Some(item)) => sender.wants(*item, scene),
                     word if is_registration(word) => sender.dealt_before = true,
@@ -93,12 +101,15 @@ impl Oracle for Routing {
             }
             News::Gone(wire) => {
                 for word in wire.unanswered.iter() {
+                    if let Some((broker, accepted_at)) = send(wire, word, scene) {
+                        sender.fairness.on_ended(broker, accepted_at, seen.at);
+                    }
                     if let Word::Add(Some(item)) = word {
                         self.unloaded.remove(item);
                         sender.wants(*item, scene);
                     }
                 }
-                sender.counts.clear();
+                sender.fairness.restart_count();
                 sender.note_drained(service, scene);
             }
             News::Nothing => sender.see(service, seen, scene, verdict),
@@ -136,9 +147,7 @@ impl Routing {
         let Some(to) = scene.lines.get(*line).map(|wire| wire.to).filter(|to| !is_asked(service, *to, scene)) else {
             return;
         };
-        let Some(broker) = to.v4().and_then(|to| broker_at(&Endpoint::Ip(to.into()), scene.plan.brokers.len())) else {
-            return;
-        };
+        let Some(broker) = broker_of(to, scene.plan) else { return };
         let Some(since) = self.marked.get(&broker) else { return };
         let known_for = mono_us(scene.plan, service, seen.at).saturating_sub(mono_us(scene.plan, service, *since));
         if known_for > HEARD_US {
@@ -152,7 +161,7 @@ impl Routing {
 impl Sender {
     fn see(&mut self, service: u32, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         if scene.lines.fleet_changed() {
-            self.counts.clear();
+            self.fairness.restart_count();
         }
         match &seen.what {
             What::Born(_) | What::Died(_) | What::Stopped => *self = Self::default(),
@@ -170,7 +179,7 @@ impl Sender {
                 self.conserves(service, seen.at, scene, verdict);
                 self.read_after = 0;
                 if std::mem::take(&mut self.dealt_before) {
-                    self.counts.clear();
+                    self.fairness.restart_count();
                 }
             }
             _ => {}
@@ -210,12 +219,13 @@ impl Sender {
         }
         if !there.iter().any(|standing| standing.is_able()) {
             self.probed(service, item, wire.to, seen, scene, verdict);
-            self.counts.clear();
+            self.fairness.restart_count();
             return;
         }
-        if is_unkeyed(item, scene.plan) && !self.crowded && !self.dealt_before {
-            *self.counts.entry(wire.to).or_default() += 1;
-            self.is_fair(service, wire.to, seen, scene, verdict);
+        if is_unkeyed(item, scene.plan)
+            && let Some(to) = broker_of(wire.to, scene.plan)
+        {
+            self.count(service, to, seen, scene, verdict);
         }
     }
 
@@ -254,29 +264,33 @@ impl Sender {
         }
     }
 
-    /// Checks that the broker just sent to is not too far ahead of any other ready broker (16).
-    fn is_fair(&self, service: u32, to: Address, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+    /// Counts an unkeyed send, and checks that its broker is not too far ahead of any other ready broker (16).
+    fn count(&mut self, service: u32, to: u32, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+        let candidate = |standing: &Standing| {
+            let broker = broker_of(standing.address, scene.plan)?;
+            Some(Candidate { broker, is_asked: is_asked(service, standing.address, scene) })
+        };
+        let candidates: Vec<Candidate> = able(service, scene).filter_map(candidate).collect();
+        self.fairness.on_routed(to, &candidates, seen.at);
+        if self.crowded || self.dealt_before {
+            return self.fairness.restart_count();
+        }
         // Other messages are routed but not yet written, and their brokers are unknown.
         if !self.unplaced.is_empty() {
             return;
         }
-        let count = |address: Address| self.counts.get(&address).copied().unwrap_or(0);
-        let (most, apart) = (count(to), apart(able(service, scene).count()));
+        let (most, apart) = (self.fairness.received(to), apart(candidates.len()));
         if apart > 1 && most > 1 {
             verdict.mark("one of many brokers got several messages");
         }
-        let behind = |standing: &&Standing| {
-            most > count(standing.address) + apart && !is_asked(service, standing.address, scene)
-        };
-        if most > apart
-            && let Some(least) = able(service, scene).find(behind)
-        {
+        if let Some(least) = candidates.iter().find(|other| most > self.fairness.offered(other.broker) + apart) {
             verdict.fail(16, seen.at, seen.host, || {
                 format!(
-                    "{to} has received {most} unkeyed messages and {} has received {} since the set of ready brokers \
-                     changed; the counts may differ by at most {apart}",
-                    least.address,
-                    count(least.address)
+                    "broker {to} has received {most} unkeyed messages since the set of ready brokers changed, and broker \
+                     {} has received {}, counting the turns that it lost by falling behind; the counts may differ by at \
+                     most {apart}",
+                    least.broker,
+                    self.fairness.offered(least.broker)
                 )
             });
         }
@@ -298,7 +312,7 @@ impl Sender {
     fn note_drained(&mut self, service: u32, scene: &Scene<'_>) {
         if self.crowded && scene.lines.are_drained(service) {
             self.crowded = false;
-            self.counts.clear();
+            self.fairness.restart_count();
         }
     }
 
@@ -330,6 +344,17 @@ fn able<'a>(service: u32, scene: &Scene<'a>) -> impl Iterator<Item = &'a Standin
     let is_cloned =
         move |at| ledger.clones().any(|(original, clone)| address_of(original) == at || address_of(clone) == at);
     scene.lines.fleet(service).into_iter().flat_map(Members::able).filter(move |standing| !is_cloned(standing.address))
+}
+
+/// If `word` is a send, returns its broker and the time at which it was accepted.
+fn send(wire: &Wire, word: &Word, scene: &Scene<'_>) -> Option<(u32, u64)> {
+    let Word::Add(Some(item)) = word else { return None };
+    let (accepted_at, _) = scene.ledger.items.get(item.0 as usize)?.accepted?;
+    Some((broker_of(wire.to, scene.plan)?, accepted_at))
+}
+
+pub(super) fn broker_of(address: Address, plan: &Plan) -> Option<u32> {
+    broker_at(&Endpoint::Ip(address.v4()?.into()), plan.brokers.len())
 }
 
 fn address_of(broker: u32) -> Address {

@@ -63,6 +63,44 @@ fn taking_turns_is_fair_and_favouring_one_is_not() {
     assert_eq!(unfair.violated(), [16]);
 }
 
+/// Broker 1 leaves a send unconfirmed for 20 ms and loses two turns. Uses messages 0 to 4.
+fn after_lost_turns() -> Bench {
+    let mut bench = bench();
+    send(&mut bench, 0, 0);
+    answer(&mut bench, 0);
+    send(&mut bench, 1, 1);
+    bench.at += 20_000;
+    for item in 2..4 {
+        send(&mut bench, item, 0);
+        answer(&mut bench, 0);
+    }
+    answer(&mut bench, 1);
+    bench.at += 1_000;
+    send(&mut bench, 4, 1);
+    answer(&mut bench, 1);
+    assert_eq!(bench.violated(), NOTHING);
+    bench
+}
+
+#[test]
+fn a_late_broker_may_lose_turns_only_until_it_catches_up() {
+    let mut bench = after_lost_turns();
+    for item in 5..8 {
+        send(&mut bench, item, 0);
+        answer(&mut bench, 0);
+    }
+    assert_eq!(bench.violated(), [16]);
+}
+
+#[test]
+fn lost_turns_may_be_made_up_after_the_fleet_changes() {
+    for (mut bench, expected) in [(after_lost_turns(), &NOTHING[..]), (bench(), &[16])] {
+        tell(&mut bench, 0, BrokerChange::Announced);
+        (5..8).for_each(|item| send(&mut bench, item, 1));
+        assert_eq!(bench.violated(), expected);
+    }
+}
+
 #[test]
 fn a_change_of_the_fleet_begins_the_count_anew() {
     let mut bench = bench();

@@ -1,0 +1,141 @@
+//! Invariant 16: ready brokers get equal shares of one process's unkeyed sends, unless they fall behind.
+//!
+//! A broker that is behind may lose turns and make them up later. All other brokers are still compared exactly, and so
+//! is that broker from the moment when it has caught up. Invariant 70 checks that a slow broker does lose its turns.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use flota_core::router::apart;
+
+/// A confirmation within this time is never late, in microseconds: 10 ms, less the error of a service's clock.
+const PROMPT_US: u64 = 9_800;
+/// A broker with at most this many more unconfirmed sends than the least loaded one is never overloaded.
+const SLACK: usize = 4;
+/// Replaces [`SLACK`] in a large fleet, where a turn is a run of messages.
+const LARGE_SLACK: usize = 31;
+
+/// The sends of one process, by the broker's index in the plan.
+#[derive(Default)]
+pub(super) struct Fairness {
+    brokers: BTreeMap<u32, Share>,
+    /// The broker of the previous unkeyed send.
+    latest: Option<u32>,
+    /// The fewest unconfirmed sends on any broker, at each turn of the last round.
+    least_loads: VecDeque<usize>,
+    /// The most unconfirmed sends with which a broker was not overloaded at the previous unkeyed send.
+    limit: usize,
+}
+
+#[derive(Default)]
+struct Share {
+    /// When each unconfirmed send was accepted, keyed or not, in the order in which they were written.
+    unconfirmed: VecDeque<u64>,
+    /// The time of the last late confirmation, until a later send is confirmed promptly.
+    late_at: Option<u64>,
+    /// The most lost turns that the broker may still make up.
+    owed: u64,
+    /// The sends that passed the broker while it had yet to answer a registration. They become `owed` if the sends that
+    /// waited for the reply show that the broker was behind.
+    passed_while_asked: u64,
+    /// The unkeyed sends since the count began, without those that may have made up for a lost turn.
+    received: u64,
+    /// All unkeyed sends since the count began, plus the turns that the broker may have lost.
+    offered: u64,
+}
+
+/// A broker that is due a share.
+#[derive(Clone, Copy)]
+pub(super) struct Candidate {
+    pub(super) broker: u32,
+    /// Whether it has yet to answer a registration. Sends that wait for the reply cannot be observed.
+    pub(super) is_asked: bool,
+}
+
+impl Fairness {
+    /// Begins the count again. Lost turns are still owed.
+    pub(super) fn restart_count(&mut self) {
+        self.brokers.values_mut().for_each(|share| (share.received, share.offered) = (0, 0));
+    }
+
+    pub(super) fn on_written(&mut self, broker: u32, accepted_at: u64) {
+        self.brokers.entry(broker).or_default().unconfirmed.push_back(accepted_at);
+    }
+
+    /// Records the reply to a send, or the loss of its connection.
+    pub(super) fn on_ended(&mut self, broker: u32, accepted_at: u64, now: u64) {
+        let share = self.brokers.entry(broker).or_default();
+        let is_late = now - accepted_at > PROMPT_US;
+        let passed = std::mem::take(&mut share.passed_while_asked);
+        if is_late || share.unconfirmed.len() > self.limit {
+            share.owed += passed;
+        }
+        if let Some(at) = share.unconfirmed.iter().position(|other| *other == accepted_at) {
+            share.unconfirmed.remove(at);
+        }
+        if is_late {
+            share.late_at = Some(now);
+        } else {
+            share.late_at.take_if(|late_at| *late_at < accepted_at);
+        }
+    }
+
+    /// Records that an unkeyed send went to `to`. Call it before [`Self::on_written`].
+    pub(super) fn on_routed(&mut self, to: u32, candidates: &[Candidate], now: u64) {
+        let continues_turn = self.latest.replace(to) == Some(to);
+        let behind = self.behind(candidates, continues_turn, now);
+        let most = self.brokers.values().map(|share| share.offered).max().unwrap_or(0);
+        let share = self.brokers.entry(to).or_default();
+        if behind.contains(&to) {
+            share.offered = most;
+        }
+        share.offered += 1;
+        if continues_turn && share.owed > 0 && !share.unconfirmed.is_empty() {
+            share.owed -= 1;
+        } else {
+            share.received += 1;
+        }
+        let most = most.max(share.offered);
+        for candidate in candidates.iter().filter(|candidate| candidate.broker != to || !continues_turn) {
+            let is_behind = behind.contains(&candidate.broker);
+            if is_behind || candidate.is_asked {
+                let share = self.brokers.entry(candidate.broker).or_default();
+                share.offered = most;
+                if is_behind {
+                    // In a large fleet, up to a run of rounds can pass between two sends.
+                    share.owed = (share.owed + 1).max(apart(candidates.len()) / 2);
+                } else {
+                    share.passed_while_asked += 1;
+                }
+            }
+        }
+    }
+
+    /// The number of sends to `broker` that count against it.
+    pub(super) fn received(&self, broker: u32) -> u64 {
+        self.brokers.get(&broker).map_or(0, |share| share.received)
+    }
+
+    /// The number of sends that `broker` got, or would have got if it had kept up.
+    pub(super) fn offered(&self, broker: u32) -> u64 {
+        self.brokers.get(&broker).map_or(0, |share| share.offered)
+    }
+
+    /// The candidates that are late or overloaded.
+    fn behind(&mut self, candidates: &[Candidate], continues_turn: bool, now: u64) -> Vec<u32> {
+        let load = |broker| self.brokers.get(&broker).map_or(0, |share: &Share| share.unconfirmed.len());
+        let least = candidates.iter().map(|candidate| load(candidate.broker)).min().unwrap_or(0);
+        // A producer may compare the loads only once per round.
+        let least_in_round = self.least_loads.iter().copied().fold(least, usize::min);
+        self.limit = least_in_round + if apart(candidates.len()) > 1 { LARGE_SLACK } else { SLACK };
+        if !continues_turn {
+            self.least_loads.push_front(least);
+            self.least_loads.truncate(candidates.len());
+        }
+        let lags = |share: &Share| {
+            share.late_at.is_some()
+                || share.unconfirmed.len() > self.limit
+                || share.unconfirmed.iter().any(|accepted_at| now - accepted_at > PROMPT_US)
+        };
+        candidates.iter().map(|of| of.broker).filter(|broker| self.brokers.get(broker).is_some_and(lags)).collect()
+    }
+}

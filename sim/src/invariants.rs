@@ -40,7 +40,7 @@ pub const ALL: &[(u8, &str, &str)] = &[
     (
         16,
         "fairness",
-        "unkeyed sends to a stable set of ready brokers differ by at most 1, or 64 with eight or more brokers",
+        "unkeyed sends to a stable set of brokers that keep up differ by at most 1 (64 from 8 brokers, 128 from 16)",
     ),
     (17, "health", "no message is routed to a broker that is withdrawn, expired or not ready"),
     (18, "work conservation", "no unkeyed message waits while a ready broker has capacity"),
@@ -138,6 +138,16 @@ pub const ALL: &[(u8, &str, &str)] = &[
         69,
         "signed announcements",
         "with a key, no forged, stale or replayed datagram changes the fleet, and clock skew is reported",
+    ),
+    (
+        70,
+        "load-aware shares",
+        "a slow broker gets few unkeyed sends and calls, is probed, keeps its keys and regains its share when it recovers",
+    ),
+    (
+        71,
+        "slow brokers are isolated",
+        "a slow broker does not hold up consumers and servers, and its backlog still drains",
     ),
 ];
 

@@ -11,6 +11,7 @@ mod extended;
 mod fault;
 mod liveness;
 mod service;
+mod unequal;
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ pub use extended::{ExtendedPlan, Extensions, PermanentFault, PermanentKind};
 pub use fault::{Fault, FloodKind, Trouble, Way};
 pub use liveness::CALM_MS;
 pub use service::{Calls, Chore, Consume, Errand, Exclusive, Listens, Order, Serves, ServicePlan, Takes};
+pub use unequal::{Slowdown, SlowdownKind, Unequal};
 
 /// The complete description of a run. The same plan always produces the same run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -15,6 +15,7 @@ mod permanent;
 mod scale_in;
 mod signed;
 mod sometimes;
+mod unequal;
 
 pub use any::AnyScenario;
 pub use sometimes::{SEEDS, Seldom};

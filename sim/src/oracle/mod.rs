@@ -43,6 +43,7 @@ mod signatures;
 #[cfg(test)]
 mod testing;
 mod track;
+mod unequal;
 
 pub use ears::{EarState, Ears, Lying};
 pub use hands::{ConsumerState, HandState, Hands, Spot, Who};
@@ -51,6 +52,7 @@ pub use outcomes::{Class, Outcome};
 pub use owners::{Owner, Owners};
 pub use queues::{MailState, Queues};
 pub(crate) use signatures::Signed;
+pub(crate) use unequal::recovery_ms;
 
 use std::collections::BTreeMap;
 
@@ -60,7 +62,7 @@ use signatures::Signatures;
 use track::Lines;
 
 use crate::invariants::CHECK;
-use crate::plan::{Fidelity, PermanentFault, Plan};
+use crate::plan::{Fidelity, PermanentFault, Plan, Unequal};
 use crate::seen::{Host, Seen, What};
 
 /// A violation of an invariant.
@@ -245,6 +247,11 @@ impl Judge {
     /// Turns on the oracle for signed announcements.
     pub(crate) fn expect_signatures(&mut self) {
         self.signatures = Some(Signatures::default());
+    }
+
+    /// Turns on the oracles for brokers of unequal speed.
+    pub(crate) fn expect_unequal(&mut self, unequal: &Unequal, plan: &Plan) {
+        self.oracles.extend(unequal::oracles(unequal, plan));
     }
 
     pub(crate) fn on_signed(&mut self, signed: &Signed) {

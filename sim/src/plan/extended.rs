@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Plan;
+use super::{Plan, Unequal};
 
 /// A plan with its extensions. Both share one JSON object, so every saved [`Plan`] loads as this type too.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -53,6 +53,10 @@ pub struct Extensions {
     /// attacker without the key sends this many forged or replayed datagrams per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signed_with_attacks_per_second: Option<u32>,
+    /// If set, brokers may differ in speed, and callers stop at [`Plan::heal_at_ms`]. Invariants 70 and 71 apply if the plan
+    /// has no faults. Their bounds assume a network and a load like those of the scenario `unequal`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unequal: Option<Unequal>,
 }
 
 /// A fault of one broker that lasts to the end of the run.
@@ -87,6 +91,11 @@ pub enum PermanentKind {
 }
 
 impl Extensions {
+    /// The most unresolved sends or open calls that a service may have.
+    pub(crate) fn window(&self) -> Option<u32> {
+        self.unequal.as_ref()?.window.map(|window| window.max(1))
+    }
+
     /// Whether consumers set `in_flight`. A loop that spawns its handlers has no other limit.
     pub(crate) fn sets_in_flight(&self) -> bool {
         !(self.await_receipts && self.default_prefetch)

@@ -1,6 +1,6 @@
 //! The extensible list of scenarios. [`Scenario`] is a closed enum and cannot gain variants.
 
-use super::{Scenario, Seldom, permanent, scale_in, signed, sometimes};
+use super::{Scenario, Seldom, permanent, scale_in, signed, sometimes, unequal};
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
 
@@ -43,6 +43,23 @@ pub enum AnyScenario {
     ///
     /// Invariant 69 applies in addition to the usual ones.
     Signed,
+    /// Up to half of 2 to 10 brokers answer 30 to 200 ms late or have less capacity, and then recover. The load is sends,
+    /// list pushes or calls, open-loop or closed-loop, or a backlog for one consumer. There are no other faults.
+    ///
+    /// Two invariants apply in addition to the usual ones. A service has 1.5 s to notice a slow broker.
+    ///
+    /// | Invariant | Bound |
+    /// |---|---|
+    /// | 70 | Sequential sends to equal brokers rotate, and keys never move |
+    /// | 70 | A slow broker gets at most a quarter of an equal share, and a late one gets a probe within 3 s |
+    /// | 70 | Every broker gets 3/4 of an equal share before a slowdown, and 3 s after it (12 s if it was capped) |
+    /// | 70 | Saturated brokers of unequal capacity store 85% of the sum of their capacities |
+    /// | 71 | While healthy brokers have a backlog, a consumer keeps 80% of its rate, less one credit per slow broker |
+    /// | 71 | A slow broker with a backlog delivers a message at least every 1.5 s |
+    /// | 71 | At most 8% of calls take as long as the slow broker's replies |
+    ///
+    /// Each workload has a fixed length of at most [`usual_ms`](Self::usual_ms). A longer duration does not extend it.
+    Unequal,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -54,7 +71,7 @@ impl From<Scenario> for AnyScenario {
 impl AnyScenario {
     /// All scenarios.
     pub fn all() -> impl Iterator<Item = Self> {
-        Scenario::ALL.into_iter().map(Self::Basic).chain([Self::Permanent, Self::ScaleIn, Self::Signed])
+        Scenario::ALL.into_iter().map(Self::Basic).chain([Self::Permanent, Self::ScaleIn, Self::Signed, Self::Unequal])
     }
 
     /// The scenario with this command-line name.
@@ -71,6 +88,7 @@ impl AnyScenario {
             Self::Permanent => permanent::NAME,
             Self::ScaleIn => scale_in::NAME,
             Self::Signed => signed::NAME,
+            Self::Unequal => unequal::NAME,
         }
     }
 
@@ -82,6 +100,7 @@ impl AnyScenario {
             Self::Permanent => "faults that never heal: dead broker, full memory, refused reads, clone",
             Self::ScaleIn => "several brokers are drained for shutdown at the same time",
             Self::Signed => "signed announcements with forgeries, replays and skewed clocks",
+            Self::Unequal => "some brokers answer late or have less capacity, and then recover",
         }
     }
 
@@ -93,6 +112,7 @@ impl AnyScenario {
             Self::Permanent => 18_000,
             Self::ScaleIn => 60_000,
             Self::Signed => 45_000,
+            Self::Unequal => 21_000,
         }
     }
 
@@ -104,6 +124,7 @@ impl AnyScenario {
             Self::Permanent => permanent::draw(seed, for_ms),
             Self::ScaleIn => scale_in::draw(seed, for_ms),
             Self::Signed => signed::draw(seed, for_ms),
+            Self::Unequal => unequal::draw(seed, for_ms),
         }
     }
 
@@ -115,6 +136,7 @@ impl AnyScenario {
             Self::Permanent => sometimes::seldom(permanent::COVERAGE, runs, marks),
             Self::ScaleIn => sometimes::seldom(scale_in::COVERAGE, runs, marks),
             Self::Signed => sometimes::seldom(signed::COVERAGE, runs, marks),
+            Self::Unequal => sometimes::seldom(unequal::COVERAGE, runs, marks),
         }
     }
 }

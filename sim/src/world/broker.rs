@@ -326,7 +326,7 @@ impl BrokerHost {
         }
         self.stepping = true;
         let typical = k.plan.brokers.get(self.index as usize).map_or(10, |plan| plan.service_us);
-        let us = 1 + k.hosts.exponential(typical * u64::from(self.slow));
+        let us = k.capped_us(self.index).unwrap_or_else(|| 1 + k.hosts.exponential(typical * u64::from(self.slow)));
         k.after(us, Event::BrokerStep { broker: self.index, life: self.life });
     }
 
@@ -340,7 +340,8 @@ impl BrokerHost {
         let Some(line) = self.waiting.pop_front() else { return };
         let client = ClientId(u64::from(line.0));
         self.unsent = k.plan.network.at_once.then_some((line, 0));
-        for _ in 0..COMMANDS_PER_STEP {
+        let commands = if k.capped_us(self.index).is_some() { 1 } else { COMMANDS_PER_STEP };
+        for _ in 0..commands {
             if self.model.is_blocked(client) {
                 break;
             }

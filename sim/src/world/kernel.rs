@@ -14,7 +14,7 @@ use super::net::Net;
 use super::signing::Signing;
 use flota_core::id::ListenerId;
 
-use crate::plan::{Extensions, Plan};
+use crate::plan::{Extensions, Plan, SlowdownKind};
 use crate::rng::Rng;
 use crate::seen::{Host, Item, Line, Seen, What};
 
@@ -217,7 +217,30 @@ impl Kernel {
         if self.has_permanent_faults() {
             return self.at < (self.plan.heal_at_ms + PERMANENT_CALLS_MS) * 1000;
         }
+        if self.extensions.unequal.is_some() {
+            return self.at < self.plan.heal_at_ms * 1000;
+        }
         self.plan.is_calling_at(self.at)
+    }
+
+    /// How many calls a caller starts at once, if `open` of its calls have not ended.
+    pub(crate) fn calls_to_start(&mut self, open: u32) -> u32 {
+        let count = self.hosts.between(1, 3) as u32;
+        self.extensions.window().map_or(count, |window| count.min(window.saturating_sub(open)))
+    }
+
+    /// How late the broker's replies are at the moment, in microseconds.
+    pub(crate) fn lateness_us(&self, broker: u32) -> u64 {
+        if let Some(SlowdownKind::Late(us)) = self.slowdown(broker) { us } else { 0 }
+    }
+
+    /// The time that each command takes while the broker's capacity is capped, in microseconds.
+    pub(crate) fn capped_us(&self, broker: u32) -> Option<u64> {
+        if let Some(SlowdownKind::Capped(us)) = self.slowdown(broker) { Some(us) } else { None }
+    }
+
+    fn slowdown(&self, broker: u32) -> Option<SlowdownKind> {
+        self.extensions.unequal.as_ref()?.slowdown(broker, self.at)
     }
 
     /// The body of a message, as it is stored.

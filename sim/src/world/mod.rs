@@ -418,6 +418,9 @@ impl World {
                 watcher(one);
             }
             self.judge.see(one, &self.k.plan);
+            if let (Host::Service(service), Some(_)) = (one.host, self.k.extensions.window()) {
+                self.with_service(service, |host, k| host.refill_window(k, &one.what));
+            }
         }
         self.k.seen = seen;
         self.k.seen.clear();

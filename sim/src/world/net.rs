@@ -170,11 +170,12 @@ impl Kernel {
         let (now, latency) = (self.at, self.plan.network.latency_us);
         let Some(conn) = self.net.get(line) else { return };
         let barred = conn.broker.and_then(|broker| self.net.cut_until(conn.service, broker, toward));
+        let late = conn.broker.filter(|_| toward == Toward::Service).map_or(0, |broker| self.lateness_us(broker));
         let Some(conn) = self.net.get_mut(line) else { return };
         let pipe = conn.pipe(toward);
         let begin = pipe.written;
         pipe.written += bytes;
-        let at = (now + first).max(pipe.last_at).max(barred.map_or(0, |until| until + latency));
+        let at = (now + first + late).max(pipe.last_at).max(barred.map_or(0, |until| until + latency));
         let end = if piece < bytes { at + second } else { at };
         pipe.last_at = end;
         let arrive = |upto| match toward {

@@ -31,6 +31,12 @@ impl World {
             self.judge.expect_signatures();
             self.k.at(self.k.plan.warm_up_ms * 1000, Event::Attack);
         }
+        if let Some(unequal) = &extensions.unequal
+            && self.k.plan.faults.is_empty()
+            && extensions.permanent_faults.is_empty()
+        {
+            self.judge.expect_unequal(unequal, &self.k.plan);
+        }
         self.k.extensions = extensions;
     }
 

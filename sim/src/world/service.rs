@@ -25,6 +25,10 @@ pub(crate) struct ServiceHost {
     /// Its messages, in the order of their times; where it is in them.
     work: Vec<u32>,
     next: usize,
+    /// Under closed-loop load: the sends that are not resolved yet.
+    unresolved: u32,
+    /// Whether a message is due and waits for one of them.
+    is_window_full: bool,
 }
 
 /// A process, in the fidelity of the run.
@@ -51,6 +55,8 @@ impl ServiceHost {
             held: Vec::new(),
             work,
             next: 0,
+            unresolved: 0,
+            is_window_full: false,
         }
     }
 
@@ -179,14 +185,31 @@ impl ServiceHost {
     /// Sends the next message; one that is due while no process runs is never sent.
     pub(crate) fn work(&mut self, k: &mut Kernel) {
         let Some(item) = self.work.get(self.next).copied() else { return };
+        self.is_window_full = k.extensions.window().is_some_and(|window| self.unresolved >= window);
+        if self.is_window_full {
+            return;
+        }
         self.next += 1;
+        self.unresolved += 1;
         match &mut self.process {
             Some(Process::Fast(process)) if !process.stopping => process.submit(k, &self.clock, Item(item)),
             Some(Process::Full(process)) if !process.is_stopping() => process.submit(k, Item(item)),
-            _ => {}
+            _ => self.unresolved -= 1,
         }
         if let Some(at) = self.next_work(&k.plan) {
             k.at(at, Event::Work(self.index));
+        }
+    }
+
+    /// Lets a waiting message go if the observation made room in the window of a closed-loop load.
+    pub(crate) fn refill_window(&mut self, k: &mut Kernel, what: &What) {
+        self.unresolved = match what {
+            What::Done { .. } | What::Submitted { accepted: Err(_), .. } => self.unresolved.saturating_sub(1),
+            What::Born(_) => 0,
+            _ => return,
+        };
+        if std::mem::take(&mut self.is_window_full) {
+            k.after(0, Event::Work(self.index));
         }
     }
 

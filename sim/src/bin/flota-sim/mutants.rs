@@ -195,6 +195,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
         Some(&AGREE) => vec![Scenario::Calm.into()],
         Some(66..=68) => vec![AnyScenario::Permanent],
         Some(69) => vec![AnyScenario::Signed],
+        Some(70 | 71) => vec![AnyScenario::Unequal],
         _ => basic_scenarios(mutant).into_iter().map(AnyScenario::from).collect(),
     }
 }

@@ -327,8 +327,8 @@ impl FastService {
             token: delivery.fence.as_ref().map(|fence| fence.token.0),
         };
         k.see(self.host(), What::Delivered(Box::new(delivered)));
-        // Most handlers start at once; some wait for a turn.
-        let us = if k.hosts.chance(200_000) { k.hosts.below(50_000) } else { 0 };
+        // Most handlers start at once; some wait for a turn. That would blur the rates that unequal brokers are judged by.
+        let us = if k.extensions.unequal.is_none() && k.hosts.chance(200_000) { k.hosts.below(50_000) } else { 0 };
         k.after(us, Event::App(self.index, self.life, AppEvent::Start(number)));
     }
 

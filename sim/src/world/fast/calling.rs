@@ -53,7 +53,7 @@ impl FastService {
         if self.stopping || !k.is_calling() {
             return;
         }
-        for _ in 0..k.hosts.between(1, 3) {
+        for _ in 0..k.calls_to_start(self.calling.calls.len() as u32) {
             self.calling.made += 1;
             let number = app::call_number(self.life, self.calling.made);
             let fails = k.hosts.chance(100_000);

@@ -38,7 +38,8 @@ impl App {
                 if state.stopping || !state.k.is_calling() {
                     return;
                 }
-                state.k.hosts.between(1, 3) as u32
+                let open = state.under_way;
+                state.k.calls_to_start(open)
             };
             for n in 0..count {
                 // Numbers of different callers never meet.

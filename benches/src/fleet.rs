@@ -58,6 +58,7 @@ const ROWS: &[(&str, Measure)] = &[
     ("mixed-consume", |bench| capacity::mixed(bench, Workload::Consume)),
     ("cpu-16", |bench| costs::client_cpu(bench, 16)),
     ("cpu-64", |bench| costs::client_cpu(bench, 64)),
+    ("replicas", costs::replicas),
     ("idle-list", costs::idle_list),
 ];
 

@@ -41,7 +41,7 @@ fn fleet_prints_a_ratio_and_a_verdict_for_each_row() {
             "--seconds",
             "0.01",
             "--rows",
-            "late,equal-send,mixed-consume,cpu-16,idle",
+            "late,equal-send,mixed-consume,cpu-16,replicas,idle",
         ])
         .output()
         .expect("the program starts");
@@ -54,7 +54,7 @@ fn fleet_prints_a_ratio_and_a_verdict_for_each_row() {
     let judged = figures.iter().filter(|figure| figure["met"].is_boolean());
     let rows: Vec<&str> = judged.filter_map(|figure| figure["row"].as_str()).collect();
     let late = "late-send late-send-all late-push late-consume late-pop late-call late-p99";
-    assert_eq!(rows.join(" "), format!("{late} equal-send mixed-consume cpu-16 idle-list"));
+    assert_eq!(rows.join(" "), format!("{late} equal-send mixed-consume cpu-16 replicas idle-list"));
 }
 
 fn has_redis() -> bool {

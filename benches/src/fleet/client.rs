@@ -25,6 +25,8 @@ const NAME: &str = "bench";
 pub(super) enum Workload {
     /// Each task awaits one send at a time.
     Send,
+    /// Like `Send`, and one replica confirms each message.
+    SendReplicated,
     /// One task sends everything with one `send_all`.
     SendAll,
     /// Each task awaits one push to a list at a time.
@@ -49,7 +51,7 @@ impl Workload {
     /// The name in tables.
     pub(super) fn label(self) -> &'static str {
         match self {
-            Self::Send | Self::FillTopic => "send",
+            Self::Send | Self::SendReplicated | Self::FillTopic => "send",
             Self::SendAll => "one send_all",
             Self::Push | Self::FillList => "list push",
             Self::Consume => "consume",
@@ -116,6 +118,10 @@ async fn run(plan: Plan) -> Outcome<Measured> {
     let fill = 0..plan.backlog;
     let measured = match plan.workload {
         Workload::Send => closed_loop(&plan, &meter, move || send(topic.clone())).await?,
+        Workload::SendReplicated => {
+            let topic = topic.replicas(1);
+            closed_loop(&plan, &meter, move || send(topic.clone())).await?
+        }
         Workload::SendAll => send_all(&plan, &meter, topic).await?,
         Workload::Push => {
             let list = Arc::new(list);

@@ -1,6 +1,6 @@
-//! The costs of many brokers and of a large keyspace.
+//! The costs of many brokers, of a replica and of a large keyspace.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use flota_benches::server::Server;
 
@@ -24,6 +24,28 @@ pub(super) fn client_cpu(bench: &Bench, brokers: usize) -> Outcome<Vec<Figure>> 
     let round = || Ok(flota_and_raw(&mut servers, bench.client_core, IN_FLIGHT, count)?.map(micros).into());
     let title = format!("Client CPU per message on {brokers} brokers, against raw");
     Ok(vec![Figure::new(title, Unit::Micros, Some(Aim::AtMost(1.0)), &bench.rounds(round)?)])
+}
+
+/// Compares sends that wait for one replica with plain sends to the same primary.
+///
+/// # Errors
+///
+/// A server or a client fails, or the replica does not catch up.
+pub(super) fn replicas(bench: &Bench) -> Outcome<Vec<Figure>> {
+    let mut primary = Server::start_with(bench.server_core, &["--repl-diskless-sync-delay", "0"])?;
+    let _replica = Server::start_with(bench.server_core, &["--replicaof", "127.0.0.1", &primary.port.to_string()])?;
+    let mut turn = |workload| {
+        // Wait for the replica to execute the flush, so that a turn does not pay for the one before it.
+        const PATIENCE: Duration = Duration::from_secs(30);
+        primary.flush()?;
+        if primary.query::<u32>(redis::cmd("WAIT").arg(1).arg(PATIENCE.as_secs() * 1_000))? == 0 {
+            return Err(format!("the replica did not catch up within {PATIENCE:?}").into());
+        }
+        Outcome::Ok(bench.turn(workload, &[primary.port], 0)?.per_second())
+    };
+    let rounds = bench.rounds(|| Ok((turn(Workload::SendReplicated)?, turn(Workload::Send)?)))?;
+    let title = "Sends that wait for 1 replica, against plain sends".into();
+    Ok(vec![Figure::new(title, Unit::PerSecond, Some(Aim::AtLeast(0.6)), &rounds)])
 }
 
 /// Measures the server's CPU time while one list consumer waits beside a million unrelated keys.

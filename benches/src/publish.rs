@@ -1,14 +1,15 @@
-//! Generates the tables and plots of `docs/performance.md`.
+//! Generates the tables and plots of `docs/performance.md` and the pages in `docs/performance/`.
 //!
-//! The inputs are in `docs/performance/`: the output of `e2e --json`, `e2e --peers --json` and `scale --json`.
+//! The inputs are in `docs/performance/`: the JSON output of `e2e`, `e2e --peers`, `fleet`, `nats` and `scale`.
 
 use std::fmt::Write;
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
 
-use crate::e2e::Score;
 use crate::e2e::job::Outcome;
+use crate::e2e::{Score, nats};
+use crate::fleet::figure::Figure;
 use crate::plot::{Series, bars, lines};
 use crate::scale::PerMessage;
 
@@ -16,7 +17,7 @@ use crate::scale::PerMessage;
 ///
 /// # Errors
 ///
-/// A file is missing or has no results, or the page lacks a table marker.
+/// A file is missing or has no results, or a page lacks a table marker.
 pub(crate) fn run() -> Outcome<()> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let folder = docs.join("performance");
@@ -31,12 +32,13 @@ pub(crate) fn run() -> Outcome<()> {
     std::fs::write(folder.join("throughput.svg"), throughput(&scores))?;
     std::fs::write(folder.join("latency.svg"), latency(&scores))?;
     std::fs::write(folder.join("scaling.svg"), scaling(&scale))?;
-    let page = docs.join("performance.md");
-    let text = std::fs::read_to_string(&page)?;
-    let text = replace(&text, "throughput", &throughput_table(&scores))?;
-    let text = replace(&text, "latency", &latency_table(&scores))?;
-    let text = replace(&text, "scaling", &scaling_table(&scale))?;
-    Ok(std::fs::write(page, text)?)
+    let fleet: Vec<Figure> = read(&folder.join("fleet.jsonl"))?;
+    let nats: Vec<Score> = read(&folder.join("nats.jsonl"))?;
+    replace(&docs.join("performance.md"), "fleet", &fleet_table(&fleet))?;
+    replace(&docs.join("performance.md"), "nats", &format!("{}{}", nats::HEADER, nats::lines(&nats)))?;
+    replace(&folder.join("one-broker.md"), "throughput", &throughput_table(&scores))?;
+    replace(&folder.join("one-broker.md"), "latency", &latency_table(&scores))?;
+    replace(&folder.join("scale.md"), "scaling", &scaling_table(&scale))
 }
 
 /// Parses the lines of a file that are a `T`. Other lines are skipped, because a run prints several kinds.
@@ -46,12 +48,14 @@ fn read<T: DeserializeOwned>(path: &Path) -> Outcome<Vec<T>> {
     if all.is_empty() { Err(format!("{} contains no results", path.display()).into()) } else { Ok(all) }
 }
 
-/// Replaces the text between a table's two markers.
-fn replace(page: &str, mark: &str, table: &str) -> Outcome<String> {
+/// Replaces the text between a table's two markers in a page.
+fn replace(page: &Path, mark: &str, table: &str) -> Outcome<()> {
+    let text = std::fs::read_to_string(page).map_err(|error| format!("cannot read {}: {error}", page.display()))?;
     let (begin, end) = (format!("<!-- {mark} -->\n"), format!("<!-- end of {mark} -->"));
-    let (before, rest) = page.split_once(&begin).ok_or_else(|| format!("performance.md lacks the marker {begin:?}"))?;
-    let (_, after) = rest.split_once(&end).ok_or_else(|| format!("performance.md lacks the marker {end:?}"))?;
-    Ok(format!("{before}{begin}\n{table}\n{end}{after}"))
+    let lacks = |marker: &str| format!("{} lacks the marker {marker:?}", page.display());
+    let (before, rest) = text.split_once(&begin).ok_or_else(|| lacks(&begin))?;
+    let (_, after) = rest.split_once(&end).ok_or_else(|| lacks(&end))?;
+    Ok(std::fs::write(page, format!("{before}{begin}\n{table}\n{end}{after}"))?)
 }
 
 /// The distinct names in `of`, in order of first appearance.
@@ -66,9 +70,7 @@ fn names<T>(of: &[T], name: impl Fn(&T) -> String) -> Vec<String> {
 }
 
 fn row(score: &Score) -> String {
-    let size = if score.size == 1024 { "1 KiB".into() } else { format!("{} B", score.size) };
-    let what = if score.what == "both" { "send + consume" } else { &score.what };
-    if score.load.is_empty() { format!("{what}, {size}") } else { format!("{what}, {size}, {}", score.load) }
+    if score.load.is_empty() { score.workload() } else { format!("{}, {}", score.workload(), score.load) }
 }
 
 const FULL: [&str; 3] = ["send", "consume", "both"];
@@ -120,6 +122,16 @@ fn scaling(scale: &[PerMessage]) -> String {
     });
     let title = "Total CPU µs per message, by number of brokers (log scale, lower is better)";
     lines(title, &brokers, &series.collect::<Vec<_>>())
+}
+
+fn fleet_table(figures: &[Figure]) -> String {
+    let mut text = "| Measurement | Value | Baseline | Ratio | Range | Aim | Met | Note |\n\
+        | --- | --: | --: | --: | --: | --- | --- | --- |\n"
+        .to_string();
+    for figure in figures {
+        let _ = writeln!(text, "| {} |", figure.cells().join(" | "));
+    }
+    text
 }
 
 /// One line per workload and contender, with both core placements.

@@ -15,8 +15,9 @@ pub(super) struct Backoff {
     ready_since: Option<Mono>,
 }
 
-/// The longest delay for a server that replies `LOADING`. It is known to be alive, so it is retried more often.
-const LOADING_CAP: Duration = Duration::from_secs(1);
+/// The longest delay for a server that is loading or is a replica. It is known to be alive and can become usable at any
+/// moment, so it is retried more often.
+const ALIVE_CAP: Duration = Duration::from_secs(1);
 
 impl Backoff {
     pub(super) fn on_ready(&mut self, now: Mono) {
@@ -31,15 +32,13 @@ impl Backoff {
         if self.ready_since.take().is_some_and(|since| now.since(since) >= timing.stable_after) {
             self.attempts = 0;
         }
-        let cap = match why {
-            UnreadyReason::Loading => timing.backoff_cap.min(LOADING_CAP),
-            _ => timing.backoff_cap,
-        };
+        let is_alive = matches!(why, UnreadyReason::Loading | UnreadyReason::Replica);
+        let cap = if is_alive { timing.backoff_cap.min(ALIVE_CAP) } else { timing.backoff_cap };
         let grown = timing.backoff_base.saturating_mul(1u32.checked_shl(self.attempts).unwrap_or(u32::MAX));
         // Wrong credentials need an operator, and each attempt costs the server a handshake and a log line.
         let most = if why == UnreadyReason::Auth { cap } else { grown.min(cap) };
-        // Stop growing while the server loads, so that a long load does not slow the redial after a later failure.
-        if grown < cap || why != UnreadyReason::Loading {
+        // Stop growing while the server is alive, so that a long wait does not slow the redial after a later failure.
+        if grown < cap || !is_alive {
             self.attempts = self.attempts.saturating_add(1).min(31);
         }
         let most_us = u64::try_from(most.as_micros()).unwrap_or(u64::MAX);
@@ -109,11 +108,21 @@ mod tests {
         let mut backoff = Backoff::default();
         for _ in 0..60 {
             let delay = backoff.after_loss(UnreadyReason::Loading, Mono(0), &timing, &mut rng);
-            assert!(delay <= LOADING_CAP, "{delay:?}");
+            assert!(delay <= ALIVE_CAP, "{delay:?}");
         }
         backoff.on_ready(Mono(0));
         let delay = backoff.after_loss(UnreadyReason::Closed, Mono(4_000_000), &timing, &mut rng);
-        assert!(delay <= 2 * LOADING_CAP, "{delay:?}");
+        assert!(delay <= 2 * ALIVE_CAP, "{delay:?}");
+    }
+
+    #[test]
+    fn a_promotion_is_noticed_within_a_second() {
+        let mut rng = Rng::new(Seed::from_u64(1), Purpose::Backoff);
+        let mut backoff = Backoff::default();
+        for _ in 0..60 {
+            let delay = backoff.after_loss(UnreadyReason::Replica, Mono(0), &Timing::default(), &mut rng);
+            assert!(delay <= Duration::from_secs(1), "{delay:?}");
+        }
     }
 
     #[test]

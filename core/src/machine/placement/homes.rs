@@ -155,6 +155,9 @@ impl Homes {
             _ => return,
         };
         self.enter(broker, state);
+        if state == State::Open {
+            self.exclude_predecessor(broker);
+        }
         let Some(home) = self.brokers.get_mut(broker) else { return };
         match (after, home.timer) {
             (Some(after), slot) => {
@@ -256,6 +259,17 @@ impl Homes {
 
     fn is_open(&self, broker: BrokerId) -> bool {
         self.brokers.get(broker).is_some_and(|home| home.state == State::Open)
+    }
+
+    /// Ends the wait for an unavailable broker whose store is now open at `successor`, as after a failover. Both have
+    /// the same weight for every key, so the keys could otherwise keep waiting for the old address.
+    fn exclude_predecessor(&mut self, successor: BrokerId) {
+        let seed = self.brokers.get(successor).map(|home| home.seed).filter(|_| self.count_in(State::Unavailable) > 0);
+        let Some(seed) = seed else { return };
+        let found = self.brokers.iter().find(|(_, home)| home.state == State::Unavailable && home.seed == seed);
+        if let Some(predecessor) = found.map(|(broker, _)| broker) {
+            self.enter(predecessor, State::Unknown);
+        }
     }
 
     /// Applies the transitions that one broker's state change causes for the others.

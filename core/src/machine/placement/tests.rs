@@ -89,6 +89,21 @@ impl World {
 }
 
 #[test]
+fn keys_follow_their_store_to_a_promoted_replica_at_once() {
+    for (primary, replica) in [(0, 1), (1, 0)] {
+        let mut world = World::cold(Policy::Rehome);
+        world.lose(id(replica));
+        world.with(|placement, cx| placement.on_ready(id(primary), "a", cx));
+        world.greet(2);
+        let keys: alloc::vec::Vec<u64> = (0..64).filter(|key| world.pick(Some(*key)) == Some(id(primary))).collect();
+        assert!(!keys.is_empty());
+        world.lose(id(primary));
+        world.with(|placement, cx| placement.on_ready(id(replica), "a", cx));
+        assert!(keys.iter().all(|key| world.pick(Some(*key)) == Some(id(replica))), "promoted {replica}");
+    }
+}
+
+#[test]
 fn a_full_lane_takes_no_unkeyed_message_and_keeps_its_keys() {
     let mut world = World::ready();
     let home = world.pick(Some(7)).unwrap();

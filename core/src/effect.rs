@@ -3,12 +3,14 @@
 //!
 //! Effects are a closed enum of plain data, so a machine needs no reference to another and can be tested alone.
 
+mod replica;
 mod route;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
+pub(crate) use self::replica::Replica;
 pub(crate) use self::route::{BroadcastTag, DuplicateTag, ListTag, Own, ReplicatedTag, Route, ServeTag, TopicTag};
 use crate::command::Command;
 use crate::config::Config;
@@ -77,6 +79,8 @@ pub(crate) enum Effect {
     Ready(BrokerId),
     /// A broker became unready.
     Unready(BrokerId, Unready),
+    /// The handshake found a replica. [`Effect::Unready`] follows.
+    Replica(BrokerId, Box<Replica>),
     /// Whether a broker's command connection can accept more commands.
     Room(BrokerId, bool),
     /// Whether the limit of messages that wait for a topic's registration on this broker is reached.

@@ -11,6 +11,7 @@ mod announcing;
 mod audit;
 #[cfg(test)]
 mod conversation;
+mod failover;
 mod identity;
 mod lend;
 mod monitor;

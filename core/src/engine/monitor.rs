@@ -95,6 +95,9 @@ impl Engine {
         if let Some(sub) = sub {
             return self.read_failed((broker, sub), Step::Dial, since, &cause, remedy);
         }
+        if self.is_standing_by(broker, why) {
+            return self.succeeded(Activity::Connect(broker), Step::Work);
+        }
         let Some(address) = self.brokers.fleet.address(broker).cloned() else { return };
         let warning = Diagnostic::warning("broker_unavailable", format!("the broker is unavailable: {cause}"));
         self.failed(Activity::Connect(broker), Step::Dial, since, warning.with_broker(address).with_remedy(remedy));

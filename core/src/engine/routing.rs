@@ -90,6 +90,7 @@ impl Engine {
             Effect::Forget(broker) => self.on_forget(broker),
             Effect::Ready(broker) => self.on_ready(broker),
             Effect::Unready(broker, why) => self.on_unready(broker, why),
+            Effect::Replica(broker, replica) => self.on_replica(broker, *replica),
             Effect::Room(broker, room) => {
                 let (placement, mut cx) = self.lend_placement();
                 placement.on_room(broker, room, &mut cx);
@@ -191,6 +192,7 @@ impl Engine {
     }
 
     fn on_forget(&mut self, broker: BrokerId) {
+        self.report_successor(broker);
         let (links, mut cx) = self.lend_links();
         links.close(broker, &mut cx);
         let (departures, mut cx) = self.lend_departures();

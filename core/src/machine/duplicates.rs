@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::command::Command;
+use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, DuplicateTag, Effect, Finding, Route, Timer};
 use crate::id::{BrokerId, Table};
@@ -186,6 +187,14 @@ impl Duplicates {
         }
     }
 
+    /// The address of the ready broker that has taken over this one's store. A clone is no successor, because it may
+    /// lack messages that this broker can still deliver.
+    pub(crate) fn successor(&self, broker: BrokerId) -> Option<&Endpoint> {
+        let current = self.stores.get(self.store_ids.get(broker)?)?.0.first()?;
+        let has_taken_over = current.broker != broker && current.is_ready() && !current.identity.is_cloned();
+        has_taken_over.then(|| current.identity.endpoint())
+    }
+
     /// Whether two brokers with this one's store id may yet turn out to be one server.
     #[cfg(feature = "std")]
     pub(crate) fn is_undecided(&self, broker: BrokerId) -> bool {
@@ -286,7 +295,8 @@ impl Store {
                  a failover); sends go only to {used}, and both are read, so copied messages may be handled twice"
             );
             let remedy = format!(
-                "to use both, run `DEL {}` on {unused}; to retire it, run `flota drain {unused}` and then stop it",
+                "after a failover, wait until Sentinel has demoted the old primary; otherwise, to use both, run `DEL {}` on \
+                 {unused}, or to retire it, run `flota drain {unused}` and then stop it",
                 key::STORE
             );
             cx.report(Diagnostic::warning("duplicate_store", message).with_broker(unused.clone()).with_remedy(remedy));

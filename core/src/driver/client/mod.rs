@@ -127,6 +127,9 @@ impl Client {
     }
 
     /// Returns a snapshot of the brokers, taken when the fleet last changed.
+    ///
+    /// A replica is left out while its primary is ready, because the two are one broker. [`inspect`](Self::inspect)
+    /// lists both.
     #[must_use]
     pub fn fleet(&self) -> Arc<Vec<BrokerInfo>> {
         self.fleet.brokers()

@@ -184,7 +184,7 @@ impl Front {
                 .push(ticket, Completion::SignatureRefusals(engine.signature_refusals().cloned().collect())),
             Message::Inspect(ticket) => {
                 let inspection = Inspection {
-                    fleet: fleet_of(engine),
+                    fleet: fleet_of(engine.fleet()),
                     stats: engine.stats().clone(),
                     socket: socket.map(Gauge::read),
                     turns: self.turns,
@@ -489,7 +489,7 @@ impl Front {
     /// number of results.
     pub(crate) fn publish(&mut self, engine: &Engine) -> usize {
         if mem::take(&mut self.fleet_changed) {
-            self.fleet.replace(fleet_of(engine));
+            self.fleet.replace(fleet_of(engine.fleet().filter(|broker| !engine.is_spare(broker))));
         }
         for sub in self.touched.drain(..) {
             if let Some(subscriber) = self.subscribers.get_mut(sub) {
@@ -531,7 +531,7 @@ fn release(engine: &mut Engine, now: Now, subscriber: &mut Subscriber) {
     }
 }
 
-fn fleet_of(engine: &Engine) -> Vec<BrokerInfo> {
+fn fleet_of<'a>(brokers: impl Iterator<Item = crate::engine::BrokerView<'a>>) -> Vec<BrokerInfo> {
     let info = |broker: crate::engine::BrokerView<'_>| BrokerInfo {
         id: broker.id,
         guid: broker.guid,
@@ -543,7 +543,7 @@ fn fleet_of(engine: &Engine) -> Vec<BrokerInfo> {
         joined: broker.joined,
         is_static: broker.is_static,
     };
-    engine.fleet().map(info).collect()
+    brokers.map(info).collect()
 }
 
 #[cfg(all(test, not(loom)))]

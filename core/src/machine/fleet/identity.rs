@@ -11,7 +11,7 @@ use super::member::{Location, Member, State};
 use super::{Fleet, disarm, rearm, report_change};
 use crate::announce::Guid;
 use crate::config::Endpoint;
-use crate::effect::{Cx, Effect};
+use crate::effect::{Cx, Effect, Replica};
 use crate::id::BrokerId;
 use crate::output::{BrokerChange, Event, Warning};
 
@@ -19,6 +19,18 @@ use crate::output::{BrokerChange, Event, Warning};
 const RUN_BYTES_MAX: usize = 64;
 
 impl Fleet {
+    /// Records that a handshake found a replica. If its primary or store has changed, it is reported as unready again.
+    pub(crate) fn on_replica(&mut self, broker: BrokerId, replica: Replica) {
+        if let Some(member) = self.members.get_mut(broker).filter(|it| it.cold.replica.as_ref() != Some(&replica)) {
+            (member.cold.replica, member.cold.unready) = (Some(replica), None);
+        }
+    }
+
+    /// The result of a member's last handshake that found a replica.
+    pub(crate) fn replica(&self, broker: BrokerId) -> Option<&Replica> {
+        self.members.get(broker)?.cold.replica.as_ref()
+    }
+
     /// Handles the result of [`Effect::AskIdentity`]. `same` is true if the server process has not changed.
     pub(crate) fn on_identity(&mut self, broker: BrokerId, same: bool, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use super::index::AddressKey;
 use crate::announce::Guid;
 use crate::config::Endpoint;
+use crate::effect::Replica;
 use crate::output::Unready;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
@@ -52,6 +53,8 @@ pub(super) struct ColdFields {
     pub(super) run: Option<Arc<str>>,
     /// The shared GUID that has already been reported.
     pub(super) shared_guid: Option<Guid>,
+    /// The result of the last handshake that found a replica.
+    pub(super) replica: Option<Replica>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

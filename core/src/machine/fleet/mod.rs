@@ -369,6 +369,7 @@ impl Fleet {
             unready_since: now,
             run: None,
             shared_guid: None,
+            replica: None,
         };
         let announcements = u64::from(!location.configured);
         let broker = self.members.insert_with(|broker| Member {

@@ -12,7 +12,7 @@ use core::time::Duration;
 use crate::command::list::OnList;
 use crate::command::{By, Command, Eval};
 use crate::config::Timing;
-use crate::effect::Route;
+use crate::effect::{Replica, Route};
 use crate::id::{BrokerId, SubId};
 use crate::namespace::Names;
 use crate::output::{Unready, UnreadyReason};
@@ -92,6 +92,11 @@ pub(crate) struct Facts {
     pub(crate) store: Arc<str>,
     pub(crate) version: String,
     pub(crate) replica: bool,
+    /// `master_host` and `master_port` of a replica.
+    primary: (String, u16),
+    is_connected_to_primary: bool,
+    /// The write of the store id was refused because of `min-replicas-to-write`.
+    pub(crate) lacks_replicas: bool,
     pub(crate) loading: bool,
     pub(crate) cluster: bool,
     /// The eviction policy, if memory is limited and the policy can remove messages.
@@ -398,6 +403,9 @@ pub(crate) fn read_info(info: &str, facts: &mut Facts) {
             // Valkey reports the Redis version it is compatible with under this name.
             "redis_version" => facts.version = value.into(),
             "role" => facts.replica = value == "slave",
+            "master_host" => facts.primary.0 = value.into(),
+            "master_port" => facts.primary.1 = value.parse().unwrap_or(0),
+            "master_link_status" => facts.is_connected_to_primary = value == "up",
             "loading" => facts.loading = value == "1",
             "cluster_enabled" => facts.cluster = value == "1",
             "uptime_in_seconds" => facts.uptime_s = value.parse().unwrap_or(0),
@@ -440,6 +448,13 @@ pub(crate) fn unsupported_mode(mode: &str) -> Option<&'static str> {
     }
 }
 
+/// Describes the server if it is a replica.
+pub(crate) fn as_replica(facts: &Facts) -> Option<Replica> {
+    let (host, port) = facts.replica.then_some(&facts.primary)?;
+    let primary = if host.contains(':') { alloc::format!("[{host}]:{port}") } else { alloc::format!("{host}:{port}") };
+    Some(Replica::new(facts.store.clone(), primary.parse().ok(), facts.is_connected_to_primary))
+}
+
 /// Why a server that completed the handshake still cannot be used, if there is a reason.
 pub(crate) fn unusable_reason(facts: &Facts) -> Option<Unready> {
     let no = |reason, detail: String| Some(Unready { reason, detail });
@@ -449,8 +464,12 @@ pub(crate) fn unusable_reason(facts: &Facts) -> Option<Unready> {
     if facts.loading {
         return no(UnreadyReason::Loading, "the server is loading its data".into());
     }
-    if facts.replica {
-        return no(UnreadyReason::Replica, "the server is a replica, not a primary".into());
+    if let Some(replica) = as_replica(facts) {
+        return no(UnreadyReason::Replica, replica.describe());
+    }
+    // Clients that connect later would write a store id that this one does not know, and place keys differently.
+    if facts.lacks_replicas && facts.store.is_empty() {
+        return no(UnreadyReason::Refusing, "the server has fewer replicas than min-replicas-to-write".into());
     }
     let mut parts = facts.version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
     let version = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));

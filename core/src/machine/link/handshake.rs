@@ -8,7 +8,7 @@
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 
-use super::conn::{Phase, Role, read_info, unsupported_mode, unusable_reason};
+use super::conn::{Phase, Role, as_replica, read_info, unsupported_mode, unusable_reason};
 use super::{Links, State};
 use crate::command::Command;
 use crate::config::Credentials;
@@ -44,7 +44,9 @@ impl Links {
             // Where `INFO` is forbidden, this is the only sign of a replica.
             Own::NameStore => {
                 if let (Some(conn), Reply::Error(error)) = (self.conns.get_mut(id), reply) {
-                    conn.facts.get_or_insert_default().replica |= error.class() == ErrorClass::ReadOnly;
+                    let facts = conn.facts.get_or_insert_default();
+                    facts.replica |= error.class() == ErrorClass::ReadOnly;
+                    facts.lacks_replicas = error.class() == ErrorClass::NoReplicas;
                 }
             }
             Own::ProbeWritten => self.on_probe_written(id, reply, cx),
@@ -190,6 +192,9 @@ impl Links {
     fn finish(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let facts = conn.facts.take().map(|facts| *facts).unwrap_or_default();
+        if let Some(replica) = as_replica(&facts) {
+            cx.effect(Effect::Replica(conn.broker, replica.into()));
+        }
         if let Some(why) = unusable_reason(&facts) {
             return self.fail(id, why.reason, &why.detail, cx);
         }

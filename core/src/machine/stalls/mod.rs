@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::effect::{Cx, Timer};
 use crate::id::{BrokerId, Id, SubId};
@@ -146,20 +147,18 @@ impl Stalls {
 
     /// Drops the stalls of a broker that has left the fleet. If one was reported, warns that no recovery will follow.
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
-        let mut address = None;
-        self.stalls.retain(|activity, stall| {
-            let keep = activity.broker() != Some(broker);
-            if !keep {
-                self.open -= usize::from(stall.ended.is_none());
-                if stall.reported {
-                    address = stall.failure.warning.broker().cloned();
-                }
-            }
-            keep
-        });
+        let address = self.remove_all(broker);
         if address.is_some() {
             let left = Diagnostic::warning("broker_gone", "the broker left the fleet without recovering");
             cx.report(left.with_broker(address).with_remedy("if it held messages, start it again with its data"));
+        }
+    }
+
+    /// Drops the stalls of a broker whose store is now served by `successor`, and reports that as their recovery.
+    pub(crate) fn on_replaced(&mut self, broker: BrokerId, successor: &Endpoint, cx: &mut Cx<'_>) {
+        if let Some(address) = self.remove_all(broker) {
+            let message = format!("recovered: {successor} has taken over the broker's data");
+            cx.report(Diagnostic::warning("recovered", message).with_broker(address));
         }
     }
 
@@ -230,6 +229,22 @@ impl Stalls {
             let timer = *self.timer.get_or_insert_with(|| cx.timers.register(Timer::Stalls));
             cx.timers.arm_no_later(timer, at.max(cx.now.mono + SPACING));
         }
+    }
+
+    /// Removes the stalls of a broker. Returns its address if one of them was reported.
+    fn remove_all(&mut self, broker: BrokerId) -> Option<Endpoint> {
+        let mut address = None;
+        self.stalls.retain(|activity, stall| {
+            let keep = activity.broker() != Some(broker);
+            if !keep {
+                self.open -= usize::from(stall.ended.is_none());
+                if stall.reported {
+                    address = stall.failure.warning.broker().cloned();
+                }
+            }
+            keep
+        });
+        address
     }
 
     fn remove(&mut self, activity: Activity) -> Option<Stall> {

@@ -1,0 +1,40 @@
+//! What the handshake with a replica reveals about its primary.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+
+use crate::config::Endpoint;
+
+/// A server that replicates another one, and therefore cannot be used until it is promoted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Replica {
+    /// Inherited from the primary. Empty until the primary's store id has been replicated.
+    store_id: Arc<str>,
+    /// The address at which the replica reaches its primary. Unknown without `INFO`.
+    primary: Option<Endpoint>,
+    is_connected: bool,
+}
+
+impl Replica {
+    pub(crate) fn new(store_id: Arc<str>, primary: Option<Endpoint>, is_connected: bool) -> Self {
+        Self { store_id, primary, is_connected }
+    }
+
+    /// Whether the server at `address` with `store_id` is this replica's primary. Either value is enough: the replica
+    /// may know its primary by another address, and it lacks the store id until it has synchronised.
+    pub(crate) fn follows(&self, address: &Endpoint, store_id: &str) -> bool {
+        self.primary.as_ref() == Some(address) || (!store_id.is_empty() && *self.store_id == *store_id)
+    }
+
+    /// The detail of the reason why the server is not ready.
+    pub(crate) fn describe(&self) -> String {
+        match &self.primary {
+            Some(primary) if self.is_connected => {
+                format!("the server is a replica, connected to its primary {primary}")
+            }
+            Some(primary) => format!("the server is a replica, disconnected from its primary {primary}"),
+            None => "the server is a replica, not a primary".to_string(),
+        }
+    }
+}

@@ -9,10 +9,12 @@ mod drain;
 mod kubernetes;
 mod monitor;
 mod peers;
+mod role;
 mod server;
 mod shutdown;
 
 use std::env;
+use std::pin::pin;
 use std::time::Duration;
 
 use flota_core::announce::Transport;
@@ -53,18 +55,34 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         Some(false) => AnnouncePort::Plain,
         None => AnnouncePort::Any,
     };
-    let shutdown = Shutdown::prepare(args, &options, &what, destinations.port()).await?;
+    let mut shutdown = Shutdown::prepare(args, &options, &what, destinations.port()).await?;
     let client = start(options.announce_port(port), what.clone()).await?;
     let mut diagnostics = client.diagnostics();
     let mut sources = destinations.follow(&client);
+    let watched = client.clone();
+    let mut demotion = pin!(role::watch_for_demotion(&watched));
+    let mut is_replica = false;
     let end = loop {
         tokio::select! {
+            () = &mut demotion => {}
             end = signals.next() => break end,
             failure = sources.failure() => {
                 shutdown.run(End::Interrupted, client, &mut signals).await?;
                 return Err(failure);
             }
-            next = diagnostics.next() => log_diagnostic(args, &what, &destinations, &next.ok_or(flota_tokio::Stopped)?),
+            next = diagnostics.next() => {
+                let diagnostic = next.ok_or(flota_tokio::Stopped)?;
+                if diagnostic.code() == "broker_unready" && diagnostic.message().starts_with("unready: replica") {
+                    if !std::mem::replace(&mut is_replica, true) {
+                        log(&format!("not announcing {}: it is a replica; waiting for its promotion", what.advertise), args.json);
+                    }
+                    continue;
+                }
+                if diagnostic.code() == "broker_ready" && std::mem::take(&mut is_replica) {
+                    shutdown.on_promoted();
+                }
+                log_diagnostic(args, &what, &destinations, &diagnostic);
+            }
         }
     };
     shutdown.run(end, client, &mut signals).await

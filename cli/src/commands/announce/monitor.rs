@@ -36,6 +36,13 @@ impl Monitor {
         Self { counting: tokio::spawn(counter.clone().run()).abort_handle(), counter, resuming }
     }
 
+    /// Looks for the marks of an earlier drain again.
+    pub(super) fn return_to_service(&mut self, json: bool) {
+        self.resuming.abort();
+        let Counter { server, name, .. } = &*self.counter;
+        self.resuming = tokio::spawn(return_to_service(server.clone(), name.clone(), json)).abort_handle();
+    }
+
     /// Gives up returning the broker to service, because a new drain is about to start.
     pub(super) fn keep_drain_marks(&self) {
         self.resuming.abort();
@@ -97,7 +104,18 @@ impl Counter {
     fn report(&self, why: &str) {
         if let Count::Taken(contents) = self.last.send_replace(Count::Reported) {
             let (name, age) = (&self.name, contents.counted_at().elapsed().as_secs());
-            tracing::warn!(code = "messages_stranded", "{name} held {contents} when last counted, {age} s ago; {why}");
+            if self.server.is_replica() {
+                tracing::warn!(
+                    code = "demoted",
+                    "{name} has become a replica, and held {contents} when last counted, {age} s ago; it keeps only the \
+                     messages that its new primary has"
+                );
+            } else {
+                tracing::warn!(
+                    code = "messages_stranded",
+                    "{name} held {contents} when last counted, {age} s ago; {why}"
+                );
+            }
         }
     }
 }

@@ -9,10 +9,12 @@ use std::time::Duration;
 use flota_core::driver::{Error, KeySpace};
 use flota_core::op::OpError;
 use flota_core::reply::ErrorClass;
-use flota_tokio::{BrokerUrl, Client, Endpoint, Options};
+use flota_tokio::{BrokerInfo, BrokerUrl, Client, Endpoint, Options};
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::contents::Contents;
+use super::role::Replica;
 use crate::error::Failure;
 use crate::fleet::{any_ready, why_unready};
 
@@ -48,6 +50,19 @@ impl Server {
     /// Waits until the server is reachable, or unreachable.
     pub(super) async fn until_ready(&self, is_ready: bool) -> Result<(), Error> {
         Ok(self.own.until(|fleet| any_ready(fleet) == is_ready).await?)
+    }
+
+    /// Asks the server on a new connection whether it is a replica.
+    pub(super) async fn as_replica(&self) -> Option<Replica> {
+        let client = connect_quietly(self.options.clone()).await.ok()?;
+        let has_answered = |fleet: &[BrokerInfo]| fleet.iter().any(|server| server.ready || server.unready.is_some());
+        timeout(CONNECT, client.until(has_answered)).await.ok()?.ok()?;
+        Replica::of(&client.fleet())
+    }
+
+    /// Whether the server was a replica when it was last dialled.
+    pub(super) fn is_replica(&self) -> bool {
+        Replica::of(&self.own.fleet()).is_some()
     }
 
     /// Ends the drain of an earlier shutdown. Returns `false` if there was none.

@@ -11,6 +11,7 @@ use super::contents::Contents;
 use super::drain::{Drainer, PRODUCERS_NOTICE};
 use super::monitor::Monitor;
 use super::peers::Peers;
+use super::role::Replica;
 use super::server::Server;
 use super::{CLOSE, log};
 use crate::args::AnnounceArgs;
@@ -61,9 +62,20 @@ impl Shutdown {
         Ok(Self { server, monitor, drain, name, interval: what.interval, json })
     }
 
+    /// Ends a drain that the server has inherited from its former primary.
+    pub(super) fn on_promoted(&mut self) {
+        self.monitor.return_to_service(self.json);
+    }
+
     /// Ends the announcer `client` after the signal `end`.
     pub(super) async fn run(self, end: End, client: Client, signals: &mut Signals) -> Outcome {
+        // The announcer's view can be a second old, and a promotion in that second must not skip the drain.
+        let replica = if Replica::of(&client.fleet()).is_some() { self.server.as_replica().await } else { None };
         let mut announcer = Announcer { client: Some(client), withdrawn_at: None };
+        if let Some(replica) = replica {
+            announcer.withdraw().await;
+            return self.stop_replica(end, &replica);
+        }
         if let (End::Done, Some((peers, limit))) = (end, &self.drain) {
             self.monitor.keep_drain_marks();
             // A supervisor may repeat SIGTERM, so only SIGINT cuts the drain short.
@@ -77,6 +89,20 @@ impl Shutdown {
         }
         self.stop(&mut announcer).await;
         Ok(end)
+    }
+
+    /// A replica has no messages of its own, so it is neither drained nor counted.
+    fn stop_replica(&self, end: End, replica: &Replica) -> Outcome {
+        if end != End::Done || self.drain.is_none() {
+            return Ok(end);
+        }
+        let (name, state) = (&self.name, replica.description());
+        if replica.has_primary() {
+            log(&format!("nothing to drain on {name}: {state}"), self.json);
+            return Ok(End::Done);
+        }
+        Err(Failure::new("not_empty", format!("cannot drain {name}: {state}"))
+            .hint("keep the replica's data, which may be the only copy of its primary's messages"))
     }
 
     async fn stop(&self, announcer: &mut Announcer) {

@@ -20,6 +20,7 @@ mod drain;
 mod drain_on_stop;
 mod dry_run;
 mod exclusive;
+mod failover;
 mod foreign;
 mod groups;
 mod input;

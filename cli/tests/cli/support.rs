@@ -85,6 +85,18 @@ impl Redis {
         Self { address: (Ipv4Addr::LOCALHOST, port).into(), process, _folder: folder }
     }
 
+    /// Starts a Sentinel on the loopback address, with these further lines in its configuration file.
+    pub(crate) fn sentinel(settings: &str) -> Self {
+        let (folder, address) = (Folder::new(), SocketAddr::from((Ipv4Addr::LOCALHOST, free_tcp_port())));
+        let file = folder.path().join("sentinel.conf");
+        std::fs::write(&file, format!("bind 127.0.0.1\nport {}\n{settings}", address.port())).unwrap();
+        let mut command = Command::new(program());
+        command.current_dir(folder.path()).arg(file).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null());
+        let sentinel = Self { address, process: command.spawn().unwrap(), _folder: folder };
+        eventually(|| TcpStream::connect(address), Result::is_ok).unwrap();
+        sentinel
+    }
+
     pub(crate) fn address(&self) -> String {
         self.address.to_string()
     }

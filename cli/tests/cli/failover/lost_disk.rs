@@ -1,0 +1,159 @@
+//! A primary is killed under load and its disk is deleted. Sentinel promotes the replica.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use flota_core::config::{Config, Discovery};
+use flota_tokio::Options;
+use serde_json::Value;
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+
+use super::delayed_link::DelayedLink;
+use super::{Network, STORE_ID, replica_of, server, wait_for_info};
+use crate::support::{Folder, PATIENCE, Redis, Running, eventually, redis_is_there, run, stream_of};
+
+const TOPIC: &str = "payments";
+const TASKS: usize = 64;
+const REPLICATION_DELAY: Duration = Duration::from_millis(100);
+
+#[test]
+fn replicated_sends_survive_the_loss_of_the_primary_and_its_disk() {
+    if redis_is_there() {
+        let lost = confirmed_but_lost(1);
+        assert!(lost.is_empty(), "{} confirmed messages are lost, including {}", lost.len(), lost[0]);
+    }
+}
+
+#[test]
+fn plain_sends_are_lost_with_the_primary_if_replication_lags() {
+    if redis_is_there() {
+        assert!(!confirmed_but_lost(0).is_empty());
+    }
+}
+
+/// Runs the failover, and returns the confirmed messages that a consumer does not receive afterwards.
+fn confirmed_but_lost(replicas: u32) -> Vec<String> {
+    let (network, disk) = (Network::new(), Folder::new());
+    let primary = server(&["--appendonly", "yes", "--dir", disk.path().to_str().unwrap()]);
+    let link = DelayedLink::to(primary.address, REPLICATION_DELAY);
+    let replica = replica_of(link.address);
+    let sentinel = Sentinel::monitor(&primary);
+    let _announcers = [network.announce(&primary, &[]), network.announce_replica(&replica, &[])];
+
+    let load = Load::start(&network, replicas);
+    load.wait_for_more(10 * TASKS);
+    eventually(|| length(&replica), |length| *length > 0);
+    let store_id = primary.ask(&["GET", STORE_ID]);
+
+    // The primary must die with messages that the replica lacks, however the processes are scheduled. Either sends that
+    // began after `hold` are confirmed, or the primary makes them wait.
+    link.hold();
+    let before = load.confirmed();
+    let is_waiting = || !primary.ask(&["INFO", "clients"]).contains("blocked_clients:0");
+    let is_ahead = || length(&primary) > length(&replica);
+    eventually(|| is_ahead() && (load.confirmed() > before + 2 * TASKS || is_waiting()), |is_ahead| *is_ahead);
+    drop(primary);
+    std::fs::remove_dir_all(disk.path()).unwrap();
+
+    sentinel.detect_failure();
+    wait_for_info(&replica, "role:master");
+    let _replacement = replica_of(replica.address);
+    load.wait_for_more(10 * TASKS);
+    let confirmed = load.stop();
+
+    assert_eq!(replica.ask(&["GET", STORE_ID]), store_id);
+    let received = consume_all(&network);
+    confirmed.into_iter().filter(|body| !received.contains(body)).collect()
+}
+
+fn length(server: &Redis) -> u64 {
+    server.ask(&["XLEN", &stream_of(TOPIC)]).parse().unwrap()
+}
+
+/// The bodies of all messages in the fleet, which has one broker and therefore delivers them in order.
+fn consume_all(network: &Network) -> BTreeSet<String> {
+    run(&["send", TOPIC, "last", "--discover", &network.to], b"").succeeded();
+    let consumer = Running::start(&["consume", TOPIC, "--group", "audit", "--json", "--discover", &network.to]);
+    consumer.until(|message| message["body"] == "last");
+    let body = |line: &String| serde_json::from_str::<Value>(line).unwrap()["body"].as_str().unwrap().to_string();
+    consumer.lines().iter().map(body).collect()
+}
+
+struct Sentinel(Redis);
+
+impl Sentinel {
+    /// Starts with long timeouts, so that a busy machine cannot cause a failover, and so that Sentinel does not point
+    /// the replica past the proxy.
+    fn monitor(primary: &Redis) -> Self {
+        let port = primary.address.port();
+        let settings = format!("sentinel monitor m 127.0.0.1 {port} 1\nsentinel down-after-milliseconds m 600000\n");
+        let sentinel = Redis::sentinel(&settings);
+        // Sentinel suspends failovers for 30 s if it gets no processor time for 2 s. Redis 6.2 lacks this command.
+        sentinel.ask(&["SENTINEL", "DEBUG", "tilt-trigger", "600000"]);
+        eventually(|| sentinel.ask(&["SENTINEL", "REPLICAS", "m"]), |state| state.contains("master-link-status ok"));
+        Self(sentinel)
+    }
+
+    fn detect_failure(&self) {
+        let set = |name, value| assert_eq!(self.0.ask(&["SENTINEL", "SET", "m", name, value]), "OK");
+        set("down-after-milliseconds", "2000");
+        let has_noticed = |state: &String| state.contains("s_down") || !state.contains("config-epoch 0");
+        eventually(|| self.0.ask(&["SENTINEL", "MASTER", "m"]), has_noticed);
+        // An attempt that finds the replica unresponsive is repeated after twice this time.
+        set("failover-timeout", "2000");
+    }
+}
+
+/// One client whose tasks send numbered messages, each task one at a time.
+struct Load {
+    confirmed: Arc<Mutex<Vec<String>>>,
+    is_stopped: Arc<AtomicBool>,
+    tasks: JoinSet<()>,
+    runtime: Runtime,
+}
+
+impl Load {
+    fn start(network: &Network, replicas: u32) -> Self {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let discovery = Discovery { listen: network.to.parse().unwrap(), ..Discovery::default() };
+        let options = Options::new(Config { discovery: Some(discovery), ..Config::default() });
+        let client = runtime.block_on(flota_tokio::connect_with(options)).unwrap();
+        let mut load = Self { confirmed: Arc::default(), is_stopped: Arc::default(), tasks: JoinSet::new(), runtime };
+        for task in 0..TASKS {
+            let topic = client.topic(TOPIC).replicas(replicas);
+            let (confirmed, is_stopped) = (load.confirmed.clone(), load.is_stopped.clone());
+            let send = async move {
+                for number in (0..u64::MAX).take_while(|_| !is_stopped.load(Ordering::SeqCst)) {
+                    let body = format!("{task}-{number}");
+                    if topic.send(body.clone()).await.is_ok() {
+                        confirmed.lock().unwrap().push(body);
+                    }
+                    // Bounds the number of messages that the consumer must read.
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            };
+            load.tasks.spawn_on(send, load.runtime.handle());
+        }
+        load
+    }
+
+    fn confirmed(&self) -> usize {
+        self.confirmed.lock().unwrap().len()
+    }
+
+    fn wait_for_more(&self, count: usize) {
+        let wanted = self.confirmed() + count;
+        eventually(|| self.confirmed(), |confirmed| *confirmed >= wanted);
+    }
+
+    /// Returns the bodies of the confirmed messages.
+    fn stop(self) -> Vec<String> {
+        self.is_stopped.store(true, Ordering::SeqCst);
+        let tasks = self.tasks;
+        self.runtime.block_on(async { tokio::time::timeout(PATIENCE, tasks.join_all()).await }).unwrap();
+        std::mem::take(&mut self.confirmed.lock().unwrap())
+    }
+}

@@ -17,6 +17,9 @@ mod user_guide {
     #[doc = include_str!("../../docs/ordering.md")]
     struct Ordering;
 
+    #[doc = include_str!("../../docs/replication.md")]
+    struct Replication;
+
     #[doc = include_str!("../../docs/broadcast.md")]
     struct Broadcast;
 

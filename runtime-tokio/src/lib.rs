@@ -28,7 +28,7 @@
 //!
 //! Work queues deliver at least once, so make handlers idempotent. By default, a failed message is retried with
 //! exponential backoff and dead-lettered after five attempts; return a [`Reject`] to dead-letter it immediately. A
-//! message is only as durable as the broker that stores it: Flota does not replicate.
+//! message is only as durable as the broker that stores it, unless `Topic::replicas` makes the send wait for replicas.
 //!
 //! # Messaging patterns
 //!

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::delayed_link::DelayedLink;
-use super::{Network, STORE_ID, replica_of, server, wait_for_info};
+use super::{Network, STORE_ID, replica_of, server};
 use crate::support::{Folder, PATIENCE, Redis, Running, eventually, redis_is_there, run, stream_of};
 
 const TOPIC: &str = "payments";
@@ -59,7 +59,8 @@ fn confirmed_but_lost(replicas: u32) -> Vec<String> {
     std::fs::remove_dir_all(disk.path()).unwrap();
 
     sentinel.detect_failure();
-    wait_for_info(&replica, "role:master");
+    // Polling the replica would race with Sentinel, which closes its client connections when it promotes it.
+    network.wait_for("ready", &replica);
     let _replacement = replica_of(replica.address);
     load.wait_for_more(10 * TASKS);
     let confirmed = load.stop();

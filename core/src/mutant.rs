@@ -68,6 +68,10 @@ mutants! {
     OnceAgain, "once-again", [6], "an at-most-once send is repeated after its connection closed before the reply";
     SentShort, "sent-short", [6, 2], "each report of written commands counts one too few";
     OrphansUnsent, "orphans-unsent", [6, 2], "commands that are unanswered when a connection closes count as never sent";
+    WaitSkipped, "wait-skipped", [72], "a replicated send is confirmed by the primary's reply alone";
+    WaitCountIgnored, "wait-count-ignored", [72], "a WAIT that timed out confirms its messages";
+    WaitOutlivesConnection, "wait-outlives-connection", [72], "a WAIT on a new connection confirms the messages of the lost one";
+    WaitTimeoutRewrites, "wait-timeout-rewrites", [72], "after a WAIT timeout, messages are written to the same broker again";
     DeadlineUnarmed, "deadline-unarmed", [7], "no timer is set for the deadline of a waiting operation";
     DeadlineEarly, "deadline-early", [7], "a waiting operation fails one second before its deadline";
     CancelRemovesSlot, "cancel-removes-slot", [8, 1, 41], "cancelling removes the reply slot, so later replies match the wrong commands";
@@ -356,7 +360,7 @@ mod tests {
     #[test]
     fn every_invariant_has_a_mutant() {
         let proved: BTreeSet<u8> = Mutant::ALL.iter().map(|mutant| mutant.invariants()[0]).collect();
-        let all: BTreeSet<u8> = (1..=71).collect();
+        let all: BTreeSet<u8> = (1..=72).collect();
         assert_eq!(proved, all);
     }
 }

@@ -149,6 +149,11 @@ pub const ALL: &[(u8, &str, &str)] = &[
         "slow brokers are isolated",
         "a slow broker does not hold up consumers and servers, and its backlog still drains",
     ),
+    (
+        72,
+        "replicated sends",
+        "a failover loses no confirmed message, and no connection stores a replicated message twice",
+    ),
 ];
 
 /// Returns an invariant's short name, or `unnamed` for an unknown number.

@@ -19,7 +19,7 @@ use flota_core::op::Retention;
 use flota_core::topic::TopicSpec;
 use serde::{Deserialize, Serialize};
 
-pub use extended::{ExtendedPlan, Extensions, PermanentFault, PermanentKind};
+pub use extended::{ExtendedPlan, Extensions, PermanentFault, PermanentKind, ReplicaFreeze, Replication};
 pub use fault::{Fault, FloodKind, Trouble, Way};
 pub use liveness::CALM_MS;
 pub use service::{Calls, Chore, Consume, Errand, Exclusive, Listens, Order, Serves, ServicePlan, Takes};

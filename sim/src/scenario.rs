@@ -12,6 +12,7 @@ pub(crate) mod faults;
 mod lists;
 mod operator;
 mod permanent;
+mod replicated;
 mod scale_in;
 mod signed;
 mod sometimes;

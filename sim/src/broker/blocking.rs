@@ -41,6 +41,35 @@ impl Broker {
         over.into_iter().chain(expired).min().map(ServerTime)
     }
 
+    /// Runs a `WAIT` whose outcome the caller knows: the connection gets `reply` after `blocks_us`. The model has no
+    /// replicas of its own, so [`execute`](Self::execute) does not know the command.
+    pub(crate) fn wait_for_replicas(
+        &mut self,
+        at: ServerTime,
+        client: ClientId,
+        blocks_us: u64,
+        reply: Value,
+        out: &mut Vec<Out>,
+    ) {
+        static WAIT: Command = Command::container("WAIT");
+        let Some(state) = self.clients.get_mut(&client) else { return };
+        if self.condition.read_only {
+            out.push(Out::Reply(client, Value::error("ERR WAIT cannot be used with replica instances.")));
+        } else if blocks_us == 0 {
+            out.push(Out::Reply(client, reply));
+        } else {
+            let block =
+                Block { keys: Vec::new(), timeout_ms: blocks_us.div_ceil(1_000), args: Vec::new(), otherwise: reply };
+            state.blocked = Some(Box::new(Blocked { command: &WAIT, block, due_us: Some(at.0 + blocks_us) }));
+            self.deadlines.insert((at.0 + blocks_us, client));
+        }
+    }
+
+    /// A number that increases with every change to the data.
+    pub(crate) fn write_count(&self) -> u64 {
+        self.db.dirty
+    }
+
     /// When the server looks after what is due then.
     fn next_beat(&self, due_us: u64) -> u64 {
         let beat = self.profile.tick_us.max(1);

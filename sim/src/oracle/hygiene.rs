@@ -143,6 +143,7 @@ impl Process {
             + usize::from(scene.plan.listens(service))
             + scene.plan.takers(service)
             + scene.ledger.hands.subscriptions(service)
+            + usize::from(scene.ledger.has_replicas())
             + ending;
         if open > most {
             verdict.fail(37, scene.at, Host::Service(service), || {

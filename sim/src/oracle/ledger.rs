@@ -44,6 +44,7 @@ pub struct Ledger {
     operators: BTreeSet<u32>,
     operated: BTreeSet<Line>,
     permanent_faults: Vec<PermanentFault>,
+    has_replicas: bool,
 }
 
 /// The state of a message of the plan.
@@ -171,11 +172,25 @@ impl Ledger {
                 .collect(),
             operated: BTreeSet::new(),
             permanent_faults: Vec::new(),
+            has_replicas: false,
         }
     }
 
     pub(super) fn expect_permanent(&mut self, faults: &[PermanentFault]) {
         self.permanent_faults = faults.to_vec();
+    }
+
+    pub(super) fn expect_replication(&mut self) {
+        self.has_replicas = true;
+    }
+
+    pub(super) fn has_replicas(&self) -> bool {
+        self.has_replicas
+    }
+
+    /// Whether a message's send waits for a replica.
+    pub(super) fn is_replicated(&self, item: Item, plan: &Plan) -> bool {
+        self.has_replicas && plan.work.get(item.0 as usize).is_some_and(crate::plan::Replication::covers)
     }
 
     /// Whether no permanent fault keeps consumers from reading the broker.

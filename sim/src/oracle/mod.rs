@@ -36,6 +36,7 @@ mod producer;
 mod progress;
 mod queues;
 mod quiet;
+mod replicated;
 mod retry;
 mod routing;
 mod schedule;
@@ -166,7 +167,7 @@ impl Marks {
     }
 }
 
-fn oracles(plan: &Plan) -> Vec<Box<dyn Oracle>> {
+fn oracles(plan: &Plan, has_replicas: bool) -> Vec<Box<dyn Oracle>> {
     if plan.services.iter().any(|service| !service.errands.is_empty()) {
         // A drain re-creates messages on another broker, which oracles that follow single entries cannot judge.
         return vec![
@@ -187,6 +188,9 @@ fn oracles(plan: &Plan) -> Vec<Box<dyn Oracle>> {
         Box::new(leftovers::Leftovers),
         Box::new(fleet::Fleet::new(plan)),
     ];
+    if has_replicas {
+        oracles.push(Box::new(replicated::Replicated::default()));
+    }
     if plan.knobs.dedupe {
         oracles.push(Box::new(copies::Copies::default()));
     } else {
@@ -207,7 +211,10 @@ fn oracles(plan: &Plan) -> Vec<Box<dyn Oracle>> {
     }
     if plan.fidelity == Fidelity::Fast {
         // These oracles judge the engine's outputs within a turn, which a driver hides.
-        oracles.push(Box::new(routing::Routing::new(plan)));
+        if !has_replicas {
+            // Replicated sends have their own rotation and connections, and wait while a ready broker lacks its replica.
+            oracles.push(Box::new(routing::Routing::new(plan)));
+        }
         oracles.push(Box::new(order::Ordering::new(plan)));
         oracles.push(Box::new(engine::Driving::default()));
     }
@@ -231,7 +238,7 @@ impl Judge {
         Self {
             ledger: Ledger::new(plan),
             lines: Lines::new(plan),
-            oracles: oracles(plan),
+            oracles: oracles(plan, false),
             permanent: None,
             signatures: None,
             verdict: Verdict::default(),
@@ -254,11 +261,18 @@ impl Judge {
         self.oracles.extend(unequal::oracles(unequal, plan));
     }
 
+    /// Turns on the oracle for replicated sends. Call it before the first observation.
+    pub(crate) fn expect_replication(&mut self, plan: &Plan) {
+        self.ledger.expect_replication();
+        self.oracles = oracles(plan, true);
+    }
+
     pub(crate) fn on_signed(&mut self, signed: &Signed) {
         self.signatures.iter_mut().for_each(|signatures| signatures.on_signed(signed));
     }
 
     pub(crate) fn on_diagnostic(&mut self, at: u64, service: u32, diagnostic: &Diagnostic, plan: &Plan) {
+        replicated::on_diagnostic(diagnostic, &mut self.verdict);
         if let Some(signatures) = &mut self.signatures {
             signatures.on_diagnostic(at, service, diagnostic, &mut self.verdict);
         }

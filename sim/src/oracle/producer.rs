@@ -140,6 +140,8 @@ impl Producer {
             News::Answered(_, Word::Add(Some(item))) => {
                 if let Some(sent) = self.item(*item) {
                     sent.on = None;
+                    // The reply does not confirm a replicated send. Invariant 72 limits its duplicates.
+                    sent.doubt |= scene.ledger.is_replicated(*item, scene.plan);
                 }
             }
             News::Gone(wire) => {

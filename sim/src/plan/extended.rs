@@ -1,8 +1,11 @@
 //! Additions to [`Plan`], which is a closed type and cannot gain fields.
 
+use std::sync::Arc;
+
+use flota_core::topic::TopicSpec;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, Unequal};
+use super::{Plan, Unequal, Work};
 
 /// A plan with its extensions. Both share one JSON object, so every saved [`Plan`] loads as this type too.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -57,6 +60,39 @@ pub struct Extensions {
     /// has no faults. Their bounds assume a network and a load like those of the scenario `unequal`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unequal: Option<Unequal>,
+    /// If set, each broker has one replica, sends to topic 0 wait for it, and invariant 72 applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Replication>,
+}
+
+/// The replicas of a run. If the machine of a broker with [`Persistence::EverySecond`](super::Persistence::EverySecond)
+/// crashes, its disk is lost, and its replica takes over the address with the writes that it had received.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Replication {
+    /// How long a write takes to reach the replica, in microseconds.
+    pub lag_us: u64,
+    /// The periods in which a replica receives nothing.
+    pub freezes: Vec<ReplicaFreeze>,
+}
+
+/// A period in which a broker's replica stays connected, but receives no writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReplicaFreeze {
+    /// The broker's index in the plan.
+    pub broker: u32,
+    /// The start, in milliseconds.
+    pub at_ms: u64,
+    /// The duration, in milliseconds.
+    pub for_ms: u64,
+}
+
+impl Replication {
+    /// Whether a message is sent with one required replica in a run that has replicas.
+    pub(crate) fn covers(work: &Work) -> bool {
+        work.topic == 0 && !work.list && !work.broadcast
+    }
 }
 
 /// A fault of one broker that lasts to the end of the run.
@@ -94,6 +130,11 @@ impl Extensions {
     /// The most unresolved sends or open calls that a service may have.
     pub(crate) fn window(&self) -> Option<u32> {
         self.unequal.as_ref()?.window.map(|window| window.max(1))
+    }
+
+    /// The topic or channel of a message, with its replica count.
+    pub(crate) fn replicate(&self, spec: Arc<TopicSpec>, work: &Work) -> Arc<TopicSpec> {
+        if self.replication.is_some() && Replication::covers(work) { spec.replicated(1) } else { spec }
     }
 
     /// Whether consumers set `in_flight`. A loop that spawns its handlers has no other limit.

@@ -1,6 +1,6 @@
 //! The extensible list of scenarios. [`Scenario`] is a closed enum and cannot gain variants.
 
-use super::{Scenario, Seldom, permanent, scale_in, signed, sometimes, unequal};
+use super::{Scenario, Seldom, permanent, replicated, scale_in, signed, sometimes, unequal};
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
 
@@ -60,6 +60,11 @@ pub enum AnyScenario {
     ///
     /// Each workload has a fixed length of at most [`usual_ms`](Self::usual_ms). A longer duration does not extend it.
     Unequal,
+    /// Each broker has a replica that lags and sometimes freezes, and most sends wait for it. Primaries lose their disks
+    /// and fail over to the replica, while connections close and brokers refuse writes.
+    ///
+    /// Invariant 72 applies in addition to the usual ones, except for those on routing (16 to 18).
+    Replicated,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -71,7 +76,13 @@ impl From<Scenario> for AnyScenario {
 impl AnyScenario {
     /// All scenarios.
     pub fn all() -> impl Iterator<Item = Self> {
-        Scenario::ALL.into_iter().map(Self::Basic).chain([Self::Permanent, Self::ScaleIn, Self::Signed, Self::Unequal])
+        Scenario::ALL.into_iter().map(Self::Basic).chain([
+            Self::Permanent,
+            Self::ScaleIn,
+            Self::Signed,
+            Self::Unequal,
+            Self::Replicated,
+        ])
     }
 
     /// The scenario with this command-line name.
@@ -89,6 +100,7 @@ impl AnyScenario {
             Self::ScaleIn => scale_in::NAME,
             Self::Signed => signed::NAME,
             Self::Unequal => unequal::NAME,
+            Self::Replicated => replicated::NAME,
         }
     }
 
@@ -101,6 +113,7 @@ impl AnyScenario {
             Self::ScaleIn => "several brokers are drained for shutdown at the same time",
             Self::Signed => "signed announcements with forgeries, replays and skewed clocks",
             Self::Unequal => "some brokers answer late or have less capacity, and then recover",
+            Self::Replicated => "replicated sends while replicas freeze and primaries fail over",
         }
     }
 
@@ -113,6 +126,7 @@ impl AnyScenario {
             Self::ScaleIn => 60_000,
             Self::Signed => 45_000,
             Self::Unequal => 21_000,
+            Self::Replicated => 30_000,
         }
     }
 
@@ -125,6 +139,7 @@ impl AnyScenario {
             Self::ScaleIn => scale_in::draw(seed, for_ms),
             Self::Signed => signed::draw(seed, for_ms),
             Self::Unequal => unequal::draw(seed, for_ms),
+            Self::Replicated => replicated::draw(seed, for_ms),
         }
     }
 
@@ -137,6 +152,7 @@ impl AnyScenario {
             Self::ScaleIn => sometimes::seldom(scale_in::COVERAGE, runs, marks),
             Self::Signed => sometimes::seldom(signed::COVERAGE, runs, marks),
             Self::Unequal => sometimes::seldom(unequal::COVERAGE, runs, marks),
+            Self::Replicated => sometimes::seldom(replicated::COVERAGE, runs, marks),
         }
     }
 }

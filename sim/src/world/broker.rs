@@ -11,6 +11,7 @@ use flota_core::script::Script;
 use super::app;
 use super::kernel::{Event, Kernel, Letter};
 use super::net::{Cargo, Stream, Toward, broker_address};
+use super::replica::{self, Replica};
 use crate::broker::{Broker, Change, ClientId, Condition, Logged, Object, Out, Profile, ServerTime, Value, convert};
 use crate::clock::EPOCH_MS;
 use crate::plan::{BrokerPlan, Persistence};
@@ -43,6 +44,7 @@ pub(crate) struct BrokerHost {
     pub(crate) announcer: Announcer,
     /// What changed, with the true time: what a crash can forget.
     disk: Vec<(u64, Logged)>,
+    replica: Replica,
     /// Connections with commands to execute, in the order of their arrival.
     waiting: VecDeque<Line>,
     stepping: bool,
@@ -84,6 +86,7 @@ impl BrokerHost {
             offset_us: plan.offset_ms * 1000,
             announcer: Announcer { silent: false, twice: false, interval_ms: plan.interval_ms, moved: false, voice: 0 },
             disk: Vec::new(),
+            replica: Replica::default(),
             waiting: VecDeque::new(),
             stepping: false,
             ticking_at: None,
@@ -205,7 +208,10 @@ impl BrokerHost {
         let log = self.model.take_log();
         self.keep(k.at, log);
         let until = k.at.saturating_sub(lost);
-        let kept = self.disk.partition_point(|(at, _)| *at <= until);
+        let kept = match &k.extensions.replication {
+            Some(plan) => self.disk.partition_point(|(at, _)| replica::arrival(plan, self.index, *at) <= k.at),
+            None => self.disk.partition_point(|(at, _)| *at <= until),
+        };
         let forgotten = self.disk.len() - kept;
         if forgotten == 0 {
             return;
@@ -411,6 +417,17 @@ impl BrokerHost {
             out.extend([Out::Reply(client, Value::error(TOO_MANY_CLIENTS)), Out::Close(client)]);
         } else if line != Line::OPERATOR && super::managed::is_denied(&k.extensions, words) {
             out.push(Out::Reply(client, Value::error("NOPERM this user has no permissions to run the command")));
+        } else if let Some(plan) = &k.extensions.replication {
+            match self.replica.wait(plan, self.index, line, words, k.at) {
+                Some((blocks_us, count)) => self.model.wait_for_replicas(at, client, blocks_us, count, &mut out),
+                None => {
+                    let before = self.model.write_count();
+                    self.model.execute(at, client, patched.as_deref().unwrap_or(words), &mut out);
+                    if self.model.write_count() != before {
+                        self.replica.on_write(line, k.at);
+                    }
+                }
+            }
         } else {
             self.model.execute(at, client, patched.as_deref().unwrap_or(words), &mut out);
         }
@@ -663,6 +680,7 @@ pub(crate) fn classify(words: &[Bytes]) -> Word {
         b"PING" => Word::Other("PING"),
         b"INFO" => Word::Other("INFO"),
         b"CLIENT" => Word::Other("CLIENT"),
+        b"WAIT" => Word::Other("WAIT"),
         b"TIME" => Word::Other("TIME"),
         b"GET" => Word::Other("GET"),
         b"SET" => Word::Other("SET"),

@@ -207,7 +207,7 @@ impl Kernel {
 
     /// Whether an oracle reads the services' diagnostics.
     pub(crate) fn judges_diagnostics(&self) -> bool {
-        self.has_permanent_faults() || self.signing.is_some()
+        self.has_permanent_faults() || self.signing.is_some() || self.extensions.replication.is_some()
     }
 
     /// Whether callers still start new calls.

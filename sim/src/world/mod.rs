@@ -14,6 +14,7 @@ pub(crate) mod managed;
 mod net;
 mod permanent;
 mod record;
+mod replica;
 mod service;
 mod signing;
 

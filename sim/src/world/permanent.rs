@@ -31,6 +31,9 @@ impl World {
             self.judge.expect_signatures();
             self.k.at(self.k.plan.warm_up_ms * 1000, Event::Attack);
         }
+        if extensions.replication.is_some() {
+            self.judge.expect_replication(&self.k.plan);
+        }
         if let Some(unequal) = &extensions.unequal
             && self.k.plan.faults.is_empty()
             && extensions.permanent_faults.is_empty()

@@ -196,6 +196,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
         Some(66..=68) => vec![AnyScenario::Permanent],
         Some(69) => vec![AnyScenario::Signed],
         Some(70 | 71) => vec![AnyScenario::Unequal],
+        Some(72) => vec![AnyScenario::Replicated],
         _ => basic_scenarios(mutant).into_iter().map(AnyScenario::from).collect(),
     }
 }

@@ -282,8 +282,8 @@ impl Listener {
         }
         self.refused_now.clear();
         let members = scene.ledger.services.get(service as usize).map_or(0, |state| state.fleet.len()) as u64;
-        let most =
-            members * (1 + self.subs + scene.plan.takers(service) as u64 + u64::from(scene.plan.listens(service)));
+        let shared = 1 + u64::from(scene.plan.listens(service)) + u64::from(scene.ledger.has_replicas());
+        let most = members * (shared + self.subs + scene.plan.takers(service) as u64);
         if self.lines > most {
             let (lines, subs) = (self.lines, self.subs);
             verdict.fail(15, seen.at, seen.host, || {

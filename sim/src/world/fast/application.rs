@@ -49,7 +49,8 @@ impl FastService {
         if work.list {
             return self.push(k, clock, item, &work);
         }
-        let send = Send { topic: self.destination(&k.plan, &work), message, policy, wait: None };
+        let topic = k.extensions.replicate(self.destination(&k.plan, &work), &work);
+        let send = Send { topic, message, policy, wait: None };
         self.submit_op(k, clock, now, item, Op::Send(send));
     }
 

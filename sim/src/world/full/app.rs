@@ -30,6 +30,7 @@ impl App {
     pub(super) async fn send(self, item: Item) {
         let Some(work) = self.outside.state().k.plan.work.get(item.0 as usize).cloned() else { return };
         let topic = self.outside.state().k.plan.destination(&work);
+        let topic = self.outside.state().k.extensions.replicate(topic, &work);
         let mut message = Message::new(app::body(item, &work));
         if let Some(key) = work.key {
             message = message.key(format!("key-{key}"));

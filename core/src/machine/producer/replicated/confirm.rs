@@ -11,6 +11,7 @@ use super::{Pending, Producer, SessionId, State, Written};
 use crate::effect::{Cx, ReplicatedTag, Route};
 use crate::id::OpId;
 use crate::machine::producer::outcome::{already_scheduled, is_oom, placed, status, unknown_endpoint};
+use crate::mutant::Mutant;
 use crate::op::{OpError, Outcome, Stored};
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorClass, ErrorReply, Reply};
@@ -23,7 +24,9 @@ impl Producer {
 
     /// Handles a lost connection or a failed dial. The unanswered commands have already been orphaned.
     pub(crate) fn on_session_lost(&mut self, id: SessionId, cx: &mut Cx<'_>) {
-        self.orphan_written(id, cx);
+        if !cx.mutant(Mutant::WaitOutlivesConnection) {
+            self.orphan_written(id, cx);
+        }
         self.enter(id, State::Down, cx);
     }
 
@@ -56,6 +59,9 @@ impl Producer {
         let written = Written { op, stored, is_requeued: false };
         if due.is_none() || status(&reply) != Some("known") {
             session.written.push(written);
+            if cx.mutant(Mutant::WaitSkipped) {
+                self.confirm_written(id, cx);
+            }
             return true;
         }
         // The script wrote nothing, because another connection has scheduled the message. `WAIT` covers that earlier
@@ -87,12 +93,13 @@ impl Producer {
             return None;
         }
         let confirmed = reply.view().as_int().and_then(|count| u32::try_from(count).ok()).unwrap_or(0);
-        if confirmed >= id.replicas {
+        if confirmed >= id.replicas || cx.mutant(Mutant::WaitCountIgnored) {
             self.confirm_written(id, cx);
             self.enter(id, State::Open, cx);
         } else {
             self.on_wait_timeout(id, cx);
-            self.enter(id, State::Lacking, cx);
+            let state = if cx.mutant(Mutant::WaitTimeoutRewrites) { State::Open } else { State::Lacking };
+            self.enter(id, state, cx);
         }
         Some(confirmed)
     }

@@ -206,16 +206,14 @@ impl Producer {
     pub(crate) fn wait_for_session(&mut self, replicas: u32, cx: &mut Cx<'_>) {
         // Only new messages are untracked, and they are at the end.
         for (_, op) in self.replication.unplaced.get(&replicas).into_iter().flatten().rev() {
-            if let Some(Pending::Send(sending)) = self.ops.get(*op) {
-                cx.timers.arm_no_later(self.timer, sending.deadline);
-                if !self.deadlines.insert((sending.deadline, *op)) {
-                    break;
-                }
+            if let Some(Pending::Send(sending)) = self.ops.get(*op)
+                && !self.deadlines.insert((sending.deadline, *op))
+            {
+                break;
             }
         }
-        if let Some((at, _)) = self.deadlines.first() {
-            cx.timers.arm_no_later(self.timer, *at);
-        }
+        // A deadline may have passed while its message waited for the check of a session.
+        self.on_deadline(cx);
     }
 
     /// Whether messages on this broker wait for their confirmation.
@@ -253,6 +251,9 @@ impl Producer {
         if session.is_blocked() {
             if sending.key_hash.is_none() || self.stopping {
                 return self.place_again(op, cx);
+            }
+            if sending.deadline <= cx.now.mono {
+                return self.fail(op, NotSent::NoBroker, cx);
             }
             self.deadlines.insert((sending.deadline, op));
             cx.timers.arm_no_later(self.timer, sending.deadline);

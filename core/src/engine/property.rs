@@ -215,8 +215,10 @@ impl World {
                     Some(key) => Message::new("body").key(alloc::vec![key]),
                     None => Message::new("body"),
                 };
+                // Derived, because another draw would change the meaning of the saved fuzz inputs.
+                let replicas = wait_ms.map_or(0, |ms| ms as u32 % 3);
                 let op = Op::Send(Send {
-                    topic: TopicSpec::new("orders", partitions).expect("a name"),
+                    topic: TopicSpec::new("orders", partitions).expect("a name").replicated(replicas),
                     message,
                     policy: if once { Policy::AtMostOnce } else { Policy::AtLeastOnce },
                     wait: wait_ms.map(Duration::from_millis),

@@ -206,6 +206,9 @@ impl Server {
             Command::Raw(words) if words.first().is_some_and(|word| word == "TYPE") => {
                 build.status(if roll % 8 == 3 { "string" } else { "stream" });
             }
+            Command::Raw(words) if words.first().is_some_and(|word| word == "WAIT") => {
+                build.int(i64::from(roll % 4));
+            }
             Command::Raw(words) if words.first().is_some_and(|word| word == "SUBSCRIBE") => {
                 build.push(3).bulk(b"subscribe").bulk(&words[1]).int(1);
             }

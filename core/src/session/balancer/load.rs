@@ -11,8 +11,11 @@ const PROBE_FACTOR: u32 = 20;
 /// The bounds of the time between probes.
 const PROBE_MIN: Duration = Duration::from_secs(1);
 const PROBE_MAX: Duration = Duration::from_secs(10);
-/// A slow broker is reported once its replies have been late for this long.
+/// A slow broker is reported once its replies have been late for this long, if a probe was late too.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
+/// Without a late probe, the broker may only be working off a queue. It is still reported after this long, because
+/// keyed messages can keep it too busy for any probe.
+const REPORT_BUSY_AFTER: Duration = Duration::from_secs(5);
 
 /// The load on one broker.
 #[derive(Debug, Default)]
@@ -100,10 +103,10 @@ impl Load {
     }
 
     /// Returns what has changed since the last report.
-    pub(super) fn take_change(&mut self, now: Mono) -> Option<Change> {
+    pub(super) fn take_change(&mut self, threshold: Threshold, now: Mono) -> Option<Change> {
+        let patience = if self.probe_at > now { REPORT_AFTER } else { REPORT_BUSY_AFTER };
         let change = match self.latency.late_for(now) {
-            // Requiring a late probe leaves out a broker that is merely working at its capacity.
-            Some(late) if !self.reported && late >= REPORT_AFTER && self.probe_at > now => Change::Slow,
+            Some(late) if !self.reported && late >= patience && self.latency.is_slow(threshold) => Change::Slow,
             None if self.reported => Change::Recovered,
             _ => return None,
         };

@@ -204,7 +204,7 @@ impl Balancer {
             return None;
         }
         self.samples += 1;
-        let change = load.take_change(now)?;
+        let change = load.take_change(self.threshold, now)?;
         Some(describe(change, load, self.threshold, self.traffic))
     }
 

@@ -56,6 +56,10 @@ impl Fleet {
 
     fn send(&mut self) -> usize {
         let index = self.pick(|_| false);
+        self.send_to(index)
+    }
+
+    fn send_to(&mut self, index: usize) -> usize {
         self.balancer.on_assigned(id(index), Mono(self.now));
         let broker = &mut self.brokers[index];
         broker.busy_until = broker.busy_until.max(self.now) + broker.service;
@@ -148,6 +152,16 @@ fn a_slow_broker_gets_only_probes_and_regains_its_share() {
         assert!(spread(&fleet.open_loop(SECOND)) <= 1);
         assert_eq!(fleet.reports, [(1, "broker_slow"), (1, "broker_fast_again")]);
     }
+}
+
+#[test]
+fn a_slow_broker_that_keyed_messages_keep_busy_is_reported() {
+    let mut fleet = Fleet::with_delays(&[FAST, LATE, FAST]);
+    for _ in 0..600 {
+        fleet.send_to(1);
+        fleet.open_loop(10_000);
+    }
+    assert_eq!(fleet.reports, [(1, "broker_slow")]);
 }
 
 #[test]

@@ -38,6 +38,7 @@ mod pipelining;
 mod replicated;
 mod retention;
 #[cfg(feature = "lists")]
+mod routing;
 mod shapes;
 #[cfg(feature = "lists")]
 mod smoke;

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 /// A proxy in front of one server. Its connections end with this value.
 pub(crate) struct Proxy {
@@ -15,6 +16,7 @@ pub(crate) struct Proxy {
 struct Shared {
     ended: AtomicBool,
     cut: Mutex<Option<Cut>>,
+    delay: Mutex<Duration>,
     /// How long the replies of reads were, cut or not.
     replies: Mutex<Vec<usize>>,
     connections: Mutex<Vec<Arc<Connection>>>,
@@ -51,6 +53,7 @@ impl Proxy {
         let shared = Arc::new(Shared {
             ended: AtomicBool::new(false),
             cut: Mutex::new(None),
+            delay: Mutex::new(Duration::ZERO),
             replies: Mutex::new(Vec::new()),
             connections: Mutex::new(Vec::new()),
         });
@@ -66,6 +69,11 @@ impl Proxy {
             }
         });
         Self { address, shared }
+    }
+
+    /// Waits this long before forwarding each chunk of replies.
+    pub(crate) fn delay_replies(&self, delay: Duration) {
+        *self.shared.delay.lock().unwrap() = delay;
     }
 
     /// Cuts the connection of the next reply that brings messages after this many bytes of it.
@@ -142,6 +150,10 @@ impl Shared {
         while let Ok(bytes @ 1..) = from.read(&mut buffer) {
             if connection.frozen.load(Ordering::SeqCst) {
                 continue;
+            }
+            if answers {
+                let delay = *self.delay.lock().unwrap();
+                thread::sleep(delay);
             }
             let chunk = &buffer[..bytes];
             let cut = if answers { self.cut_within(connection, chunk) } else { None };

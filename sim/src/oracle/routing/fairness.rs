@@ -89,8 +89,11 @@ impl Fairness {
             share.offered = most;
         }
         share.offered += 1;
-        if continues_turn && share.owed > 0 && !share.unconfirmed.is_empty() {
-            share.owed -= 1;
+        let is_busy = !share.unconfirmed.is_empty() || candidates.iter().any(|of| of.broker == to && of.is_asked);
+        if continues_turn && is_busy && share.owed > 0 {
+            // If no other broker could have had a turn, this may be a regular one, and the lost turn is still owed.
+            let keeps_up = |of: &Candidate| of.broker != to && !of.is_asked && !behind.contains(&of.broker);
+            share.owed -= u64::from(candidates.iter().any(keeps_up));
         } else {
             share.received += 1;
         }

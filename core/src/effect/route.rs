@@ -143,8 +143,10 @@ pub(crate) enum ListTag {
     Due,
     /// Reading the server's setting for keyspace notifications.
     Notifications,
-    /// Taking the lock for a scan.
-    Lock,
+    /// Renewing the consumer's entry in the queue's registry.
+    Heartbeat,
+    /// Deleting that entry.
+    Leave,
     /// A step of a scan for expired leases.
     Scan,
     /// Requeueing the messages of expired leases.

@@ -155,6 +155,7 @@ conversations! {
     keys_strict
     keys_wait
     kill_refused
+    list_adopted
     list_any_number
     list_back
     list_copied
@@ -175,6 +176,7 @@ conversations! {
     list_plain_forgotten
     list_prolonged
     list_push
+    list_scan_turn
     list_take
     list_told
     list_two_addresses

@@ -4,6 +4,7 @@
 //! JSON envelope. The engine treats the envelope as opaque bytes.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
 use core::fmt;
 use core::time::Duration;
@@ -22,6 +23,9 @@ pub const PREFIX: &str = "imq";
 /// The prefix of keys that Flota keeps out of sight of other clients. `@imqueue/core` before version 3 requeues the
 /// in-flight messages whose deadline has not passed, and leaves the expired ones.
 pub(crate) const APART: &str = "streaming:mq:list:";
+
+/// The `SCAN` pages of 1,000 keys that a routine search for a queue's leases may read. Each takes the server about 1 ms.
+pub(crate) const PAGES_PER_TURN: u32 = 20;
 
 /// A validated list queue name and its keys. Create it once and share it between operations.
 #[derive(Clone, Debug)]
@@ -87,6 +91,16 @@ impl ListSpec {
     /// The list of rejected messages. Only Flota uses it, so it is outside the prefix of other clients.
     pub(crate) fn rejected(&self) -> Key {
         format!("{}{}:rejected", APART, self.queue.as_str()).into()
+    }
+
+    /// The registry: the hash in which Flota's consumers of this queue record their heartbeats.
+    pub(crate) fn registry(&self) -> Key {
+        format!("{}{}:consumers", APART, self.queue.as_str()).into()
+    }
+
+    /// A `SCAN` pattern for the lease keys of all clients. It also matches queues whose key ends like this one's.
+    pub(crate) fn lease_pattern(&self) -> String {
+        format!("*{}:worker:*", self.queue.as_str())
     }
 
     /// The wake-up key of a delayed message. Its expiry notifies clients that a message is due, and they parse the

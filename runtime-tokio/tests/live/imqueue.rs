@@ -176,9 +176,7 @@ async fn every_message_of_a_service_arrives() {
         assert_eq!(peer.hear(), json!({ "sent": MANY }));
         within(mails.close(Duration::from_secs(1))).await.unwrap();
         for broker in &fleet.brokers {
-            let mut left = broker.ask(&["KEYS", "*Flota*"]);
-            // Who looks for what the dead held says so for some seconds.
-            left.retain(|key| !key.ends_with(":sweep"));
+            let left = broker.ask(&["KEYS", "*Flota*"]);
             assert_eq!(left, [""; 0], "{options:?}");
         }
     }

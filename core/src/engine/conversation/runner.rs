@@ -76,6 +76,7 @@ impl Runner {
         let (due_shown, reclaim_shown) = (self.due_shown, self.reclaim_shown);
         let answer = |command: &Command| {
             let due = (!due_shown && is_due(command)).then_some("[[:-1 []] [:-1 []] [] \"1 live 0\"]");
+            let due = due.or(is_list_leave(command).then_some("_"));
             due.or((!reclaim_shown && is_stream_scan(command)).then_some("[\"0\" []]"))
         };
         let asked = |(conn, wire): (&ConnId, &Wire)| Some((*conn, answer(wire.unanswered.front()?)?));
@@ -520,6 +521,10 @@ fn note_stale(result: Result<(), crate::op::Stale>, lines: &mut Vec<String>) {
 
 fn is_due(command: &Command) -> bool {
     matches!(command, Command::Eval(eval, _) if eval.script == Script::Due)
+}
+
+fn is_list_leave(command: &Command) -> bool {
+    matches!(command, Command::Raw(words) if words.get(6).is_some_and(|word| word == "leave"))
 }
 
 fn is_stream_scan(command: &Command) -> bool {

@@ -49,8 +49,10 @@ pub(super) enum Task {
     Due(u32),
     /// End the backoff after an error reply.
     Resume(u32),
-    /// Look for the messages of dead consumers.
+    /// Send a heartbeat, and look for the messages of dead consumers.
     Sweep(u32),
+    /// Requeue the messages of leases that have expired.
+    Requeue(u32),
     /// Renew the leases of in-flight messages.
     Renew,
     /// Advance the shutdown to its next phase.
@@ -276,7 +278,8 @@ impl Lists {
                     .into_iter()
                     .for_each(|reader| reader.sweep.is_setting_known = is_setting_known);
             }
-            ListTag::Lock => consumer.on_lock(at, reply, cx),
+            ListTag::Heartbeat => consumer.on_heartbeat(at, reply, cx),
+            ListTag::Leave => consumer.readers.get_mut(at as usize).into_iter().for_each(|of| of.recovery.on_left()),
             ListTag::Scan => consumer.on_scanned(at, reply, cx),
             ListTag::Recovered => consumer.on_recovered(at, reply, cx),
             ListTag::OldClient => consumer.on_old_client(at, reply, deliveries, cx),
@@ -302,6 +305,7 @@ impl Lists {
                 Task::Due(reader) => consumer.move_due(reader, cx),
                 Task::Resume(reader) => consumer.resume(reader),
                 Task::Sweep(reader) => consumer.sweep(reader, cx),
+                Task::Requeue(reader) => consumer.requeue_expired(reader, cx),
                 Task::Renew => {
                     // Move leases to their store's new address first: they could not be renewed at the old one.
                     consumer.follow_moved_stores(deliveries, cx);
@@ -332,6 +336,7 @@ impl Lists {
             consumer.send_settlements(cx);
             consumer.window.iter_mut().for_each(|window| window.update(cx.now.mono));
             consumer.send_reads(cx);
+            consumer.leave_registries(cx);
             if consumer.has_stopped() {
                 self.remove(sub, cx);
             }

@@ -5,6 +5,7 @@
 //! the deadline with its own clock.
 
 use alloc::format;
+use alloc::string::String;
 use core::time::Duration;
 
 use smallvec::SmallVec;
@@ -57,6 +58,11 @@ impl Leases {
         let Lease { number, until_ms, apart } = lease;
         let (apart, queue) = (if apart { APART } else { "" }, sub.list.queue().as_str());
         format!("{apart}{queue}:worker:{}:{}:{until_ms}", self.id(number), sub.owner).into()
+    }
+
+    /// The subscription's field in the queue's registry.
+    pub(super) fn consumer_id(&self) -> String {
+        format!("{:016x}", self.tag)
     }
 
     /// A fresh id for the wake-up key of a delayed message.

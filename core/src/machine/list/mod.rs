@@ -9,5 +9,6 @@ pub(crate) mod consumer;
 mod lease;
 mod notifications;
 mod reader;
+mod recovery;
 mod settle;
 mod sweep;

@@ -13,6 +13,7 @@ use smallvec::smallvec;
 
 use super::consumer::{Consumer, Held, Location, Task};
 use super::lease::Lease;
+use super::recovery::Recovery;
 use super::settle::{Action, Settlement, confirm_settlement};
 use super::sweep::Sweep;
 use crate::command::list::OnList;
@@ -58,6 +59,7 @@ pub(super) struct Reader {
     /// Lease renewals that await a reply, by command serial.
     pub(super) renewing: BTreeMap<u32, Vec<(DeliveryId, Lease)>>,
     pub(super) sweep: Sweep,
+    pub(super) recovery: Recovery,
 }
 
 /// An outstanding read on the read connection.
@@ -85,6 +87,7 @@ impl Reader {
             commands: 0,
             renewing: BTreeMap::new(),
             sweep: Sweep::default(),
+            recovery: Recovery::default(),
         }
     }
 
@@ -119,12 +122,12 @@ impl Reader {
 
     /// Whether no messages were left on the broker at the last contact.
     pub(super) fn is_drained(&self) -> bool {
-        self.held == 0 && !self.found && self.is_flushed() && !self.sweep.has_messages()
+        self.held == 0 && !self.found && self.is_flushed() && !self.sweep.has_delayed() && !self.recovery.has_leases()
     }
 
     /// Whether a stopping subscription has nothing more to send to this broker or receive from it.
     pub(super) fn is_done(&self) -> bool {
-        self.is_flushed() && self.read.is_none()
+        self.is_flushed() && self.read.is_none() && !self.recovery.is_leaving()
     }
 
     /// Whether no settlement needs to reach the broker. Lease expiry replaces a release on an unavailable broker, and
@@ -170,6 +173,7 @@ impl Consumer {
         reader.session.on_ready(contact);
         reader.found = true;
         reader.backing_off = false;
+        reader.recovery.on_connected();
         if known.is_none() {
             reader.broker = Some(broker);
             cx.effect(Effect::OpenReader { sub: self.id, broker, name: self.spec.connection() });
@@ -203,7 +207,7 @@ impl Consumer {
         reader.session.on_detach(cx.now.mono);
         let unconfirmed = reader.unconfirmed.keys().map(|number| ListTag::Settle(*number));
         let renewing = reader.renewing.keys().map(|number| ListTag::Renew(*number));
-        let open: Vec<ListTag> = unconfirmed.chain(renewing).chain([ListTag::Read]).collect();
+        let open: Vec<ListTag> = unconfirmed.chain(renewing).chain([ListTag::Read, ListTag::Leave]).collect();
         let at = u32::try_from(at).unwrap_or(u32::MAX);
         open.into_iter().for_each(|tag| self.on_orphan(at, tag, true, cx));
     }
@@ -407,10 +411,11 @@ impl Consumer {
                 }
             }
             ListTag::Renew(number) => drop(reader.renewing.remove(&number)),
+            ListTag::Leave => reader.recovery.on_left(),
             // These commands are repeated when the broker is ready again.
             ListTag::Due
             | ListTag::Notifications
-            | ListTag::Lock
+            | ListTag::Heartbeat
             | ListTag::Scan
             | ListTag::Recovered
             | ListTag::OldClient => {}

@@ -23,6 +23,12 @@ pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
         let coverage = marked.update();
         let found = found.map_err(|why| Failure::new("topics", format!("cannot list topics: {why}")))?;
         fleet.client.close(CLOSE).await?;
+        if found.iter().any(|found| found.pending_is_estimate(&coverage)) && !args.json {
+            tracing::warn!(
+                "the pending count is an estimate from consumer heartbeats, because a broker has more than 20,000 keys; \
+                 `flota topics` without a name scans all keys and counts exactly"
+            );
+        }
         if args.json {
             found.iter().try_for_each(|found| marked.json(&Topic::of(found, &coverage)))?;
         } else {
@@ -49,6 +55,10 @@ struct Found {
 }
 
 impl Found {
+    fn pending_is_estimate(&self, coverage: &Coverage) -> bool {
+        self.kind == Kind::Queue && coverage.pending_is_estimate(&self.report.topic)
+    }
+
     fn lag_is_lower_bound(&self, coverage: &Coverage) -> bool {
         coverage.is_partial() || (self.kind == Kind::Topic && coverage.lag_is_lower_bound(&self.report.topic, None))
     }
@@ -86,6 +96,8 @@ struct Topic<'a> {
     kind: Kind,
     length: u64,
     pending: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pending_is_estimate: bool,
     lag: u64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lag_is_lower_bound: bool,
@@ -134,7 +146,18 @@ impl<'a> Topic<'a> {
         let (Found { kind, report }, lag_is_lower_bound) = (found, found.lag_is_lower_bound(coverage));
         let &TopicReport { length, pending, lag, dead, scheduled, .. } = report;
         let brokers = report.brokers.iter().map(|broker| Broker::of(&report.topic, broker, coverage)).collect();
-        Self { topic: &report.topic, kind: *kind, length, pending, lag, lag_is_lower_bound, dead, scheduled, brokers }
+        Self {
+            topic: &report.topic,
+            kind: *kind,
+            length,
+            pending,
+            pending_is_estimate: found.pending_is_estimate(coverage),
+            lag,
+            lag_is_lower_bound,
+            dead,
+            scheduled,
+            brokers,
+        }
     }
 }
 

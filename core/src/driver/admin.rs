@@ -9,6 +9,7 @@ mod drain;
 mod groups;
 mod grow;
 mod key_spaces;
+mod keys;
 mod letters;
 mod namespaces;
 mod paging;
@@ -39,7 +40,7 @@ use crate::op::OpError;
 use crate::reply::{ErrorClass, Reply, StreamId};
 use crate::script::Script;
 use crate::sync::{Arc, Mutex};
-use crate::topic::BadName;
+use crate::topic::{BadName, MAX_PARTITIONS};
 
 pub use coverage::Coverage;
 pub use dead::{DeadLetter, DeadLetterPages, Sweep, Swept};
@@ -192,10 +193,16 @@ impl Admin {
     }
 
     async fn partitions(&self, broker: &Broker, topic: Option<&str>) -> Result<BTreeMap<String, BTreeSet<u32>>, Error> {
-        let keys = broker.keys(&key::partition_pattern(topic), "stream").await?;
+        let keys = match topic {
+            // Other clients may use partitions that the topic's meta key does not count, so try every number.
+            Some(topic) => {
+                let streams: Vec<Key> = (0..MAX_PARTITIONS).map(|number| key::partition(topic, number)).collect();
+                broker.existing(&streams, "stream").await?
+            }
+            None => broker.keys(&key::partition_pattern(None), "stream").await?,
+        };
         let mut found: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
         for (name, partition) in keys.iter().filter_map(|key| key::parse_partition(key)) {
-            // Topic names cannot contain wildcards, so one topic's pattern never matches another topic's keys.
             found.entry(name.into()).or_default().insert(partition);
         }
         for name in broker.topics_with_scheduled(topic).await? {
@@ -258,26 +265,6 @@ impl Broker {
 
     fn unexpected(&self) -> Error {
         Error::Op(OpError::Unanswered(self.info.address.clone()))
-    }
-
-    /// The keys of type `kind` that match `pattern`.
-    async fn keys(&self, pattern: &str, kind: &str) -> Result<BTreeSet<String>, Error> {
-        Ok(self.scan(pattern, kind).await?.0)
-    }
-
-    /// The matching keys of a type, and the number of `SCAN` calls needed to find them.
-    async fn scan(&self, pattern: &str, kind: &str) -> Result<(BTreeSet<String>, u64), Error> {
-        let (mut found, mut cursor, mut calls) = (BTreeSet::new(), String::from("0"), 0);
-        loop {
-            calls += 1;
-            let scan = ["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000", "TYPE", kind];
-            let (next, keys) = self.read(words(scan), parse::scan).await?;
-            found.extend(keys);
-            if next == "0" {
-                return Ok((found, calls));
-            }
-            cursor = next;
-        }
     }
 
     /// `XLEN`. A key of the wrong type counts as empty, so that one stray key does not fail the whole topic listing.

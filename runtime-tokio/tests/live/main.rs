@@ -25,6 +25,8 @@ mod held_up;
 mod identity;
 #[cfg(feature = "lists")]
 mod imqueue;
+#[cfg(feature = "lists")]
+mod keyspace;
 mod leaks;
 #[cfg(feature = "lists")]
 mod lists;

@@ -1,6 +1,6 @@
 //! The record of unavailable brokers and capped figures behind admin results.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -28,6 +28,8 @@ pub struct Coverage {
     unavailable: BTreeMap<String, (Endpoint, String)>,
     /// The brokers on which counting stopped early, by topic, then by group and partition.
     capped: BTreeMap<String, BTreeMap<(String, u32), Vec<Endpoint>>>,
+    /// The list queues whose messages in flight were not counted one by one.
+    estimated: BTreeSet<String>,
 }
 
 impl Coverage {
@@ -55,6 +57,18 @@ impl Coverage {
     pub fn lag_is_capped(&self, topic: &str, group: &str, broker: &Endpoint, partition: u32) -> bool {
         let brokers = self.capped.get(topic).and_then(|capped| capped.get(&(group.into(), partition)));
         brokers.is_some_and(|brokers| brokers.contains(broker))
+    }
+
+    /// Whether the pending count of a list queue is an estimate, because a broker has too many keys to search. It then
+    /// comes from the heartbeats of Flota's consumers: it may be 10 s old, and may omit the messages in flight at
+    /// `@imqueue/core` workers and at earlier versions of Flota.
+    #[must_use]
+    pub fn pending_is_estimate(&self, queue: &str) -> bool {
+        self.estimated.contains(queue)
+    }
+
+    pub(super) fn add_estimated(&mut self, queue: &str) {
+        self.estimated.insert(queue.into());
     }
 
     pub(super) fn add_unavailable(&mut self, broker: &Endpoint, cause: &str) {

@@ -83,7 +83,7 @@ impl Broker {
 
     /// The topics with scheduled messages on this broker, including those that have no stream here.
     pub(super) async fn topics_with_scheduled(&self, topic: Option<&str>) -> Result<BTreeSet<String>, Error> {
-        let keys = self.keys(key::delay_index(topic.unwrap_or("*")).as_str(), "zset").await?;
+        let keys = self.named(topic, key::delay_index, "zset").await?;
         let prefix = key::delay_index("");
         let names = keys.iter().filter_map(|key| key.strip_prefix(prefix.as_str()));
         // Bucket keys share the prefix, but their remainder contains a colon and so is not a valid name.

@@ -1,0 +1,72 @@
+//! Finding keys on a broker: by name if the names are known, and otherwise with `SCAN`.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+
+use super::{Broker, parse, words};
+use crate::driver::client::Error;
+use crate::key::Key;
+use crate::op::OpError;
+
+impl Broker {
+    /// Those of `keys` that exist with the type `kind`. Uses no script, because a monitoring user may not run any.
+    pub(super) async fn existing(&self, keys: &[Key], kind: &str) -> Result<BTreeSet<String>, Error> {
+        let (mut found, mut ranges) = (BTreeSet::new(), alloc::vec![keys]);
+        // Every range is shorter than the one that it was split from.
+        while let Some(range) = ranges.pop() {
+            let exists = words(["EXISTS"].into_iter().chain(range.iter().map(Key::as_str)));
+            let count = usize::try_from(self.read(exists, parse::number).await?).unwrap_or(usize::MAX);
+            if count >= range.len() {
+                for key in range {
+                    found.extend(self.has_type(key, kind).await?.then(|| key.as_str().into()));
+                }
+            } else if count > 0 {
+                // Usually the first keys exist, such as a topic's partitions, and then the first split is the last.
+                let (head, tail) = range.split_at(if range.len() == keys.len() { count } else { range.len() / 2 });
+                ranges.extend([head, tail]);
+            }
+        }
+        Ok(found)
+    }
+
+    /// If the ACL forbids `TYPE`, the key is taken to have the type.
+    async fn has_type(&self, key: &Key, kind: &str) -> Result<bool, Error> {
+        match self.read(words(["TYPE", key.as_str()]), |reply| Some(reply.view().as_str()? == kind)).await {
+            Err(Error::Op(OpError::Refused(_))) => Ok(true),
+            other => other,
+        }
+    }
+
+    /// The key that `key` builds from `name` if it has the type `kind`, or for `None` all such keys. Only `None` scans.
+    pub(super) async fn named(
+        &self,
+        name: Option<&str>,
+        key: fn(&str) -> Key,
+        kind: &str,
+    ) -> Result<BTreeSet<String>, Error> {
+        match name {
+            Some(name) => self.existing(&[key(name)], kind).await,
+            None => self.keys(key("*").as_str(), kind).await,
+        }
+    }
+
+    /// The keys of type `kind` that match `pattern`. This visits every key of the broker.
+    pub(super) async fn keys(&self, pattern: &str, kind: &str) -> Result<BTreeSet<String>, Error> {
+        Ok(self.scan(pattern, kind).await?.0)
+    }
+
+    /// The matching keys of a type, and the number of `SCAN` calls needed to find them.
+    pub(super) async fn scan(&self, pattern: &str, kind: &str) -> Result<(BTreeSet<String>, u64), Error> {
+        let (mut found, mut cursor, mut calls) = (BTreeSet::new(), String::from("0"), 0);
+        loop {
+            calls += 1;
+            let scan = ["SCAN", &cursor, "MATCH", pattern, "COUNT", "1000", "TYPE", kind];
+            let (next, keys) = self.read(words(scan), parse::scan).await?;
+            found.extend(keys);
+            if next == "0" {
+                return Ok((found, calls));
+            }
+            cursor = next;
+        }
+    }
+}

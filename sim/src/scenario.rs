@@ -9,6 +9,7 @@ mod calls;
 mod episodes;
 mod exclusive;
 pub(crate) mod faults;
+mod large_keyspace;
 mod lists;
 mod operator;
 mod permanent;

@@ -36,6 +36,7 @@ mod producer;
 mod progress;
 mod queues;
 mod quiet;
+mod recovery;
 mod replicated;
 mod retry;
 mod routing;
@@ -249,6 +250,11 @@ impl Judge {
     pub(crate) fn expect_permanent(&mut self, faults: &[PermanentFault], plan: &Plan) {
         self.ledger.expect_permanent(faults);
         self.permanent = (!faults.is_empty()).then(|| Permanent::new(faults, plan, &mut self.verdict));
+    }
+
+    /// Turns on the time limit for requeueing the messages of dead list consumers.
+    pub(crate) fn expect_prompt_recovery(&mut self) {
+        self.oracles.push(Box::new(recovery::Recovering::default()));
     }
 
     /// Turns on the oracle for signed announcements.

@@ -48,6 +48,10 @@ pub struct Extensions {
     /// idle seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout_s: Option<u64>,
+    /// Each pass of `SCAN` returns this many empty pages before the first real key, as on a broker that other applications
+    /// fill. Invariant 30 then limits the time to requeue a dead list consumer's messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unrelated_scan_pages: Option<u64>,
     /// Drains are for shutdown, as with `flota announce --drain-on-stop`. They also move undelivered messages after half of
     /// this many milliseconds, and all messages after the whole time.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,6 @@
 //! The extensible list of scenarios. [`Scenario`] is a closed enum and cannot gain variants.
 
-use super::{Scenario, Seldom, permanent, replicated, scale_in, signed, sometimes, unequal};
+use super::{Scenario, Seldom, large_keyspace, permanent, replicated, scale_in, signed, sometimes, unequal};
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
 
@@ -65,6 +65,9 @@ pub enum AnyScenario {
     ///
     /// Invariant 72 applies in addition to the usual ones, except for those on routing (16 to 18).
     Replicated,
+    /// [`Scenario::Lists`] on brokers with a million unrelated keys. Invariant 30 then also requires that a dead
+    /// consumer's messages are requeued within 130 s.
+    LargeKeyspace,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -82,6 +85,7 @@ impl AnyScenario {
             Self::Signed,
             Self::Unequal,
             Self::Replicated,
+            Self::LargeKeyspace,
         ])
     }
 
@@ -101,6 +105,7 @@ impl AnyScenario {
             Self::Signed => signed::NAME,
             Self::Unequal => unequal::NAME,
             Self::Replicated => replicated::NAME,
+            Self::LargeKeyspace => large_keyspace::NAME,
         }
     }
 
@@ -114,6 +119,7 @@ impl AnyScenario {
             Self::Signed => "signed announcements with forgeries, replays and skewed clocks",
             Self::Unequal => "some brokers answer late or have less capacity, and then recover",
             Self::Replicated => "replicated sends while replicas freeze and primaries fail over",
+            Self::LargeKeyspace => "list consumers crash on brokers with a million unrelated keys",
         }
     }
 
@@ -127,6 +133,7 @@ impl AnyScenario {
             Self::Signed => 45_000,
             Self::Unequal => 21_000,
             Self::Replicated => 30_000,
+            Self::LargeKeyspace => Scenario::Lists.usual_ms(),
         }
     }
 
@@ -140,6 +147,7 @@ impl AnyScenario {
             Self::Signed => signed::draw(seed, for_ms),
             Self::Unequal => unequal::draw(seed, for_ms),
             Self::Replicated => replicated::draw(seed, for_ms),
+            Self::LargeKeyspace => large_keyspace::draw(seed, for_ms),
         }
     }
 
@@ -153,6 +161,7 @@ impl AnyScenario {
             Self::Signed => sometimes::seldom(signed::COVERAGE, runs, marks),
             Self::Unequal => sometimes::seldom(unequal::COVERAGE, runs, marks),
             Self::Replicated => sometimes::seldom(replicated::COVERAGE, runs, marks),
+            Self::LargeKeyspace => sometimes::seldom(large_keyspace::COVERAGE, runs, marks),
         }
     }
 }

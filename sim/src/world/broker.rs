@@ -428,6 +428,8 @@ impl BrokerHost {
                     }
                 }
             }
+        } else if let Some(page) = super::managed::unrelated_page(&k.extensions, words) {
+            out.push(Out::Reply(client, page));
         } else {
             self.model.execute(at, client, patched.as_deref().unwrap_or(words), &mut out);
         }

@@ -1,4 +1,4 @@
-//! The restrictions of managed servers: denied commands and an idle timeout.
+//! The restrictions of managed servers: denied commands, an idle timeout, and the keys of other applications.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use super::World;
 use super::faults::lines_between;
 use super::kernel::Event;
 use super::net::Toward;
-use crate::broker::ClientId;
+use crate::broker::{ClientId, Value};
 use crate::plan::Extensions;
 
 /// A server looks for idle clients ten times a second.
@@ -18,6 +18,15 @@ pub(super) fn is_denied(extensions: &Extensions, words: &[Bytes]) -> bool {
     let matches =
         |rule: &String| rule.split(' ').enumerate().all(|(at, part)| words.get(at).is_some_and(|word| word == part));
     extensions.denied_commands.iter().any(matches)
+}
+
+/// The reply to a `SCAN` whose page holds only unrelated keys. The model's own cursors are hashes, far above these, so it
+/// treats the last of these cursors as the start.
+pub(super) fn unrelated_page(extensions: &Extensions, words: &[Bytes]) -> Option<Value> {
+    let (pages, [name, cursor, ..]) = (extensions.unrelated_scan_pages?, words) else { return None };
+    let cursor: u64 = std::str::from_utf8(cursor).ok()?.parse().ok()?;
+    let page = || Value::Array(vec![Value::bulk((cursor + 1).to_string()), Value::Array(Vec::new())]);
+    (name == "SCAN" && cursor < pages).then(page)
 }
 
 impl World {

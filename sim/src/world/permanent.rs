@@ -23,6 +23,9 @@ impl World {
             self.k.at(fault.at_ms * 1000, Event::PermanentFault(index));
         }
         self.judge.expect_permanent(&extensions.permanent_faults, &self.k.plan);
+        if extensions.unrelated_scan_pages.is_some() {
+            self.judge.expect_prompt_recovery();
+        }
         if extensions.idle_timeout_s.is_some() {
             self.k.at(super::managed::PHASE_US, Event::CloseIdle);
         }

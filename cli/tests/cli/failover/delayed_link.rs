@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Serves one connection. The replica's acknowledgements pass without delay.
+/// The replica's acknowledgements pass without delay.
 pub(super) struct DelayedLink {
     pub(super) address: SocketAddr,
     is_held: Arc<AtomicBool>,
@@ -19,9 +19,11 @@ impl DelayedLink {
         let link = Self { address: listener.local_addr().unwrap(), is_held: Arc::default() };
         let is_held = link.is_held.clone();
         thread::spawn(move || {
-            let (replica, _) = listener.accept().unwrap();
-            drop(listener);
-            forward(TcpStream::connect(primary).unwrap(), replica, delay, &is_held);
+            // Redis 8 transfers the first snapshot on a second connection.
+            for replica in listener.incoming().map_while(Result::ok).take_while(|_| !is_held.load(Ordering::SeqCst)) {
+                let (primary, is_held) = (TcpStream::connect(primary).unwrap(), is_held.clone());
+                thread::spawn(move || forward(primary, replica, delay, &is_held));
+            }
         });
         link
     }

@@ -11,7 +11,7 @@ use crate::router::{MANY, run_length};
 
 /// The credit with which a read in a large fleet is as long as a producer's run.
 const DEFAULT_CREDIT: u32 = 256;
-/// A broker is slow if other brokers deliver this many times the total credit during one of its reads.
+/// A broker is slow if other brokers deliver this many times the remaining credit during one of its reads.
 const SLOW_TURNOVER: u32 = 4;
 /// A slow broker keeps an equal share of the credit divided by this number, so that its backlog still drains.
 const SLOW_PART: u32 = 4;
@@ -69,7 +69,7 @@ impl Share {
     }
 
     fn limit(&self, offer: Offer) -> u32 {
-        let is_slow = self.overtaken_by / SLOW_TURNOVER > offer.total;
+        let is_slow = self.overtaken_by > offer.total.saturating_sub(self.used).saturating_mul(SLOW_TURNOVER);
         let least = if is_slow { offer.total / SLOW_PART / offer.brokers } else { offer.batch() };
         let (used, all) = (u64::from(self.used), u64::from(self.used) + u64::from(self.overtaken_by));
         let by_throughput = u32::try_from(u64::from(offer.total) * used / all.max(1)).unwrap_or(u32::MAX);

@@ -39,6 +39,12 @@ fn a_slow_broker_keeps_a_small_share() {
 }
 
 #[test]
+fn a_slow_broker_of_two_gives_up_its_half_of_the_credit() {
+    // The other broker used its half five times during one read.
+    assert_eq!(next_size(2, 128, 128, 5 * 128), 42);
+}
+
+#[test]
 fn reads_that_are_not_full_do_not_count_against_other_brokers() {
     let (mut slow, mut fast, mut credit) = (Share::default(), Share::default(), Credit::default());
     slow.on_read_sent(&credit);

@@ -1,7 +1,8 @@
 //! Invariant 71: a slow broker does not hold up consumption from the healthy ones, and its own backlog still drains.
 //!
 //! The oracle compares the rates of delivery before and during a slowdown, while every healthy broker has a backlog. It
-//! expects one group or list, and one delivery per message.
+//! expects one group or list, and one delivery per message. If only one broker is healthy, the reference is at most the
+//! rate of a single broker.
 
 use super::{NOTICE_MS, clearly_slow};
 use crate::oracle::track::seconds;
@@ -59,6 +60,15 @@ impl Backlog {
         }
     }
 
+    /// The deliveries per second that a single broker is sure to give. Its reads do not overlap with those of another
+    /// broker, so a credit can take two round trips to return.
+    fn rate_alone(&self, plan: &Plan) -> u64 {
+        let topics = plan.services.iter().flat_map(|service| &service.consumes).map(|consume| consume.handler_us);
+        let lists = plan.services.iter().flat_map(|service| &service.takes).map(|takes| takes.handler_us);
+        let round_trip_us = 2 * (plan.network.latency_us + plan.network.jitter_us);
+        self.limit * 1_000_000 / (2 * round_trip_us + topics.chain(lists).max().unwrap_or(0)).max(1)
+    }
+
     /// Accounts for the time since the last observation, in which `delivered` messages were delivered.
     fn advance(&mut self, at: u64, delivered: u64, verdict: &mut Verdict) {
         let passed = at - std::mem::replace(&mut self.seen_at, at);
@@ -112,13 +122,15 @@ impl Oracle for Backlog {
 
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let (Some(before), Some(during)) = (self.before.per_second(), self.during.per_second()) else { return };
+        let before =
+            if self.brokers.len() == self.slow.len() + 1 { before.min(self.rate_alone(scene.plan)) } else { before };
         let least = before * self.limit.saturating_sub(self.slow.len() as u64) / self.limit * KEPT_PERCENT / 100;
         if during >= least {
             return verdict.mark("a backlog was consumed beside a slow broker");
         }
         verdict.fail(71, scene.at, Host::World, || {
             format!(
-                "deliveries fell from {before} to {during} per second beside a slow broker, although the healthy \
+                "consumers got {during} instead of {before} messages per second beside a slow broker, although the healthy \
                  brokers had a backlog; the minimum is {least}"
             )
         });

@@ -101,11 +101,13 @@ impl Consumer {
             }
             Backlog::Idle => (own, true),
         };
-        // A blocked read that passed the turn on could make a reader with a backlog miss its turn every time.
-        if !blocks {
+        self.read_all_streams(at, most, blocks, cx);
+        // A blocked read that always passed the turn on could make a reader with a backlog miss its turn every time. If it
+        // never did, an empty broker could take the last credit again after each timeout.
+        let others_wait = others.with_backlog > 0 || others.to_block > 0;
+        if !blocks || (others_wait && self.free() < own) {
             self.credit.rotate_past(at as usize);
         }
-        self.read_all_streams(at, most, blocks, cx);
         true
     }
 

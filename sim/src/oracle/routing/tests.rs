@@ -1,11 +1,13 @@
 use flota_core::config::Endpoint;
 use flota_core::id::{BrokerId, ConnId, Id};
 use flota_core::output::{BrokerChange, Unready, UnreadyReason};
+use flota_core::reply::StreamId;
 use flota_core::time::Now;
 
 use super::*;
 use crate::oracle::testing::NOTHING;
 use crate::oracle::testing::{Bench, plan};
+use crate::seen::Place;
 use crate::world::broker_address;
 
 /// A service with two ready brokers, on lines 0 and 1; messages 0 to 19 without a key; a lane takes four commands.
@@ -44,6 +46,13 @@ fn answer(bench: &mut Bench, broker: u32) {
     bench.service(What::Replied(Line(broker)));
 }
 
+/// Answers a send and resolves it. Fairness is judged only while no message waits for a broker.
+fn confirm(bench: &mut Bench, item: u32, broker: u32) {
+    answer(bench, broker);
+    let place = Place { broker: Some(broker), partition: 0, entry: StreamId::MIN };
+    bench.service(What::Done { item: Item(item), result: Ok(place) });
+}
+
 fn turn(bench: &mut Bench) {
     bench.service(What::Turn { now: Now::default(), inputs: 1, time_passed: false, outputs: 0, wait: None });
 }
@@ -53,7 +62,7 @@ fn taking_turns_is_fair_and_favouring_one_is_not() {
     let mut fair = bench();
     for item in 0..10 {
         send(&mut fair, item, item % 2);
-        answer(&mut fair, item % 2);
+        confirm(&mut fair, item, item % 2);
     }
     assert_eq!(fair.violated(), NOTHING);
     let mut unfair = bench();
@@ -67,17 +76,17 @@ fn taking_turns_is_fair_and_favouring_one_is_not() {
 fn after_lost_turns() -> Bench {
     let mut bench = bench();
     send(&mut bench, 0, 0);
-    answer(&mut bench, 0);
+    confirm(&mut bench, 0, 0);
     send(&mut bench, 1, 1);
     bench.at += 20_000;
     for item in 2..4 {
         send(&mut bench, item, 0);
-        answer(&mut bench, 0);
+        confirm(&mut bench, item, 0);
     }
-    answer(&mut bench, 1);
+    confirm(&mut bench, 1, 1);
     bench.at += 1_000;
     send(&mut bench, 4, 1);
-    answer(&mut bench, 1);
+    confirm(&mut bench, 4, 1);
     assert_eq!(bench.violated(), NOTHING);
     bench
 }
@@ -87,7 +96,7 @@ fn a_late_broker_may_lose_turns_only_until_it_catches_up() {
     let mut bench = after_lost_turns();
     for item in 5..8 {
         send(&mut bench, item, 0);
-        answer(&mut bench, 0);
+        confirm(&mut bench, item, 0);
     }
     assert_eq!(bench.violated(), [16]);
 }

@@ -13,13 +13,15 @@ use crate::mutant::Mutant;
 use crate::router::{MANY, run_length};
 use crate::session::Offer;
 
-/// The idle readers that have not been offered credit yet.
+/// The needs of the other idle readers during one allocation.
 #[derive(Clone, Copy, Debug, Default)]
 struct Demand {
-    /// The number of readers with a backlog.
+    /// The number of later readers with a backlog.
     with_backlog: usize,
-    /// The credit that the others need for their blocking reads.
+    /// The credit that the remaining later readers need for their blocking reads.
     to_block: u32,
+    /// An earlier reader got no credit.
+    is_any_passed_over: bool,
 }
 
 impl Demand {
@@ -66,6 +68,7 @@ impl Consumer {
             } else {
                 demand.remove(reader);
                 starving |= !self.read_ample(*at, demand, cx);
+                demand.is_any_passed_over |= self.readers.get(*at).is_some_and(|reader| reader.fetch.is_idle());
             }
         }
         idle.retain(|at| self.readers.get(*at).is_some_and(|reader| reader.fetch.is_idle()));
@@ -101,13 +104,11 @@ impl Consumer {
             }
             Backlog::Idle => (own, true),
         };
-        self.read_all_streams(at, most, blocks, cx);
-        // A blocked read that always passed the turn on could make a reader with a backlog miss its turn every time. If it
-        // never did, an empty broker could take the last credit again after each timeout.
-        let others_wait = others.with_backlog > 0 || others.to_block > 0;
-        if !blocks || (others_wait && self.free() < own) {
+        // A blocked read needs so little that it is served after a reader that had to wait. That reader keeps its turn.
+        if !(blocks && others.is_any_passed_over) {
             self.credit.rotate_past(at as usize);
         }
+        self.read_all_streams(at, most, blocks, cx);
         true
     }
 

@@ -33,9 +33,21 @@ pub fn search<S: 'static>(seeds: impl IntoIterator<Item = u64>, build: impl Fn(u
     })
 }
 
+/// Removes faults until no single one can be removed. One pass is not enough, because each removal shifts the timing of
+/// the run, and can make a fault unnecessary that was needed before.
+fn fewest<S>(mut best: Run<S>, again: impl Fn(&[Fault]) -> Option<Run<S>>) -> Run<S> {
+    loop {
+        let before = best.report.plan.faults.len();
+        best = thin(best, &again);
+        if best.report.plan.faults.len() == before {
+            return best;
+        }
+    }
+}
+
 /// Tries to remove ranges of faults (all, then halves, quarters, and finally single faults), and keeps each removal
 /// after which the run still fails.
-fn fewest<S>(first: Run<S>, again: impl Fn(&[Fault]) -> Option<Run<S>>) -> Run<S> {
+fn thin<S>(first: Run<S>, again: impl Fn(&[Fault]) -> Option<Run<S>>) -> Run<S> {
     let mut best = first;
     let mut size = best.report.plan.faults.len();
     while size > 0 {

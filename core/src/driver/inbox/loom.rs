@@ -254,3 +254,31 @@ fn the_last_handle_is_the_last_even_when_one_is_being_cloned() {
         assert_eq!(messages, [(1, None)], "nothing comes after the last handle");
     });
 }
+
+/// The pipeline waits for credit and for results at the same time, and must be woken for either.
+#[test]
+fn a_pipeline_gets_every_result_while_it_waits_for_credit() {
+    model(|| {
+        let inbox = Small::new(Credits { ops: 1, bytes: 100 });
+        let sender = thread::spawn({
+            let inbox = Arc::clone(&inbox);
+            move || {
+                let mut pipeline = Pipeline::new(&inbox);
+                for value in 0..2 {
+                    let mut next = Some((value, value));
+                    block_on(poll_fn(|cx| {
+                        pipeline.poll_submit(cx, 1, &mut next, |value, ticket| (value, Some(ticket)))
+                    }));
+                }
+                [(); 2].map(|()| block_on(poll_fn(|cx| pipeline.poll_result(cx))))
+            }
+        });
+        for _ in 0..2 {
+            let mut messages = Vec::new();
+            next_batch(&inbox, &mut messages);
+            answer(&inbox, messages);
+        }
+        assert_eq!(sender.join().expect("no panic"), [(0, 0), (1, 1)]);
+        assert_idle(&inbox);
+    });
+}

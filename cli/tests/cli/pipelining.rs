@@ -47,6 +47,7 @@ fn later_lines_pass_a_held_broker_and_an_interrupt_names_the_first_missing_line(
         // None, if the client has timed out on the held broker and sent its lines to the other one.
         let later = sent - stop / 2;
         assert!(later == 0 || said.err.contains(&format!("-n +{stop}`, which duplicates {later} stored")), "{said:?}");
+        assert!(later == 0 || said.err.contains("may be stored too"), "{said:?}");
     }
 }
 
@@ -58,6 +59,7 @@ fn a_failure_ends_the_command_while_its_input_stays_open() {
     lines.write_all("x\n".repeat(1_000).as_bytes()).unwrap();
     let said = sender.ended();
     assert!(said.code() == 1 && said.err.contains("no_broker"), "{said:?}");
+    assert!(said.err.contains("stopped at line 1: send the input again"), "{said:?}");
     let summary = said.json().remove(0);
     assert!(summary["stopped_at_line"] == 1 && summary["failed"].as_u64().unwrap() <= 256, "{said:?}");
 }

@@ -38,6 +38,8 @@ pub(super) struct Tally {
     stopped: bool,
     out_of_memory: bool,
     ambiguous: bool,
+    /// Messages that were ambiguous or left unconfirmed.
+    maybe_stored: u64,
 }
 
 impl Tally {
@@ -57,6 +59,7 @@ impl Tally {
             stopped: false,
             out_of_memory: false,
             ambiguous: false,
+            maybe_stored: 0,
         }
     }
 
@@ -84,15 +87,23 @@ impl Tally {
 
     /// Records a body whose result the command does not wait for.
     pub(super) fn count_unconfirmed(&mut self, place: Place) {
+        self.maybe_stored += 1;
+        self.note_missing(place);
+    }
+
+    fn note_missing(&mut self, place: Place) {
         self.first_missing = Some(self.first_missing.map_or(place, |first| first.min(place)));
     }
 
     fn count_failed(&mut self, first: Place, messages: u64, error: &Error) {
         self.failed += messages;
-        self.count_unconfirmed(first);
+        self.note_missing(first);
         // Unless the message itself is at fault, the following lines would fail too.
         self.stopped |= !matches!(error, Error::Rejected(_) | Error::Encode(_));
-        self.ambiguous |= matches!(error, Error::Op(OpError::Ambiguous(_)));
+        if matches!(error, Error::Op(OpError::Ambiguous(_))) {
+            self.ambiguous = true;
+            self.maybe_stored += messages;
+        }
         self.out_of_memory |= matches!(error, Error::Op(OpError::Refused(why)) if why.error.class() == ErrorClass::Oom);
         if *error == Error::Op(OpError::NotSent(NotSent::NoBroker)) {
             let startup = if self.sent == 0 { self.startup } else { Duration::ZERO };
@@ -152,16 +163,20 @@ impl Tally {
         Ok(Some(failure))
     }
 
-    /// How to resume after an early stop. `None` if no line was stored, because the same input can simply be sent again.
+    /// How to resume after an early stop. `None` if the command stopped before it took a line.
     pub(super) fn resume(&self) -> Option<String> {
-        let line = self.stopped_at_line().filter(|_| self.sent > 0)?;
+        let line = self.stopped_at_line().filter(|_| self.sent > 0 || self.first_missing.is_some())?;
         let how = if line == 1 { "send the input again".to_string() } else { format!("resume with `tail -n +{line}`") };
         // Every body before the first missing one is stored.
         let repeats = match self.first_missing.map_or(0, |first| self.sent - first.index) {
             0 => String::new(),
             later => format!(", which duplicates {}", output::count(later, "stored line")),
         };
-        Some(format!("stopped at line {line}: {how}{repeats}"))
+        let unknown = match self.maybe_stored {
+            0 => String::new(),
+            lines => format!("; {} may be stored too", output::count(lines, "unconfirmed line")),
+        };
+        Some(format!("stopped at line {line}: {how}{repeats}{unknown}"))
     }
 
     pub(super) fn summary(&self, json: bool) -> Result<(), Failure> {

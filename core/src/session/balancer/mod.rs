@@ -243,7 +243,8 @@ fn describe(change: Change, load: &Load, threshold: Threshold, traffic: &str) ->
             Diagnostic::warning("broker_slow", message)
                 .with_remedy("check its CPU, disk and network, because messages with a key still go there")
         }
-        Change::Recovered => Diagnostic::info(
+        // At the level of the warning, so that a log that shows one also shows the other.
+        Change::Recovered => Diagnostic::warning(
             "broker_fast_again",
             format!("the broker confirms {traffic} after {latency}, and gets its full share again"),
         ),

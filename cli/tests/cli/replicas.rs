@@ -69,7 +69,7 @@ fn a_server_without_wait_is_named() {
     let listening = dev.until(|line| line["event"] == "listening");
     let said = run(&["send", "t", "x", "--replicas", "1", "--broker", listening["address"].as_str().unwrap()], b"");
     assert_eq!(said.code(), 1);
-    assert!(said.err.contains("unknown command 'WAIT'"), "{said:?}");
+    assert!(said.err.contains("unknown command 'WAIT'") && said.err.contains("`flota dev` have none"), "{said:?}");
 }
 
 #[test]

@@ -82,7 +82,8 @@ impl From<&Warning> for Diagnostic {
                 Self::warning("group_resumed", format!("{topic}: group {group} has resumed"))
             }
             Warning::KeysMoved { broker, moved: KeysMoved::Away, keys, messages } => {
-                let text = format!("its keys moved to other brokers ({messages} messages of {keys} keys were waiting)");
+                let text =
+                    format!("its keys moved to other brokers ({messages} message(s) of {keys} key(s) were waiting)");
                 Self::warning("keys_moved", text).with_broker(broker.clone())
             }
             Warning::KeysMoved { broker, moved: KeysMoved::There, .. } => {

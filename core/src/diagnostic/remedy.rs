@@ -30,6 +30,9 @@ pub(crate) fn for_error(text: &str) -> &'static str {
         ErrorClass::Oom => MEMORY,
         ErrorClass::NoPerm => "allow the command and its keys in the user's ACL, or set the namespace that it allows",
         ErrorClass::WrongType => "rename or delete the key of the wrong type",
+        ErrorClass::UnknownCommand if text.contains("WAIT") => {
+            "use a server with replicas that allows WAIT; the brokers of `flota dev` have none"
+        }
         ErrorClass::UnknownCommand => "use Redis 6.2 or later, or Valkey, without renamed commands",
         _ => "check the server's log and the user's ACL",
     }

@@ -154,7 +154,7 @@ impl Producer {
         session.state = State::Unchecked;
         if !core::mem::replace(&mut session.refusal_reported, true) {
             let broker = self.at(id.broker).unwrap_or_else(unknown_endpoint);
-            let what = "confirming replicated sends (WAIT)";
+            let what = "to confirm replicated sends (WAIT)";
             cx.event(Event::Warning(Warning::Refused { broker, what, error: error.text().to_string() }.into()));
         }
         for written in self.take_written(id).into_iter().filter(|written| !written.is_requeued) {

@@ -185,7 +185,7 @@ impl Producer {
             match sending.broker {
                 Some(broker) if result.is_ok() => {
                     if let Some(change) = self.rotations.of(sending.replicas).on_confirmed(broker, 1, cx.now.mono) {
-                        cx.report(change.with_broker(self.at(broker)));
+                        self.report_speed(*change, broker, cx);
                     }
                 }
                 Some(broker) => self.rotations.of(sending.replicas).on_failed(broker, 1),
@@ -199,6 +199,11 @@ impl Producer {
             }
         }
         cx.event(Event::Done { op, result });
+    }
+
+    #[cold]
+    fn report_speed(&self, change: Diagnostic, broker: BrokerId, cx: &mut Cx<'_>) {
+        cx.report(change.with_broker(self.at(broker)));
     }
 }
 

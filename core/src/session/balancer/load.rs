@@ -32,7 +32,7 @@ pub(super) struct Load {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Timed {
+pub(super) struct Timed {
     sent: Mono,
     /// The number of confirmations up to and including this message's. A broker answers in order.
     remaining: u32,
@@ -85,21 +85,13 @@ impl Load {
         }
     }
 
-    /// Records the confirmation of `count` messages. Returns whether that produced a latency sample.
-    pub(super) fn on_confirmed(&mut self, count: u32, threshold: Threshold, now: Mono) -> bool {
-        let Some(timed) = self.remove(count) else { return false };
+    /// Takes the latency sample of a timed message that was confirmed at `now`.
+    pub(super) fn on_sample(&mut self, timed: Timed, threshold: Threshold, now: Mono) {
         self.latency.record(timed.sent, now, threshold);
         // A broker that was only busy is probed as soon as its queue is empty, so that its capacity stays in use.
         if timed.alone && self.latency.is_slow(threshold) {
             self.probe_at = now + self.latency.latest().saturating_mul(PROBE_FACTOR).clamp(PROBE_MIN, PROBE_MAX);
         }
-        true
-    }
-
-    /// Removes messages that were refused, lost or cancelled. They give no sample: a broker that fails fast is not
-    /// fast.
-    pub(super) fn on_failed(&mut self, count: u32) {
-        self.remove(count);
     }
 
     /// Returns what has changed since the last report.
@@ -114,8 +106,9 @@ impl Load {
         Some(change)
     }
 
-    /// Returns the timed message if it is among the removed ones.
-    fn remove(&mut self, count: u32) -> Option<Timed> {
+    /// Removes messages that have ended. Returns the timed message if it is among them.
+    #[inline]
+    pub(super) fn remove(&mut self, count: u32) -> Option<Timed> {
         self.unconfirmed = self.unconfirmed.saturating_sub(count);
         self.timed.take_if(|timed| {
             timed.remaining = timed.remaining.saturating_sub(count);

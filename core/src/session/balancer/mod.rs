@@ -18,10 +18,11 @@ mod load;
 #[cfg(test)]
 mod tests;
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 
-use self::load::{Change, Health, Load};
+use self::load::{Change, Health, Load, Timed};
 use super::latency::Threshold;
 use crate::diagnostic::Diagnostic;
 use crate::effect::Cx;
@@ -197,22 +198,28 @@ impl Balancer {
     /// Records that a broker has stored `count` messages. Returns a diagnostic, without the broker's address, if the
     /// broker has become slow or has recovered.
     #[inline]
-    pub(crate) fn on_confirmed(&mut self, broker: BrokerId, count: u32, now: Mono) -> Option<Diagnostic> {
+    pub(crate) fn on_confirmed(&mut self, broker: BrokerId, count: u32, now: Mono) -> Option<Box<Diagnostic>> {
         self.unconfirmed = self.unconfirmed.saturating_sub(count as usize);
-        let load = &mut self.brokers.get_mut(broker)?.load;
-        if !load.on_confirmed(count, self.threshold, now) {
-            return None;
-        }
-        self.samples += 1;
-        let change = load.take_change(self.threshold, now)?;
-        Some(describe(change, load, self.threshold, self.traffic))
+        let timed = self.brokers.get_mut(broker)?.load.remove(count)?;
+        self.on_sample(broker, timed, now)
     }
 
-    /// Records that `count` messages have left a broker without being confirmed.
+    /// Handles the one confirmation per round trip that is timed. It is out of line to keep the others cheap.
+    #[cold]
+    fn on_sample(&mut self, broker: BrokerId, timed: Timed, now: Mono) -> Option<Box<Diagnostic>> {
+        let load = &mut self.brokers.get_mut(broker)?.load;
+        load.on_sample(timed, self.threshold, now);
+        self.samples += 1;
+        let change = load.take_change(self.threshold, now)?;
+        Some(describe(change, load, self.threshold, self.traffic).into())
+    }
+
+    /// Records that `count` messages were refused, lost or cancelled. They give no latency sample, because a broker that
+    /// fails fast is not fast.
     pub(crate) fn on_failed(&mut self, broker: BrokerId, count: u32) {
         self.unconfirmed = self.unconfirmed.saturating_sub(count as usize);
         if let Some(member) = self.brokers.get_mut(broker) {
-            member.load.on_failed(count);
+            member.load.remove(count);
         }
     }
 

@@ -23,6 +23,8 @@ mod routing;
 mod shutdown;
 mod signatures;
 mod subscriptions;
+#[cfg(feature = "std")]
+mod telemetry;
 mod timing;
 #[cfg(any(test, fuzzing))]
 mod watched;

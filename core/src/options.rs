@@ -4,6 +4,8 @@ mod announce_keys;
 mod announce_port;
 #[cfg(feature = "std")]
 mod connection;
+#[cfg(feature = "std")]
+mod spans;
 
 use core::time::Duration;
 
@@ -11,6 +13,10 @@ pub(crate) use self::announce_keys::KeySource;
 pub use self::announce_port::AnnouncePort;
 #[cfg(feature = "std")]
 pub(crate) use self::connection::Connection;
+#[cfg(feature = "std")]
+pub use self::spans::Propagator;
+#[cfg(feature = "std")]
+pub(crate) use self::spans::SharedPropagator;
 use crate::access::AccessTable;
 use crate::config::Config;
 
@@ -43,6 +49,9 @@ pub(crate) struct Settings {
     pub(crate) announce_keys: Option<KeySource>,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
+    /// `None` if spans are off.
+    #[cfg(feature = "std")]
+    pub(crate) spans: Option<SharedPropagator>,
     #[cfg(feature = "std")]
     pub(crate) connection: Connection,
 }
@@ -58,6 +67,8 @@ impl Options {
             announce_keys: None,
             #[cfg(feature = "std")]
             tracing: true,
+            #[cfg(feature = "std")]
+            spans: None,
             #[cfg(feature = "std")]
             connection: Connection::default(),
         };

@@ -13,6 +13,7 @@ use super::Content;
 use crate::announce::Escaped;
 use crate::json::Json;
 use crate::time::Wall;
+use crate::topic::{TRACEPARENT, TRACESTATE, Trace};
 
 /// The parsed fields of a request or reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,9 @@ pub(crate) struct Envelope {
     pub(crate) think_time: Option<i64>,
     /// The error message of a failed call.
     pub(crate) error: Option<String>,
+    /// The W3C trace context of the caller.
+    pub(crate) traceparent: Option<String>,
+    pub(crate) tracestate: Option<String>,
 }
 
 impl Envelope {
@@ -52,6 +56,8 @@ impl Envelope {
                 "server_id" => envelope.server_id = json.text_or_none()?,
                 "think_time" => envelope.think_time = json.number_or_none()?,
                 "error" => envelope.error = json.text_or_none()?,
+                TRACEPARENT => envelope.traceparent = json.text_or_none()?,
+                TRACESTATE => envelope.tracestate = json.text_or_none()?,
                 _ => json.step_over()?,
             }
             if json.take(',').is_none() {
@@ -63,11 +69,15 @@ impl Envelope {
 }
 
 /// Encodes a request.
-pub(crate) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Content) -> Bytes {
+pub(crate) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Content, trace: Option<&Trace>) -> Bytes {
     let mut writer = Writer::new(date, content.body.len());
     writer.text("content_type", content.content_type.as_deref());
     writer.text("reply_to", Some(reply_to));
     writer.text("id", id);
+    if let Some(trace) = trace {
+        writer.text(TRACEPARENT, Some(trace.traceparent()));
+        writer.text(TRACESTATE, trace.tracestate().and_then(|state| core::str::from_utf8(state).ok()));
+    }
     writer.text("body", Some(&content.body));
     writer.finish()
 }
@@ -148,7 +158,7 @@ mod tests {
     #[test]
     fn a_request_is_written_as_others_write_it() {
         let content = Content { body: "say \"hi\"\n".into(), content_type: Some("text/plain".into()) };
-        let json = request(Wall(5), "chan:x", None, &content);
+        let json = request(Wall(5), "chan:x", None, &content, None);
         let expected = r#"{"date":5,"content_type":"text/plain","reply_to":"chan:x","body":"say \"hi\"\n"}"#;
         assert_eq!(json, expected);
         let read = Envelope::open(&json).unwrap();
@@ -201,7 +211,7 @@ mod tests {
         #[test]
         fn any_text_comes_back(body: String, kind: Option<String>, date: i64) {
             let content = Content { body: body.clone(), content_type: kind.clone() };
-            let read = Envelope::open(&request(Wall(date), "chan:1", Some("1.0"), &content)).unwrap();
+            let read = Envelope::open(&request(Wall(date), "chan:1", Some("1.0"), &content, None)).unwrap();
             prop_assert_eq!((read.body, read.content_type, read.date), (Some(body), kind, Some(Wall(date))));
         }
 

@@ -11,6 +11,7 @@ use core::time::Duration;
 use super::client::broadcast::ListenerQueue;
 use super::client::{BrokerInfo, CloseReport, Inspection};
 use super::inbox::{Inbox, Ticket, refresh, wake};
+use super::telemetry::Meter;
 use crate::call::{Answer, Ask, CallError, Serve};
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::id::{DeliveryId, ListenerId, SubId};
@@ -18,6 +19,7 @@ use crate::list::ListSub;
 use crate::op::{Listen, Op, OpError, Outcome, Prefetch, Reject, Settled, Sub, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
 use crate::sync::{Arc, Mutex};
+use crate::topic::Trace;
 
 #[cfg(all(test, loom))]
 mod loom;
@@ -33,7 +35,7 @@ pub(crate) enum Message {
     /// Answered with `Op` or `Rejected`.
     Submit { op: Op, ticket: Ticket },
     /// Answered with `Answered` or `Rejected`.
-    Ask { ask: Box<Ask>, ticket: Ticket },
+    Ask { ask: Box<Ask>, trace: Option<Box<Trace>>, ticket: Ticket },
     /// Settles a delivery. With a ticket, it is answered with `Settled`, which reports a delivery that this process no
     /// longer owns as fenced.
     Settle { delivery: DeliveryId, verdict: Verdict, ticket: Option<Ticket> },
@@ -150,6 +152,7 @@ pub(crate) enum Completion {
 #[derive(Debug)]
 pub(crate) struct Queue {
     state: Mutex<QueueState>,
+    meter: Meter,
 }
 
 #[derive(Debug, Default)]
@@ -166,7 +169,12 @@ struct QueueState {
 impl Queue {
     /// Creates an empty queue for a subscription that has not yet started.
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(QueueState::default()) })
+        Arc::new(Self { state: Mutex::new(QueueState::default()), meter: Meter::default() })
+    }
+
+    /// Counts the deliveries that reach the application.
+    pub(crate) fn meter(&self) -> &Meter {
+        &self.meter
     }
 
     // The handler's side.

@@ -25,6 +25,7 @@ pub mod resp;
 mod secret_file;
 pub mod sockets;
 mod task;
+mod telemetry;
 pub(crate) mod testing;
 #[cfg_attr(not(feature = "tls-no-provider"), path = "tls/absent.rs")]
 mod tls;
@@ -78,7 +79,7 @@ pub mod app {
     pub use crate::diagnostic::{Diagnostic, SignatureFault, SignatureRefusals};
     pub use crate::id::BrokerId;
     pub use crate::op::{Order, Policy, Retention, Retry, Settled, Start, Stored, Verdict};
-    pub use crate::options::Options;
+    pub use crate::options::{Options, Propagator};
     pub use crate::reply::StreamId;
     pub use crate::stats::Stats;
     pub use crate::tls::Tls;

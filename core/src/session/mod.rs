@@ -11,6 +11,7 @@ mod share;
 mod state;
 mod stop;
 mod subscriptions;
+mod tally;
 mod trim;
 mod window;
 
@@ -24,5 +25,8 @@ pub(crate) use share::{Offer, Share};
 pub(crate) use state::{Contact, Session};
 pub(crate) use stop::{FLUSH_TIMEOUT, Stop};
 pub(crate) use subscriptions::{InFlight, Subscriptions, deliveries_of};
+#[cfg(feature = "metrics")]
+pub(crate) use tally::Holdings;
+pub(crate) use tally::{Counted, Tally};
 pub(crate) use trim::report_trim;
 pub(crate) use window::Window;

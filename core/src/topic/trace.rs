@@ -1,7 +1,7 @@
 //! Propagation of [W3C Trace Context](https://www.w3.org/TR/trace-context/) in message headers.
 //!
-//! Flota neither starts nor exports traces. It carries the context from a tracing library in two headers and passes it
-//! to the handler, also after retries and after the replay of a dead letter.
+//! A message carries the context in two headers, which reach the handler also after retries and after the replay of a dead
+//! letter. The application sets them with [`Message::trace`], or the client sets them from its spans.
 
 use alloc::string::String;
 use core::fmt;
@@ -41,6 +41,20 @@ impl Trace {
     pub fn from_headers(traceparent: &[u8], tracestate: Option<&[u8]>) -> Option<Self> {
         let trace: Self = core::str::from_utf8(traceparent).ok()?.parse().ok()?;
         Some(Self { state: tracestate.filter(|state| !state.is_empty()).map(Bytes::copy_from_slice), ..trace })
+    }
+
+    /// Parses the first `traceparent` and `tracestate` among `headers`.
+    #[cfg(feature = "std")]
+    pub(crate) fn among<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<Self> {
+        let (mut parent, mut state) = (None, None);
+        for (name, value) in headers {
+            match name {
+                TRACEPARENT => parent = parent.or(Some(value)),
+                TRACESTATE => state = state.or(Some(value)),
+                _ => {}
+            }
+        }
+        Self::from_headers(parent?, state)
     }
 
     /// Sets the `tracestate`.

@@ -25,7 +25,7 @@ use crate::op::{Listen, Stored};
 use crate::output;
 use crate::reply::{StreamId, Writer};
 use crate::sync::Arc;
-use crate::topic::{Message, TopicSpec};
+use crate::topic::{Message, TopicSpec, Trace};
 
 /// The default number of messages that each broker keeps per channel; see [`Broadcast::keep`].
 pub const KEPT: u32 = 100_000;
@@ -367,6 +367,12 @@ impl Published {
     #[must_use]
     pub fn header_str(&self, name: &str) -> Option<&str> {
         self.header(name).and_then(|value| core::str::from_utf8(value).ok())
+    }
+
+    /// Returns the W3C trace context, if the publisher set one.
+    #[must_use]
+    pub fn trace(&self) -> Option<Trace> {
+        Trace::among(self.headers())
     }
 
     /// Returns the channel's name.

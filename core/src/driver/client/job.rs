@@ -9,19 +9,21 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
 use bytes::Bytes;
+use tracing::Span;
 
 use super::Stopped;
 use super::verdict::{Reject, retry};
 use crate::driver::inbox;
 use crate::driver::message::{Completion, Mailbox, Message};
+use crate::driver::telemetry::Handling;
 use crate::id::BrokerId;
 use crate::name::MessageId;
 use crate::op::{Settled, Verdict};
 use crate::output::Delivery;
 use crate::reply::StreamId;
 use crate::sync::Arc;
+use crate::topic::Trace;
 use crate::topic::lease::Fence;
-use crate::topic::{TRACEPARENT, TRACESTATE, Trace};
 
 /// State shared by all jobs of one subscription.
 pub(crate) struct Origin {
@@ -57,6 +59,8 @@ pub struct Job {
     delivery: Delivery,
     origin: Arc<Origin>,
     on_drop: OnDrop,
+    /// Empty in a runner, which times and traces the handler instead.
+    handling: Handling,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,13 +73,13 @@ enum OnDrop {
 
 impl Job {
     /// Creates a job that the application settles itself.
-    pub(crate) fn new(delivery: Delivery, origin: &Arc<Origin>) -> Self {
-        Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Retry }
+    pub(in crate::driver) fn new(delivery: Delivery, origin: &Arc<Origin>, handling: Handling) -> Self {
+        Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Retry, handling }
     }
 
     /// Creates a job that a runner settles from the handler's result.
     pub(super) fn supervised(delivery: Delivery, origin: &Arc<Origin>) -> Self {
-        Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Nothing }
+        Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Nothing, handling: Handling::default() }
     }
 
     /// Returns the body.
@@ -155,7 +159,10 @@ impl Job {
         self.header(name).and_then(|value| core::str::from_utf8(value).ok())
     }
 
-    /// Returns the W3C trace context, if the producer set one. Attach it to outgoing messages to continue the trace:
+    /// Returns the W3C trace context, if the producer set one.
+    ///
+    /// With a [propagator](crate::options::Options::propagator), the client continues the trace itself. Otherwise, attach
+    /// the context to outgoing messages:
     ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};
@@ -173,7 +180,17 @@ impl Job {
     /// ```
     #[must_use]
     pub fn trace(&self) -> Option<Trace> {
-        Trace::from_headers(self.header(TRACEPARENT)?, self.header(TRACESTATE))
+        Trace::among(self.headers())
+    }
+
+    /// Returns the `handle` span of a job from a [`Subscription`](crate::driver::Subscription). Run the job's work in it,
+    /// with `tracing::Instrument`, so that its logs and sends join the producer's trace.
+    ///
+    /// The span is disabled if [spans](crate::options::Options::spans) are off. It is also disabled in a runner, whose
+    /// handlers already run in their span.
+    #[must_use]
+    pub fn span(&self) -> Span {
+        self.handling.span().cloned().unwrap_or_else(Span::none)
     }
 
     /// Returns the topic's name.
@@ -286,6 +303,7 @@ impl Job {
 
     fn settle(mut self, verdict: Verdict) -> Receipt {
         self.on_drop = OnDrop::Nothing;
+        self.handling.finish(&verdict);
         let delivery = self.delivery.delivery;
         let settle = |ticket| Message::Settle { delivery, verdict, ticket: Some(ticket) };
         Receipt(self.origin.inbox.push_with_ticket(settle))
@@ -304,6 +322,7 @@ impl Drop for Job {
     fn drop(&mut self) {
         if mem::replace(&mut self.on_drop, OnDrop::Nothing) == OnDrop::Retry {
             let verdict = retry("dropped without a verdict");
+            self.handling.finish(&verdict);
             let settle = Message::Settle { delivery: self.delivery.delivery, verdict, ticket: None };
             // If the driver has stopped, other consumers get the message anyway.
             let _ = self.origin.inbox.push(settle);

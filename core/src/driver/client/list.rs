@@ -231,7 +231,8 @@ impl List {
     ///
     /// As for [`push`](Self::push).
     pub async fn push_when<T: Serialize + ?Sized>(&self, message: &T, when: When) -> Result<Stored, Error> {
-        stored(self.client.submit(self.op(message, when)?).await.ok())
+        let (submit, span) = self.client.submit_send(self.op(message, when)?);
+        span.finish_send(stored(submit.await.ok()))
     }
 
     /// Pushes the messages in order, and returns their results in the same order; see

@@ -30,6 +30,7 @@ use super::admin;
 use super::client::list::Sender;
 use super::inbox::{Credits, Handle, Inbox, Receipt, Submit, Ticket};
 use super::message::{Completion, Events, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
+use super::telemetry::{HandlerSpans, Handling, OperationSpan, Spans};
 use crate::announce::Guid;
 use crate::call::{BadServiceName, CallError};
 use crate::command::Command;
@@ -38,7 +39,7 @@ use crate::id::BrokerId;
 use crate::list::BadListName;
 use crate::op::{Call, Op, OpError, Outcome, PartitionsDiffer, Prefetch, Reject, Send, Stored};
 use crate::options::Options;
-use crate::output::Unready;
+use crate::output::{Delivery, Unready};
 use crate::reply::Reply;
 use crate::rng::Seed;
 use crate::stats::Stats;
@@ -76,6 +77,7 @@ pub struct Client {
     handle: Handle<Message, Completion>,
     fleet: Arc<FleetView>,
     admin: Arc<admin::Shared>,
+    spans: Option<Arc<Spans>>,
     #[cfg(feature = "lists")]
     sender: Arc<Sender>,
 }
@@ -92,6 +94,7 @@ impl Client {
             handle: Handle::new(&Inbox::new(credits)),
             fleet: Arc::new(FleetView::new()),
             admin: Arc::new(admin::Shared::new(options)),
+            spans: Spans::of(options).map(Arc::new),
             #[cfg(feature = "lists")]
             sender: Arc::new(Sender::new(config, seed)),
         }
@@ -163,7 +166,8 @@ impl Client {
     ///
     /// As for [`Topic::send`](super::Topic::send).
     pub async fn send(&self, send: Send) -> Result<Stored, Error> {
-        stored(self.submit(Op::Send(send)).await.ok())
+        let (submit, span) = self.submit_send(Op::Send(send));
+        span.finish_send(stored(submit.await.ok()))
     }
 
     /// Runs a Redis command on one broker, for administration. The command is never retried.
@@ -243,6 +247,16 @@ impl Client {
         self.handle.submit(op.weight(), move |ticket| Message::Submit { op, ticket })
     }
 
+    /// Like [`submit`](Self::submit), for a message. Starts its span if spans are on.
+    #[inline]
+    fn submit_send(
+        &self,
+        mut op: Op,
+    ) -> (Submit<'_, Message, Completion, impl FnOnce(Ticket) -> Message + use<>>, OperationSpan) {
+        let span = self.spans.as_ref().map(|spans| spans.send(&mut op)).unwrap_or_default();
+        (self.submit(op), span)
+    }
+
     /// Subscribes and returns the feed that receives the deliveries.
     pub(crate) async fn feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> Result<Feed, Error> {
         let (feed, receipt) = self.open_feed(sub, prefetch);
@@ -255,10 +269,11 @@ impl Client {
 
     /// Starts a subscription without waiting. The receipt tells whether the driver accepted it.
     pub(crate) fn open_feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> (Feed, Receipt<Message, Completion>) {
-        // The feed exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
-        let feed = Feed { queue: Queue::new(), client: self.clone(), stopped: false };
-        let queue = Arc::clone(&feed.queue);
         let sub = Box::new(sub.into());
+        let spans = self.spans.as_ref().map(|spans| HandlerSpans::new(spans, &sub));
+        // The feed exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
+        let feed = Feed { queue: Queue::new(), client: self.clone(), spans, stopped: false };
+        let queue = Arc::clone(&feed.queue);
         let receipt = self.handle.push_with_ticket(|ticket| Message::Subscribe { sub, prefetch, queue, ticket });
         (feed, receipt)
     }
@@ -275,12 +290,19 @@ impl fmt::Debug for Client {
 pub(crate) struct Feed {
     queue: Arc<Queue>,
     client: Client,
+    spans: Option<Box<HandlerSpans>>,
     stopped: bool,
 }
 
 impl Feed {
     pub(crate) fn queue(&self) -> &Arc<Queue> {
         &self.queue
+    }
+
+    /// Records that the application starts to handle `deliveries`, for metrics and spans.
+    #[inline]
+    pub(in crate::driver) fn start_handling(&self, deliveries: &[Delivery]) -> Handling {
+        Handling::start(self.queue.meter(), self.spans.as_deref(), deliveries)
     }
 
     /// Releases the queued messages, and waits up to `grace` for verdicts on the others. Resolves when none is in

@@ -21,6 +21,8 @@ use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
+use tracing::{Instrument, Span};
+
 use super::group::{Group, Plan};
 use super::job::{Job, Origin};
 use super::verdict::{IntoVerdict, overdue};
@@ -103,11 +105,14 @@ impl Group {
         H: FnMut(Job) -> F,
         F: Future<Output: IntoVerdict> + Send + 'static,
     {
+        let plan = self.run_plan();
+        let has_spans = plan.client.spans.is_some();
         Run::new(
-            self.run_plan(),
+            plan,
             Each(move |job| {
                 let (task, spawned) = spawned::split(handler(job));
-                spawn(task);
+                // The runner has entered the handler's span.
+                spawn(if has_spans { Box::pin(task.instrument(Span::current())) } else { task });
                 spawned
             }),
         )
@@ -156,6 +161,9 @@ pub(super) trait Dispatch<F> {
     /// true.
     fn take(&mut self, waiting: &mut VecDeque<Delivery>) -> Option<(Ids, Self::Input)>;
 
+    /// Returns the deliveries in a handler's input.
+    fn deliveries(input: &Self::Input) -> &[Delivery];
+
     /// Calls the handler, which may panic.
     fn call(&mut self, input: Self::Input, origin: &Arc<Origin>) -> F;
 }
@@ -178,6 +186,10 @@ impl<H: FnMut(Job) -> F, F> Dispatch<F> for Each<H> {
     fn take(&mut self, waiting: &mut VecDeque<Delivery>) -> Option<(Ids, Delivery)> {
         let delivery = waiting.pop_front()?;
         Some((Ids::from_buf([delivery.delivery]), delivery))
+    }
+
+    fn deliveries(delivery: &Delivery) -> &[Delivery] {
+        core::slice::from_ref(delivery)
     }
 
     fn call(&mut self, delivery: Delivery, origin: &Arc<Origin>) -> F {
@@ -484,8 +496,9 @@ impl<W, F> Run<W, F> {
             && let Some((ids, input)) = self.dispatch.take(&mut self.waiting)
         {
             *budget -= 1;
+            let handling = self.feed.as_ref().map(|feed| feed.start_handling(W::deliveries(&input)));
             let call = || self.dispatch.call(input, &self.origin);
-            self.handlers.start(ids, call, &mut self.verdicts, &mut self.started);
+            self.handlers.start(ids, handling.unwrap_or_default(), call, &mut self.verdicts, &mut self.started);
         }
         *budget < before
     }

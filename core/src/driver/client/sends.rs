@@ -12,6 +12,7 @@ use futures_core::Stream;
 use super::{Client, Error, stored};
 use crate::driver::inbox::Pipeline;
 use crate::driver::message::{Completion, Message};
+use crate::driver::telemetry::BatchSpan;
 use crate::op::{Op, Stored};
 
 /// The unconfirmed messages that keep one broker busy between replies.
@@ -39,8 +40,13 @@ impl<'a, T> Sends<'a, T> {
         to_op: impl Fn(M) -> Result<Op, Error> + Send + 'a,
     ) -> Self {
         let mut messages = Box::pin(messages);
+        let spans = client.spans.clone();
         let input = move |cx: &mut Context<'_>| {
-            messages.as_mut().poll_next(cx).map(|next| next.map(|(tag, message)| (tag, to_op(message))))
+            let mut next = messages.as_mut().poll_next(cx).map(|next| next.map(|(tag, message)| (tag, to_op(message))));
+            if let (Some(spans), Poll::Ready(Some((_, Ok(op))))) = (&spans, &mut next) {
+                spans.create(op);
+            }
+            next
         };
         Self { input: Some(Box::new(input)), window: Window::new(client) }
     }
@@ -88,6 +94,18 @@ impl<T> fmt::Debug for Sends<'_, T> {
 impl Client {
     /// Submits the operations in order, and returns their results in the same order.
     pub(super) async fn store_all(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
+        let Some(spans) = &self.spans else { return self.store_in_order(ops).await };
+        let mut span = BatchSpan::new(spans);
+        let traced = |mut op: Result<Op, Error>| {
+            op.iter_mut().for_each(|op| span.add(op));
+            op
+        };
+        let results = self.store_in_order(ops.map(traced)).await;
+        span.finish(&results);
+        results
+    }
+
+    async fn store_in_order(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
         let (mut ops, mut window, mut results) = (ops.enumerate().fuse(), Window::new(self), Vec::new());
         while let Some((index, result)) = poll_fn(|cx| window.poll_next(cx, |_| Poll::Ready(ops.next()))).await {
             if let Some(placeholder) = results.get_mut(index) {

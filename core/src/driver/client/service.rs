@@ -19,6 +19,7 @@ use crate::driver::message::{Completion, Message, Source};
 use crate::id::BrokerId;
 use crate::op::{Reject, Verdict};
 use crate::sync::Arc;
+use crate::topic::Trace;
 
 /// A named request/reply service. Created by [`Client::service`], and cheap to clone.
 ///
@@ -138,8 +139,9 @@ impl Service {
         let service = self.spec.clone().map_err(Error::ServiceName)?;
         let ask = Ask { service, content: request.into(), timeout: self.timeout, own_channel: self.own_channels };
         let weight = ask.content.body.len();
+        let (span, trace) = self.client.spans.as_ref().map(|spans| spans.call(&self.name)).unwrap_or_default();
         let inbox = self.client.inbox();
-        let mut submit = inbox.submit(weight, move |ticket| Message::Ask { ask: ask.into(), ticket });
+        let mut submit = inbox.submit(weight, move |ticket| Message::Ask { ask: ask.into(), trace, ticket });
         let mut backlog_timer = None;
         let completion = poll_fn(|cx| {
             let completion = Pin::new(&mut submit).poll(cx);
@@ -151,11 +153,11 @@ impl Service {
             }
             completion
         });
-        match completion.await {
+        span.finish_call(match completion.await {
             Ok(Completion::Answered(result)) => result.map_err(Error::Call),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
             _ => Err(Error::Stopped),
-        }
+        })
     }
 
     /// Returns a runner that replies to each request with the result of `handler`; see [`IntoAnswer`]. If the handler
@@ -252,6 +254,12 @@ impl Request {
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
         core::str::from_utf8(self.0.field(b"content_type")?).ok()
+    }
+
+    /// Returns the caller's W3C trace context, if it sent one; see [`Options::propagator`](crate::options::Options::propagator).
+    #[must_use]
+    pub fn trace(&self) -> Option<Trace> {
+        self.0.trace()
     }
 
     /// Returns the broker that carried the request. [`Client::fleet`] has its address.

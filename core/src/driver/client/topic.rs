@@ -170,7 +170,8 @@ impl Topic {
     /// - [`Error::Op`] if no broker was ready in time, a broker refused the message, or the outcome is unknown.
     /// - [`Error::Stopped`] if the client is closed.
     pub async fn send(&self, message: impl Into<Message>) -> Result<Stored, Error> {
-        stored(self.client.submit(Op::Send(self.request(message.into())?)).await.ok())
+        let (submit, span) = self.client.submit_send(Op::Send(self.request(message.into())?));
+        span.finish_send(stored(submit.await.ok()))
     }
 
     /// Sends a copy of `body`. To add a key or headers, pass [`Message::text`] to [`send`](Self::send).

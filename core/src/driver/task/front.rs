@@ -22,6 +22,7 @@ use crate::driver::diagnostics::Reporter;
 use crate::driver::inbox::{Completions, Taken, Ticket};
 use crate::driver::message::{Completion, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
 use crate::driver::sockets::Gauge;
+use crate::driver::telemetry::{Metrics, Started};
 use crate::engine::Engine;
 use crate::id::{CallId, DeliveryId, ListenerId, OpId, SubId};
 use crate::mutant::Mutant;
@@ -29,14 +30,15 @@ use crate::op::{Listen, Op, Prefetch, Reject, Settled, Verdict};
 use crate::output::{Delivery, Event};
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
+use crate::topic::Trace;
 
 /// The outstanding tickets, delivery queues and event watchers. Dropping it resolves or ends all of them.
 pub(super) struct Front {
     inbox: Arc<Mailbox>,
     fleet: Arc<FleetView>,
     taken: Vec<Message>,
-    ops: Routes<OpId, Ticket>,
-    calls: Routes<CallId, Ticket>,
+    ops: Routes<OpId, (Ticket, Started)>,
+    calls: Routes<CallId, (Ticket, Started)>,
     receipts: Receipts,
     failures: Failures,
     subscribers: Routes<SubId, Subscriber>,
@@ -49,6 +51,7 @@ pub(super) struct Front {
     touched: Vec<SubId>,
     watchers: Vec<Watcher>,
     reporter: Reporter,
+    metrics: Metrics,
     completions: Completions<Completion>,
     fleet_changed: bool,
     closing: Option<Closing>,
@@ -92,6 +95,7 @@ impl Front {
             touched: Vec::new(),
             watchers: Vec::new(),
             reporter,
+            metrics: Metrics::new(),
             completions: Completions::new(),
             fleet_changed: true,
             closing: None,
@@ -132,7 +136,7 @@ impl Front {
     fn message(&mut self, engine: &mut Engine, now: Now, socket: Option<&Gauge>, message: Message) {
         match message {
             Message::Submit { op, ticket } => self.submit(engine, now, op, ticket),
-            Message::Ask { ask, ticket } => self.ask(engine, now, *ask, ticket),
+            Message::Ask { ask, trace, ticket } => self.ask(engine, now, *ask, trace, ticket),
             Message::Settle { delivery, verdict, ticket } => self.settle(engine, now, delivery, verdict, ticket),
             Message::SettleAll(verdicts) => {
                 for (delivery, verdict) in verdicts {
@@ -165,6 +169,7 @@ impl Front {
                     ticket.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Unsubscribed));
                     // Stale here means that the engine has stopped.
                     let _ = engine.unlisten(now, listener);
+                    self.metrics.unlistened(listener);
                 }
             }
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),
@@ -197,20 +202,26 @@ impl Front {
     }
 
     fn submit(&mut self, engine: &mut Engine, now: Now, op: Op, ticket: Ticket) {
+        let started = self.metrics.start_send(&op, now.mono);
         match engine.submit(now, op) {
-            Ok(id) => self.ops.insert(id, ticket),
-            Err(rejected) => self.refuse(ticket, rejected.why),
+            Ok(id) => self.ops.insert(id, (ticket, started)),
+            Err(rejected) => self.refuse(now, ticket, started, rejected.why),
         }
     }
 
-    fn ask(&mut self, engine: &mut Engine, now: Now, ask: Ask, ticket: Ticket) {
+    fn ask(&mut self, engine: &mut Engine, now: Now, ask: Ask, trace: Option<Box<Trace>>, ticket: Ticket) {
+        let started = self.metrics.start_call(&ask, now.mono);
         match engine.ask(now, ask) {
-            Ok(id) => self.calls.insert(id, ticket),
-            Err(rejected) => self.refuse(ticket, rejected.why),
+            Ok(id) => {
+                trace.into_iter().for_each(|trace| engine.set_call_trace(id, trace));
+                self.calls.insert(id, (ticket, started));
+            }
+            Err(rejected) => self.refuse(now, ticket, started, rejected.why),
         }
     }
 
-    fn refuse(&mut self, ticket: Ticket, why: Reject) {
+    fn refuse(&mut self, now: Now, ticket: Ticket, started: Started, why: Reject) {
+        self.metrics.finish(started, false, now.mono);
         self.count_failed(1);
         self.completions.push(ticket, Completion::Rejected(why));
     }
@@ -264,11 +275,17 @@ impl Front {
         self.timers.insert((at, ticket));
     }
 
+    /// Flushes the metrics if a flush is due.
+    pub(super) fn poll_metrics(&mut self, engine: &Engine, now: Mono) {
+        self.metrics.poll(engine, now);
+    }
+
     /// When the next timer or deadline is due.
     pub(super) fn next_timer(&self) -> Option<Mono> {
         let (timer, grace) =
             (self.timers.first().map(|(at, _)| *at), self.closing.as_ref().and_then(Closing::deadline));
-        [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min()
+        let next = [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min();
+        self.metrics.deadline().map_or(next, |flush| Some(next.map_or(flush, |next| next.min(flush))))
     }
 
     /// Completes the timers that are due. Their results are sent by the next [`publish`](Self::publish).
@@ -289,7 +306,7 @@ impl Front {
         ticket: Ticket,
     ) {
         let (name, is_service) = (source.describe(), matches!(source, Source::Service(_)));
-        let result = match source {
+        let result = match source.clone() {
             _ if self.closing.as_ref().is_some_and(Closing::has_begun) => Err(Reject::Stopping),
             Source::Topic(sub) => engine.subscribe(now, sub).map_err(|rejected| rejected.why),
             Source::List(sub) => engine.subscribe_list(now, sub).map_err(|rejected| rejected.why),
@@ -299,6 +316,7 @@ impl Front {
             Ok(id) => {
                 // Not stale: it has just been created.
                 let _ = engine.set_prefetch(now, id, prefetch);
+                self.metrics.subscribed(engine, id, &source, queue.meter());
                 queue.opened(id);
                 let subscriber = Subscriber {
                     source: name.into(),
@@ -320,8 +338,10 @@ impl Front {
     }
 
     fn listen(&mut self, engine: &mut Engine, now: Now, listen: Listen, heard: Arc<ListenerQueue>, ticket: Ticket) {
+        let channel = Arc::clone(&listen.channel);
         match engine.listen(now, listen) {
             Ok(listener) => {
+                self.metrics.listening(listener, channel.name());
                 heard.opened(listener);
                 self.listeners.insert(listener, ListenerState { queue: heard, ticket: Some(ticket) });
             }
@@ -366,7 +386,8 @@ impl Front {
                 if result.is_err() {
                     self.count_failed(1);
                 }
-                if let Some(ticket) = self.ops.remove(op) {
+                if let Some((ticket, started)) = self.ops.remove(op) {
+                    self.metrics.finish(started, result.is_ok(), now.mono);
                     self.completions.push(ticket, Completion::Op(result));
                 }
             }
@@ -374,7 +395,8 @@ impl Front {
                 if result.is_err() {
                     self.count_failed(1);
                 }
-                if let Some(ticket) = self.calls.remove(call) {
+                if let Some((ticket, started)) = self.calls.remove(call) {
+                    self.metrics.finish(started, result.is_ok(), now.mono);
                     self.completions.push(ticket, Completion::Answered(result));
                 }
             }
@@ -404,6 +426,7 @@ impl Front {
             }
             Event::Heard(heard) => {
                 if let Some(state) = self.listeners.get_mut(heard.listener) {
+                    self.metrics.heard(heard.listener, heard.count);
                     state.queue.push(heard);
                 }
             }
@@ -454,6 +477,7 @@ impl Front {
     }
 
     fn unsubscribed(&mut self, sub: SubId) {
+        self.metrics.unsubscribed(sub);
         if let Some(subscriber) = self.subscribers.remove(sub) {
             subscriber.queue.end();
             for ticket in subscriber.tickets {
@@ -470,6 +494,7 @@ impl Front {
     }
 
     fn emit(&mut self, engine: &Engine, now: Now, event: &FleetEvent) {
+        self.metrics.fleet_changed();
         self.reporter.report_event(event, engine, now.mono);
         self.prune_watchers();
         self.watchers.iter().for_each(|watcher| watcher.push(event.clone()));
@@ -497,6 +522,7 @@ impl Front {
             }
         }
         if self.stopped {
+            self.metrics.close();
             self.finish_closing(engine);
         }
         let results = self.completions.len();
@@ -508,6 +534,7 @@ impl Front {
 /// When the driver stops, normally or by a panic, every ticket resolves and every queue ends.
 impl Drop for Front {
     fn drop(&mut self) {
+        self.metrics.close();
         for message in self.inbox.close(|| Completion::Stopped) {
             match message {
                 Message::Subscribe { queue, .. } => queue.end(),

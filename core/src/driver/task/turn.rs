@@ -341,6 +341,7 @@ impl<N: Net> Driver<N> {
                 }
             }
             Output::Wait(deadline) => {
+                self.front.poll_metrics(&self.engine, now.mono);
                 self.deadline = deadline.into_iter().chain(self.front.next_timer()).min();
                 if let Some(resolver) = &self.resolver {
                     self.deadline = self.deadline.into_iter().chain(resolver.deadline()).min();

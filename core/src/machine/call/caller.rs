@@ -32,6 +32,7 @@ use crate::send::{NotSent, Refused};
 use crate::session::Balancer;
 use crate::time::Mono;
 use crate::timers::{TimerSlot, Timers};
+use crate::topic::Trace;
 
 /// The backoff before replies are read again after an error reply.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -76,6 +77,7 @@ struct Call {
     channel: Option<Key>,
     /// The last temporary refusal. It becomes the call's error if no other broker accepts the request in time.
     refused: Option<Box<Refused>>,
+    trace: Option<Box<Trace>>,
 }
 
 impl Caller {
@@ -116,7 +118,7 @@ impl Caller {
             return Err(Rejected { why, given: ask });
         }
         let deadline = cx.now.mono + ask.timeout;
-        let id = self.calls.insert(Call { ask, deadline, broker: None, channel: None, refused: None });
+        let id = self.calls.insert(Call { ask, deadline, broker: None, channel: None, refused: None, trace: None });
         self.bytes += bytes;
         self.deadlines.insert((deadline, id));
         cx.timers.arm_no_later(self.timer, deadline);
@@ -127,6 +129,14 @@ impl Caller {
         self.waiting.push_back(id);
         cx.stats.calls += 1;
         Ok(id)
+    }
+
+    /// Sets the trace context of a call that has not been placed yet.
+    #[cfg(feature = "std")]
+    pub(crate) fn set_trace(&mut self, id: CallId, trace: Box<Trace>) {
+        if let Some(call) = self.calls.get_mut(id) {
+            call.trace = Some(trace);
+        }
     }
 
     /// Whether a call waits for a broker.
@@ -158,7 +168,7 @@ impl Caller {
         let name = envelope::id_text(id.index(), id.generation());
         let request = |reply_to: &Key| {
             let id = if call.ask.own_channel { None } else { Some(&*name) };
-            envelope::request(cx.now.wall, reply_to.as_str(), id, &call.ask.content)
+            envelope::request(cx.now.wall, reply_to.as_str(), id, &call.ask.content, call.trace.as_deref())
         };
         let request = if call.ask.own_channel {
             let channel = channel(&mut self.names);

@@ -19,7 +19,9 @@ use crate::key::Key;
 use crate::op::{Prefetch, Rejected, Settled, Stale, Verdict};
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
-use crate::session::{Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Window, deliveries_of};
+use crate::session::{
+    Agenda, Contact, Counted, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Window, deliveries_of,
+};
 use crate::time::Mono;
 
 /// All services that this process serves, with their in-flight requests.
@@ -46,6 +48,7 @@ pub(super) struct Server {
     pub(super) stop: Option<Stop>,
     /// The time of the last warning about an invalid request.
     warned: Option<Mono>,
+    tally: Tally,
 }
 
 /// A scheduled task of a service.
@@ -183,6 +186,16 @@ impl Servers {
     #[cfg(feature = "std")]
     pub(crate) fn in_flight(&self) -> usize {
         self.subs.deliveries().len()
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn tally_mut(&mut self, sub: SubId) -> Option<&mut Tally> {
+        Some(&mut self.subs.get_mut(sub)?.tally)
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn in_flight_of(&self, sub: SubId) -> Option<u32> {
+        Some(self.subs.get(sub)?.credit.held())
     }
 
     pub(crate) fn unconfirmed(&self) -> u64 {
@@ -375,6 +388,7 @@ impl Server {
             agenda: Agenda::new(cx.timers.register(Timer::Serve(id))),
             stop: None,
             warned: None,
+            tally: Tally::default(),
         }
     }
 
@@ -386,6 +400,7 @@ impl Server {
             window.on_settled(held.request.len() as u64, cx.now.mono);
         }
         *(if what == Action::Release { &mut cx.stats.released } else { &mut cx.stats.answered }) += 1;
+        self.tally.add(Counted::Acknowledged, u64::from(what != Action::Release));
         match self.sessions.iter_mut().find(|state| state.broker == held.broker) {
             Some(state) => state.settlements.push(Settlement { action: what, request: held.request, confirm }),
             None => confirm_settlement(confirm, Settled::Lost("the broker left the fleet".into()), cx),

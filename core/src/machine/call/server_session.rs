@@ -408,6 +408,9 @@ impl Server {
         let date = date.0.to_string();
         let content_type = envelope.content_type.as_deref().map(|of| ("content_type", of));
         let fields = [("payload", &*body), ("date", &*date)].into_iter().chain(content_type);
+        // As headers, so that the trace context of a request is read like that of a message.
+        let trace = [("h:traceparent", &envelope.traceparent), ("h:tracestate", &envelope.tracestate)];
+        let fields = fields.chain(trace.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
         let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono);
         self.credit.on_delivered();
         self.held_bytes += held.request.len();

@@ -20,6 +20,7 @@ use crate::op::Order;
 use crate::output::{Event, Warning};
 use crate::reply::{EntriesBuilder, ErrorClass, Reply, StreamId, View};
 use crate::script::Script;
+use crate::session::Counted;
 use crate::time::Mono;
 
 /// An entry that was delivered this often without being settled is a *suspect*: a suspected poison message, which may
@@ -397,6 +398,7 @@ impl Consumer {
         if builder.claimed(*got).is_ok() {
             let entries = builder.finish();
             cx.stats.claimed += entries.len() as u64;
+            self.tally.add(Counted::Claimed, entries.len() as u64);
             self.deliver(at, entries, Some(&job), deliveries, cx);
         } else {
             cx.stats.misshapen += 1;
@@ -442,6 +444,7 @@ impl Consumer {
     fn report(&mut self, at: u32, stream: u16, dead: u32, lost: u32, cx: &mut Cx<'_>) {
         self.note_acked(at, stream, u64::from(dead) + u64::from(lost), cx);
         cx.stats.dead += u64::from(dead);
+        self.tally.add(Counted::DeadLettered, u64::from(dead));
         cx.stats.bodies_lost += u64::from(lost);
         let (topic, group) = (self.spec.topic.name(), &*self.spec.group);
         if dead > 0 {

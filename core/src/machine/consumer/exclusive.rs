@@ -54,6 +54,14 @@ pub(super) struct Leases {
     warned: bool,
 }
 
+#[cfg(feature = "metrics")]
+impl Leases {
+    /// The number of partitions that this member owns.
+    pub(super) fn held(&self) -> usize {
+        self.partitions.len()
+    }
+}
+
 /// A partition that this member owns.
 #[derive(Debug)]
 struct Partition {

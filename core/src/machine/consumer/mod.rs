@@ -56,7 +56,7 @@ use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::rng::{Purpose, Rng, Seed};
-use crate::session::{Contact, Credit, InFlight, Running, Stop, Subscriptions};
+use crate::session::{Contact, Credit, InFlight, Running, Stop, Subscriptions, Tally};
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::Count;
@@ -103,6 +103,7 @@ struct Consumer {
     timers: Timers,
     /// `None` unless the subscription deduplicates messages.
     dedupe: Option<dedupe::Dedupe>,
+    tally: Tally,
 }
 
 #[derive(Debug)]
@@ -274,6 +275,18 @@ impl Consumers {
     #[cfg(feature = "std")]
     pub(crate) fn in_flight(&self) -> usize {
         self.subs.deliveries().len()
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn tally_mut(&mut self, sub: SubId) -> Option<&mut Tally> {
+        Some(&mut self.subs.get_mut(sub)?.tally)
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn holdings(&self, sub: SubId) -> Option<crate::session::Holdings> {
+        let consumer = self.subs.get(sub)?;
+        let leases = consumer.readers.iter().filter_map(|reader| reader.leases.as_ref());
+        Some(crate::session::Holdings { in_flight: consumer.credit.held(), leases: leases.map(|of| of.held()).sum() })
     }
 
     pub(crate) fn unconfirmed(&self) -> u64 {
@@ -498,6 +511,7 @@ impl Consumer {
             paused: false,
             timers,
             dedupe,
+            tally: Tally::default(),
         }
     }
 

@@ -23,6 +23,7 @@ use crate::name::fnv1a;
 use crate::op::{Order, Retry, Settled, Verdict};
 use crate::output::{Delivery, Event};
 use crate::script::Script;
+use crate::session::Counted;
 
 /// Identifies an ordering queue. Keys with equal hashes share a queue, which costs only concurrency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -303,6 +304,7 @@ impl Consumer {
         self.queues.retrying.insert(again, delivery);
         self.plan(due, Task::Redeliver(again), cx);
         cx.stats.blocked += 1;
+        self.tally.add(Counted::Retried, u64::from(matches!(verdict, Verdict::Retry { .. })));
         if confirm {
             cx.event(Event::Settled { delivery: id, result: Settled::Ok });
         }

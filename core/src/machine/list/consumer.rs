@@ -18,7 +18,9 @@ use crate::op::{Prefetch, Rejected, Stale, Verdict};
 use crate::output::Event;
 use crate::reply::Reply;
 use crate::rng::{Purpose, Rng, Seed};
-use crate::session::{Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Window, deliveries_of};
+use crate::session::{
+    Agenda, Contact, Credit, FLUSH_TIMEOUT, InFlight, Stop, Subscriptions, Tally, Window, deliveries_of,
+};
 use crate::time::Mono;
 
 /// All subscriptions to list queues, with their in-flight messages.
@@ -40,6 +42,7 @@ pub(super) struct Consumer {
     pub(super) window: Option<Window>,
     pub(super) agenda: Agenda<Task>,
     pub(super) stop: Option<Stop>,
+    pub(super) tally: Tally,
 }
 
 /// A scheduled task of a subscription. The number is the index of a reader.
@@ -194,6 +197,16 @@ impl Lists {
     #[cfg(feature = "std")]
     pub(crate) fn in_flight(&self) -> usize {
         self.subs.deliveries().len()
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn tally_mut(&mut self, sub: SubId) -> Option<&mut Tally> {
+        Some(&mut self.subs.get_mut(sub)?.tally)
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn in_flight_of(&self, sub: SubId) -> Option<u32> {
+        Some(self.subs.get(sub)?.credit.held())
     }
 
     pub(crate) fn unconfirmed(&self) -> u64 {
@@ -401,6 +414,7 @@ impl Consumer {
             window: None,
             agenda: Agenda::new(cx.timers.register(Timer::List(id))),
             stop: None,
+            tally: Tally::default(),
         }
     }
 

@@ -23,6 +23,7 @@ use crate::list::PAGES_PER_TURN;
 use crate::mutant::Mutant;
 use crate::reply::{Reply, View};
 use crate::script::Script;
+use crate::session::Counted;
 
 /// These scripts are sent as text each time. They are rare, and so no `NOSCRIPT` reply can reorder them.
 const HEARTBEAT: &str = include_str!("../../scripts/list_heartbeat.lua");
@@ -273,6 +274,7 @@ impl Consumer {
     pub(super) fn on_recovered(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         let count = reply.view().as_int().and_then(|count| u64::try_from(count).ok()).unwrap_or(0);
         cx.stats.claimed = cx.stats.claimed.saturating_add(count);
+        self.tally.add(Counted::Claimed, count);
         if let Some(reader) = self.readers.get_mut(at as usize) {
             reader.found |= count > 0;
             reader.recovery.needs_full_scan |= matches!(reply, Reply::Error(error) if error.class().is_transient());

@@ -18,7 +18,7 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{Reply, View};
 use crate::script::Script;
-use crate::session::Stop;
+use crate::session::{Counted, Stop};
 
 /// The maximum number of messages in one command.
 const MAX_SETTLEMENTS: usize = 256;
@@ -35,6 +35,17 @@ pub(super) enum Action {
     /// Move the message to the list of rejected messages. Only Flota uses that list: `@imqueue/core` counts no
     /// deliveries and has no dead letters.
     Rejected,
+}
+
+impl Action {
+    fn outcome(self) -> Option<Counted> {
+        match self {
+            Self::Done => Some(Counted::Acknowledged),
+            Self::Retry(_) => Some(Counted::Retried),
+            Self::Rejected => Some(Counted::DeadLettered),
+            Self::Release => None,
+        }
+    }
 }
 
 /// A verdict that the broker has not confirmed yet.
@@ -74,7 +85,10 @@ impl Consumer {
         let confirm = confirm.then_some(id);
         let result = match held.location {
             Location::Lost => Settled::Fenced,
-            Location::Local(_) if what == Action::Done => Settled::Ok,
+            Location::Local(_) if what == Action::Done => {
+                self.tally.add(Counted::Acknowledged, 1);
+                Settled::Ok
+            }
             location => return reader.settlements.push_back(Settlement::new(what, location, confirm)),
         };
         confirm_settlement(confirm, result, cx);
@@ -210,6 +224,9 @@ impl Consumer {
         for settlement in settlements {
             // The lease is still valid, so no other client took the message. The first attempt must have succeeded.
             let is_done = settlement.repeated && settlement.names().last().is_some_and(|name| name.holds_at(server_ms));
+            if let Some(outcome) = settlement.action.outcome().filter(|_| is_done || result == Settled::Ok) {
+                self.tally.add(outcome, 1);
+            }
             confirm_settlement(settlement.confirm, if is_done { Settled::Ok } else { result.clone() }, cx);
         }
     }

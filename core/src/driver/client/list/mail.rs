@@ -66,6 +66,12 @@ impl Mail {
         Ok(core::str::from_utf8(bytes).unwrap_or_default())
     }
 
+    /// Returns the span of this message, as [`Job::span`] does.
+    #[must_use]
+    pub fn span(&self) -> tracing::Span {
+        self.job.span()
+    }
+
     /// Returns the broker that the message came from. [`Client::fleet`](crate::driver::Client::fleet) has its address.
     #[must_use]
     pub fn broker(&self) -> BrokerId {

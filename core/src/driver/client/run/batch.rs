@@ -111,6 +111,10 @@ impl<H: FnMut(Batch) -> F, F> Dispatch<F> for Batches<H> {
         (!batch.is_empty()).then_some((ids, batch))
     }
 
+    fn deliveries(batch: &Vec<Delivery>) -> &[Delivery] {
+        batch
+    }
+
     fn call(&mut self, batch: Vec<Delivery>, origin: &Arc<Origin>) -> F {
         let jobs = batch.into_iter().map(|delivery| Job::supervised(delivery, origin)).collect();
         (self.handler)(Batch(jobs))

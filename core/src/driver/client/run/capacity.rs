@@ -1,5 +1,6 @@
 //! Derives a subscription's limits from the application's settings, in the same way for topics, lists and services.
 
+use core::slice;
 use core::task::{Context, Poll};
 
 use crate::driver::client::job::{Job, Origin};
@@ -91,7 +92,11 @@ impl Jobs {
         if next.is_pending() {
             self.observe_concurrency();
         }
-        next.map(|next| next.map(|delivery| Job::new(delivery, &self.origin)))
+        let job = |delivery| {
+            let handling = self.feed.start_handling(slice::from_ref(&delivery));
+            Job::new(delivery, &self.origin, handling)
+        };
+        next.map(|next| next.map(job))
     }
 
     fn observe_concurrency(&mut self) {

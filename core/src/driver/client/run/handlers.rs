@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 
 use crate::driver::client::verdict::{IntoVerdict, panicked};
 use crate::driver::ready::ReadySet;
+use crate::driver::telemetry::Handling;
 use crate::id::DeliveryId;
 use crate::op::Verdict;
 
@@ -35,6 +36,7 @@ struct Slot<F> {
     waker: Waker,
     ids: Ids,
     handler: Pin<Box<Option<F>>>,
+    handling: Handling,
 }
 
 impl<F> Handlers<F> {
@@ -79,6 +81,7 @@ impl<F> Handlers<F> {
     pub(super) fn abort(&mut self, delivery: DeliveryId, verdict: &Verdict, verdicts: &mut Vec<(DeliveryId, Verdict)>) {
         let found = self.slots.iter_mut().zip(0u32..).find(|(slot, _)| slot.ids.contains(&delivery));
         if let Some((slot, index)) = found {
+            slot.handling.finish(verdict);
             settle(&mut slot.ids, verdict.clone(), verdicts);
             slot.clear();
             self.free.push(index);
@@ -90,7 +93,7 @@ impl<F> Handlers<F> {
         self.free.pop().unwrap_or_else(|| {
             let index = self.slots.len() as u32;
             let waker = self.ready.waker(index);
-            self.slots.push(Slot { waker, ids: Ids::new(), handler: Box::pin(None) });
+            self.slots.push(Slot { waker, ids: Ids::new(), handler: Box::pin(None), handling: Handling::default() });
             index
         })
     }
@@ -101,6 +104,7 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
     pub(super) fn start(
         &mut self,
         ids: Ids,
+        handling: Handling,
         call: impl FnOnce() -> F,
         verdicts: &mut Vec<(DeliveryId, Verdict)>,
         started: &mut Vec<DeliveryId>,
@@ -108,9 +112,13 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
         let index = self.free_slot();
         let Some(slot) = self.slots.get_mut(index as usize) else { return };
         slot.ids = ids;
+        slot.handling = handling;
         self.running += 1;
         // A panic can leave only the handler's own state inconsistent, not the runner's.
-        let called = catch_unwind(AssertUnwindSafe(|| slot.handler.as_mut().set(Some(call()))));
+        let called = catch_unwind(AssertUnwindSafe(|| {
+            let _entered = slot.handling.enter();
+            slot.handler.as_mut().set(Some(call()));
+        }));
         let polled = match called {
             Ok(()) => slot.poll(),
             Err(payload) => Poll::Ready(panicked(&*payload)),
@@ -136,6 +144,7 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
 
     fn end(&mut self, index: u32, verdict: Verdict, verdicts: &mut Vec<(DeliveryId, Verdict)>) {
         let Some(slot) = self.slots.get_mut(index as usize) else { return };
+        slot.handling.finish(&verdict);
         settle(&mut slot.ids, verdict, verdicts);
         self.free.push(index);
         self.running -= 1;
@@ -146,6 +155,7 @@ impl<F> Slot<F> {
     /// Drops the handler, and ignores a panic in its destructor.
     fn clear(&mut self) {
         self.ids.clear();
+        self.handling = Handling::default();
         let _ = catch_unwind(AssertUnwindSafe(|| self.handler.as_mut().set(None)));
     }
 }
@@ -153,7 +163,8 @@ impl<F> Slot<F> {
 impl<F: Future<Output: IntoVerdict>> Slot<F> {
     /// Polls the handler, and drops it when it returns a verdict or panics.
     fn poll(&mut self) -> Poll<Verdict> {
-        let Self { waker, handler, .. } = self;
+        let Self { waker, handler, handling, .. } = self;
+        let _entered = handling.enter();
         let polled = catch_unwind(AssertUnwindSafe(|| {
             let Some(future) = handler.as_mut().as_pin_mut() else { return Poll::Pending };
             let verdict = future.poll(&mut Context::from_waker(waker)).map(IntoVerdict::into_verdict);

@@ -18,6 +18,7 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorReply, Reply, StreamId};
 use crate::script::Script;
+use crate::session::Counted;
 
 /// The most ids in one `XACK` or script.
 const MAX_IDS: usize = 1_000;
@@ -235,6 +236,9 @@ impl Consumer {
         if count == Some(-1) {
             reader.on_fenced(batch.stream, cx.now.mono);
             cx.stats.fenced += sent;
+        } else {
+            // `XACK` does not count an entry again if it is repeated after a lost reply, so count the ids that were sent.
+            self.tally.add(Counted::Acknowledged, sent);
         }
         let acked = count.and_then(|n| u64::try_from(n).ok()).unwrap_or(0).min(sent);
         cx.stats.acked += acked;

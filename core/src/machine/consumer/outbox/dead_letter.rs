@@ -13,6 +13,7 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorClass, Reply};
 use crate::script::Script;
+use crate::session::Counted;
 
 /// The fields that a dead letter has in addition to the message.
 #[derive(Debug)]
@@ -104,6 +105,7 @@ impl Consumer {
             }
         }
         cx.stats.dead += u64::from(dead);
+        self.tally.add(Counted::DeadLettered, u64::from(dead));
         self.note_acked(at, source, u64::from(dead), cx);
     }
 

@@ -24,6 +24,7 @@ use crate::op::Settled;
 use crate::output::{Event, Warning};
 use crate::reply::Reply;
 use crate::script::Script;
+use crate::session::Counted;
 use crate::time::Mono;
 
 /// The longest delay. Added to the server's time, it must still be exact as a Lua number.
@@ -145,6 +146,7 @@ impl Consumer {
                 cx.event(Event::Settled { delivery, result });
             }
         }
+        self.tally.add(Counted::Retried, done);
         self.note_acked(at, source, done, cx);
     }
 

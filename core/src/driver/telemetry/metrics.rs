@@ -1,0 +1,171 @@
+//! The client's metrics (feature `metrics`).
+//!
+//! The driver, the engine and the handles count in plain memory, and the driver flushes the counts to the recorder twice
+//! a second. Counters and gauges are changed by differences, so that the clients of one process add up.
+
+mod brokers;
+mod labels;
+mod operations;
+mod sampler;
+mod series;
+mod subscription;
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use core::mem;
+use core::time::Duration;
+
+use self::brokers::Brokers;
+use self::labels::Destination;
+use self::operations::Operations;
+pub(crate) use self::operations::Started;
+pub(crate) use self::subscription::{HandlerTimer, Meter};
+use self::subscription::{ListenerSeries, SubscriptionSeries};
+use crate::call::Ask;
+use crate::driver::message::Source;
+use crate::engine::Engine;
+use crate::id::{ListenerId, SubId};
+use crate::op::Op;
+use crate::time::Mono;
+
+/// The shortest time between two flushes, and the longest that a change waits for one.
+const FLUSH_PERIOD: Duration = Duration::from_millis(500);
+
+/// The metrics of one driver. It is empty if no recorder was installed when the driver was created.
+pub(crate) struct Metrics(Option<Box<Recording>>);
+
+/// Dropping it flushes the counts, and withdraws this client's share of every gauge.
+struct Recording {
+    operations: Operations,
+    subscriptions: BTreeMap<SubId, SubscriptionSeries>,
+    listeners: BTreeMap<ListenerId, ListenerSeries>,
+    brokers: Brokers,
+    /// The engine's count of replies at the last poll. A reply may confirm settlements without an event.
+    replies: u64,
+    /// The recorder may be out of date. Otherwise the driver sets no timer for a flush.
+    needs_flush: bool,
+    next_flush: Mono,
+}
+
+impl Metrics {
+    pub(crate) fn new() -> Self {
+        Self(series::has_recorder().then(|| {
+            series::describe_all();
+            Box::new(Recording {
+                operations: Operations::default(),
+                subscriptions: BTreeMap::new(),
+                listeners: BTreeMap::new(),
+                brokers: Brokers::new(),
+                replies: 0,
+                needs_flush: true,
+                next_flush: Mono(0),
+            })
+        }))
+    }
+
+    /// Starts timing a send. Administrative commands are not counted.
+    #[inline]
+    pub(crate) fn start_send(&mut self, op: &Op, now: Mono) -> Started {
+        let Some(recording) = &mut self.0 else { return Started::UNCOUNTED };
+        let destination = match op {
+            Op::Send(send) if send.topic.keeps().is_some() => Destination::channel(send.topic.name()),
+            Op::Send(send) => Destination::topic(send.topic.name()),
+            Op::Push(push) => Destination::list(push.list.name()),
+            Op::Call(_) => return Started::UNCOUNTED,
+        };
+        recording.operations.start(destination, now)
+    }
+
+    pub(crate) fn start_call(&mut self, ask: &Ask, now: Mono) -> Started {
+        let Some(recording) = &mut self.0 else { return Started::UNCOUNTED };
+        recording.operations.start(Destination::service(ask.service.name()), now)
+    }
+
+    /// Counts the result of a send or call.
+    #[inline]
+    pub(crate) fn finish(&mut self, started: Started, succeeded: bool, now: Mono) {
+        if let Some(recording) = &mut self.0 {
+            recording.operations.finish(started, succeeded, now);
+            recording.needs_flush = true;
+        }
+    }
+
+    /// Registers a new subscription's series, and connects them to the engine and to the handle's `meter`.
+    pub(crate) fn subscribed(&mut self, engine: &mut Engine, sub: SubId, source: &Source, meter: &Meter) {
+        if let Some(recording) = &mut self.0 {
+            recording.subscriptions.insert(sub, SubscriptionSeries::new(source, engine.start_tally(sub), meter));
+        }
+    }
+
+    pub(crate) fn unsubscribed(&mut self, sub: SubId) {
+        if let Some(recording) = &mut self.0 {
+            recording.subscriptions.remove(&sub);
+        }
+    }
+
+    pub(crate) fn listening(&mut self, listener: ListenerId, channel: &str) {
+        if let Some(recording) = &mut self.0 {
+            recording.listeners.insert(listener, ListenerSeries::new(channel));
+        }
+    }
+
+    /// Counts broadcast messages that were passed to a listener.
+    pub(crate) fn heard(&mut self, listener: ListenerId, messages: u32) {
+        if let Some(recording) = &mut self.0 {
+            recording.listeners.entry(listener).and_modify(|series| series.add(messages));
+            recording.needs_flush = true;
+        }
+    }
+
+    pub(crate) fn unlistened(&mut self, listener: ListenerId) {
+        if let Some(recording) = &mut self.0 {
+            recording.listeners.remove(&listener);
+        }
+    }
+
+    /// Notes that a broker or a lease may have changed state.
+    pub(crate) fn fleet_changed(&mut self) {
+        if let Some(recording) = &mut self.0 {
+            recording.brokers.invalidate();
+            recording.needs_flush = true;
+        }
+    }
+
+    /// Flushes if a flush is due. Call it whenever the engine has no more output, and at the [deadline](Self::deadline).
+    #[inline]
+    pub(crate) fn poll(&mut self, engine: &Engine, now: Mono) {
+        let Some(recording) = &mut self.0 else { return };
+        let replies = engine.stats().replies;
+        recording.needs_flush |= mem::replace(&mut recording.replies, replies) != replies;
+        if recording.needs_flush && recording.next_flush <= now {
+            recording.flush(engine, now);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Mono> {
+        self.0.as_ref().filter(|recording| recording.needs_flush).map(|recording| recording.next_flush)
+    }
+
+    /// Flushes for the last time.
+    pub(crate) fn close(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl Recording {
+    #[cold]
+    fn flush(&mut self, engine: &Engine, now: Mono) {
+        self.next_flush = now + FLUSH_PERIOD;
+        self.needs_flush = false;
+        self.operations.flush();
+        self.listeners.values_mut().for_each(ListenerSeries::flush);
+        self.brokers.flush(engine);
+        for (sub, series) in &mut self.subscriptions {
+            let holdings = engine.holdings(*sub);
+            series.flush(holdings);
+            // The application takes messages in flight without waking the driver.
+            self.needs_flush |= holdings.in_flight > 0;
+        }
+    }
+}

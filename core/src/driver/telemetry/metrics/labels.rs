@@ -1,0 +1,103 @@
+//! Label values, with a limit for the whole process. A recorder never forgets a series, so a value keeps its place.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::{String, ToString};
+use std::sync::{Mutex, PoisonError};
+
+use metrics::Label;
+
+use crate::config::Endpoint;
+
+/// The most distinct values in each of the sets below.
+const LIMIT: usize = 500;
+/// Replaces the values beyond the limit. No name or address contains parentheses.
+const OVERFLOW: &str = "(other)";
+
+static PRODUCED_TOPICS: Admitted = Admitted::new();
+static CALLED_SERVICES: Admitted = Admitted::new();
+/// Pairs of topic and group.
+static CONSUMERS: Admitted = Admitted::new();
+static BROKERS: Admitted = Admitted::new();
+
+/// A topic, channel, list queue or service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Destination<'a> {
+    pub(super) kind: Kind,
+    pub(super) name: &'a str,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Topic,
+    Channel,
+    List,
+    Service,
+}
+
+impl<'a> Destination<'a> {
+    pub(super) fn topic(name: &'a str) -> Self {
+        Self { kind: Kind::Topic, name }
+    }
+
+    pub(super) fn channel(name: &'a str) -> Self {
+        Self { kind: Kind::Channel, name }
+    }
+
+    pub(super) fn list(name: &'a str) -> Self {
+        Self { kind: Kind::List, name }
+    }
+
+    pub(super) fn service(name: &'a str) -> Self {
+        Self { kind: Kind::Service, name }
+    }
+
+    /// The label of sends or calls to this destination.
+    pub(super) fn sender_label(self) -> Label {
+        match self.kind {
+            Kind::Service => Label::new("service", CALLED_SERVICES.admit(self.name.into())),
+            _ => Label::new("topic", PRODUCED_TOPICS.admit(self.topic_value())),
+        }
+    }
+
+    /// The labels of a consumer. Only the consumers of topics have a `group`.
+    pub(super) fn consumer_labels(self, group: &str) -> [Label; 2] {
+        let topic = self.topic_value();
+        let is_admitted = CONSUMERS.admit(format!("{topic} {group}")) != OVERFLOW;
+        let (topic, group) = if is_admitted { (&*topic, group) } else { (OVERFLOW, OVERFLOW) };
+        [Label::new("topic", String::from(topic)), Label::new("group", String::from(group))]
+    }
+
+    /// A topic's name has no colon, so the prefixes keep equal names of different kinds apart.
+    fn topic_value(self) -> String {
+        let prefix = match self.kind {
+            Kind::Topic => "",
+            Kind::Channel => "channel:",
+            Kind::List => "list:",
+            Kind::Service => "service:",
+        };
+        format!("{prefix}{}", self.name)
+    }
+}
+
+pub(super) fn broker_label(address: &Endpoint) -> Label {
+    Label::new("broker", BROKERS.admit(address.to_string()))
+}
+
+/// The first [`LIMIT`] distinct values that the process used.
+struct Admitted(Mutex<BTreeSet<String>>);
+
+impl Admitted {
+    const fn new() -> Self {
+        Self(Mutex::new(BTreeSet::new()))
+    }
+
+    /// Returns `value`, or [`OVERFLOW`] if there is no room for it.
+    fn admit(&self, value: String) -> String {
+        let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if values.len() < LIMIT {
+            values.insert(value.clone());
+        }
+        if values.contains(&value) { value } else { OVERFLOW.into() }
+    }
+}

@@ -1,0 +1,37 @@
+//! The engine's support for the driver's metrics and spans.
+
+use alloc::boxed::Box;
+
+use super::Engine;
+use crate::id::CallId;
+#[cfg(feature = "metrics")]
+use crate::id::SubId;
+#[cfg(feature = "metrics")]
+use crate::session::{Holdings, Tally};
+use crate::topic::Trace;
+
+impl Engine {
+    /// Adds a trace context to a call's request. Call it directly after [`ask`](Self::ask), before polling for output.
+    pub(crate) fn set_call_trace(&mut self, call: CallId, trace: Box<Trace>) {
+        self.caller.set_trace(call, trace);
+    }
+
+    /// Starts counting the outcomes of a subscription.
+    #[cfg(feature = "metrics")]
+    pub(crate) fn start_tally(&mut self, sub: SubId) -> Tally {
+        let tally = Tally::enabled();
+        let slot = self.consumers.tally_mut(sub).or(self.lists.tally_mut(sub)).or(self.servers.tally_mut(sub));
+        slot.into_iter().for_each(|slot| *slot = tally.clone());
+        tally
+    }
+
+    /// The messages in flight and the leases of a subscription. Both are 0 after it has ended.
+    #[cfg(feature = "metrics")]
+    pub(crate) fn holdings(&self, sub: SubId) -> Holdings {
+        let without_leases = || {
+            let in_flight = self.lists.in_flight_of(sub).or(self.servers.in_flight_of(sub));
+            Holdings { in_flight: in_flight.unwrap_or(0), leases: 0 }
+        };
+        self.consumers.holdings(sub).unwrap_or_else(without_leases)
+    }
+}

@@ -1,10 +1,9 @@
 //! Administration of topics, groups, dead letters and brokers.
 //!
-//! Every call gets its brokers from `scope`. Brokers are queried concurrently, each with one command at a time.
+//! Every call gets its brokers from `scope`. Brokers are queried concurrently. Snapshots pipeline their commands.
 
 mod coverage;
 mod dead;
-mod declared;
 mod drain;
 mod groups;
 mod grow;
@@ -14,12 +13,15 @@ mod letters;
 mod namespaces;
 mod paging;
 mod parse;
+mod pipeline;
 mod preview;
 mod queues;
 mod remove;
+mod reports;
 mod retain;
 mod scheduled;
 mod scope;
+mod snapshot;
 mod tail;
 #[cfg(all(test, not(loom)))]
 mod tests;
@@ -33,7 +35,6 @@ use bytes::Bytes;
 use self::scope::{Access, Scope};
 use super::client::{BrokerInfo, Client, Error};
 use crate::command::{Arg, By, Command, Eval};
-use crate::config::Endpoint;
 use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::op::OpError;
@@ -50,8 +51,13 @@ pub use grow::Grown;
 pub use key_spaces::KeySpace;
 pub use letters::Letters;
 pub use preview::Discarded;
+pub use reports::{GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 pub use retain::Retained;
 pub(super) use scope::Shared;
+pub use snapshot::{
+    BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
+    ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
+};
 pub use tail::{Seen, Tail};
 
 /// Entries read at a time.
@@ -90,108 +96,7 @@ impl Client {
     }
 }
 
-/// The state of a topic, summed over the available brokers. Returned by [`Admin::topics`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TopicReport {
-    /// The topic's name.
-    pub topic: String,
-    /// The number of stored messages, processed or not.
-    pub length: u64,
-    /// The number of messages delivered but not yet settled, summed over the groups.
-    pub pending: u64,
-    /// The number of messages not yet delivered, summed over the groups. See [`Coverage::lag_is_lower_bound`].
-    pub lag: u64,
-    /// The number of dead letters.
-    pub dead: u64,
-    /// The number of scheduled messages that are not yet due.
-    pub scheduled: u64,
-    /// The topic's state on each broker, in fleet order.
-    pub brokers: Vec<TopicOnBroker>,
-}
-
-/// The state of a topic on one broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicOnBroker {
-    /// The broker's address.
-    pub address: Endpoint,
-    /// The number of dead letters.
-    pub dead: u64,
-    /// The number of scheduled messages that are not yet due.
-    pub scheduled: u64,
-    /// Whether the broker is [draining](Admin::drain).
-    pub draining: bool,
-    /// The topic's partitions on this broker, sorted by number.
-    pub partitions: Vec<PartitionReport>,
-}
-
-/// The state of a partition on one broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionReport {
-    /// The partition number.
-    pub partition: u32,
-    /// The number of stored messages, processed or not.
-    pub length: u64,
-    /// The partition's consumer groups, in the order of `XINFO GROUPS`.
-    pub groups: Vec<GroupReport>,
-}
-
-/// The state of a consumer group in one partition on one broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupReport {
-    /// The group's name.
-    pub group: String,
-    /// The number of messages delivered but not yet settled, including retries.
-    pub pending: u64,
-    /// The number of retries that are not yet due.
-    pub retrying: u64,
-    /// The number of messages not yet delivered, including due retries. A lower bound if [`Coverage::lag_is_capped`].
-    pub lag: u64,
-    /// The consumer that holds the partition's lease, if the group uses leases.
-    pub owner: Option<String>,
-    /// The age of the group's oldest pending or undelivered message, in milliseconds by the broker's clock. `None` if
-    /// there is no such message.
-    pub oldest_ms: Option<u64>,
-}
-
 impl Admin {
-    /// Returns the length, groups, pending count and lag of one topic, or of all topics for `None`, sorted by name. A
-    /// topic that exists on no broker is omitted.
-    ///
-    /// # Errors
-    ///
-    /// When the name is invalid, [no broker is available](Admin#unavailable-brokers), or a broker refuses a command.
-    pub async fn topics(&self, topic: Option<&str>) -> Result<Vec<TopicReport>, Error> {
-        topic.map_or(Ok(()), check)?;
-        let mut scope = self.scope(Access::Read).await?;
-        Ok(TopicReport::merge(scope.each(|broker| self.topics_on(broker, topic)).await?))
-    }
-
-    async fn topics_on(&self, broker: Broker, topic: Option<&str>) -> Result<Vec<(String, TopicOnBroker)>, Error> {
-        let now_ms = broker.read(Command::Time, parse::time).await?;
-        let draining = broker.is_draining().await?;
-        let mut topics = Vec::new();
-        for (name, numbers) in self.partitions(&broker, topic).await? {
-            let dead = broker.length(&key::dead_letters(&name)).await?;
-            let scheduled = broker.scheduled(&name).await?;
-            let mut partitions = Vec::new();
-            let mut owners: BTreeMap<String, BTreeMap<u32, String>> = BTreeMap::new();
-            for number in numbers {
-                let mut partition = broker.partition(&name, number, now_ms).await?;
-                for its in &mut partition.groups {
-                    if !owners.contains_key(&its.group) {
-                        owners.insert(its.group.clone(), broker.owners(&name, &its.group).await?);
-                    }
-                    its.owner = owners.get(&its.group).and_then(|all| all.get(&number)).cloned();
-                }
-                partitions.push(partition);
-            }
-            broker.add_declared(&name, &mut partitions).await?;
-            let address = broker.info.address.clone();
-            topics.push((name, TopicOnBroker { address, draining, dead, scheduled, partitions }));
-        }
-        Ok(topics)
-    }
-
     async fn partitions(&self, broker: &Broker, topic: Option<&str>) -> Result<BTreeMap<String, BTreeSet<u32>>, Error> {
         let keys = match topic {
             // Other clients may use partitions that the topic's meta key does not count, so try every number.
@@ -209,29 +114,6 @@ impl Admin {
             found.entry(name).or_default();
         }
         Ok(found)
-    }
-}
-
-impl TopicReport {
-    /// Combines the brokers' reports into one per topic, sorted by name.
-    fn merge(brokers: Vec<Vec<(String, TopicOnBroker)>>) -> Vec<Self> {
-        let mut reports = BTreeMap::new();
-        for (name, part) in brokers.into_iter().flatten() {
-            let report = reports.entry(name).or_insert_with_key(|name| Self { topic: name.clone(), ..Self::default() });
-            report.dead = report.dead.saturating_add(part.dead);
-            report.scheduled = report.scheduled.saturating_add(part.scheduled);
-            part.partitions.iter().for_each(|partition| report.add(partition));
-            report.brokers.push(part);
-        }
-        reports.into_values().collect()
-    }
-
-    fn add(&mut self, partition: &PartitionReport) {
-        self.length = self.length.saturating_add(partition.length);
-        for group in &partition.groups {
-            self.pending = self.pending.saturating_add(group.pending);
-            self.lag = self.lag.saturating_add(group.lag);
-        }
     }
 }
 
@@ -267,37 +149,16 @@ impl Broker {
         Error::Op(OpError::Unanswered(self.info.address.clone()))
     }
 
-    /// `XLEN`. A key of the wrong type counts as empty, so that one stray key does not fail the whole topic listing.
     async fn length(&self, stream: &Key) -> Result<u64, Error> {
-        match self.read(words(["XLEN", stream.as_str()]), parse::number).await {
+        self.size("XLEN", stream.as_str()).await
+    }
+
+    /// `XLEN`, `LLEN` or `ZCARD`. A key of the wrong type counts as empty, so that one stray key does not fail a listing.
+    async fn size(&self, command: &str, key: &str) -> Result<u64, Error> {
+        match self.read(words([command, key]), parse::number).await {
             Err(Error::Op(OpError::Refused(why))) if why.error.class() == ErrorClass::WrongType => Ok(0),
             other => other,
         }
-    }
-
-    async fn partition(&self, topic: &str, partition: u32, now_ms: u64) -> Result<PartitionReport, Error> {
-        let stream = key::partition(topic, partition);
-        let length = self.length(&stream).await?;
-        let mut groups = Vec::new();
-        for group in self.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await? {
-            let lag = self.lag(&stream, length, &group).await?;
-            let oldest = if group.pending > 0 { self.oldest_pending(&stream, &group.name).await? } else { None };
-            let again = self.retries(topic, partition, &group.name).await?;
-            if lag.capped || again.lag.capped {
-                self.admin.coverage.lock().add_capped(topic, &group.name, &self.info.address, partition);
-            }
-            let oldest = oldest.into_iter().chain(lag.first).chain(again.oldest).min();
-            let oldest_ms = oldest.map(|id| now_ms.saturating_sub(id.ms));
-            groups.push(GroupReport {
-                pending: group.pending.saturating_add(again.pending),
-                retrying: again.waiting,
-                lag: lag.entries.saturating_add(again.lag.entries),
-                group: group.name,
-                owner: None,
-                oldest_ms,
-            });
-        }
-        Ok(PartitionReport { partition, length, groups })
     }
 
     async fn oldest_pending(&self, stream: &Key, group: &str) -> Result<Option<StreamId>, Error> {

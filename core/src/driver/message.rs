@@ -60,6 +60,8 @@ pub(crate) enum Message {
     Taken { listener: ListenerId, messages: u32 },
     /// Answered with `Timer` once `after` has elapsed. Handles have no clock of their own.
     WakeAt { after: Duration, ticket: Ticket },
+    /// Answered with `Now`.
+    Now(Ticket),
     /// Sends all future events to this watcher, until its stream is dropped.
     Watch(Watcher),
     /// Like `Watch`, for diagnostics.
@@ -138,6 +140,7 @@ pub(crate) enum Completion {
     Timer,
     /// A snapshot of the fleet and the counters.
     Inspected(Box<Inspection>),
+    Now(crate::time::Now),
     /// The current stalls.
     Stalls(Vec<Diagnostic>),
     /// The announcements refused because of their signature.

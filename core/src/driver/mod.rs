@@ -35,6 +35,10 @@ pub use admin::{
     GroupReport, GroupState, GroupStatus, Grown, KeySpace, Left, LeftKind, Letters, PartitionReport, Retained, Seen,
     Sweep, Swept, Tail, TopicOnBroker, TopicReport,
 };
+pub use admin::{
+    BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
+    ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
+};
 pub use alarm::{Alarm, Timer};
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
 pub use client::group::{Group, Subscription};
@@ -71,6 +75,10 @@ pub mod app {
     };
     #[cfg(feature = "serde")]
     pub use super::{AnsweringJson, CallJsonError, Typed};
+    pub use super::{
+        BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
+        ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
+    };
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
     pub use crate::call::{Answer, CallError, Content};

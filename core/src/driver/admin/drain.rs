@@ -369,11 +369,8 @@ impl Broker {
         partitions: &BTreeSet<u32>,
         now_ms: u64,
     ) -> Result<Vec<PartitionReport>, Error> {
-        let mut reports = Vec::new();
-        for partition in partitions {
-            reports.push(self.partition(topic, *partition, now_ms).await?);
-        }
-        Ok(reports)
+        let partitions = super::snapshot::Reader::at(self.clone(), now_ms).partitions(topic, partitions).await?;
+        Ok(partitions.into_iter().map(super::reports::partition_report).collect())
     }
 
     /// The groups with a recently active consumer. Every partition is checked, because each may have its own consumer.

@@ -1,4 +1,4 @@
-//! Listing, pausing, resuming, resetting and deleting consumer groups.
+//! Pausing, resuming, resetting and deleting consumer groups.
 //!
 //! A change is a versioned entry in the topic's group registry, written to every ready broker. Producers and consumers
 //! copy it to brokers that were unavailable, as they do with the group itself. Pauses have their own version, so a
@@ -11,7 +11,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::parse::{self, Group, pairs};
-use super::{Access, Admin, Broker, PAGE, PartitionReport, Scope, check, words};
+use super::{Access, Admin, Broker, PAGE, Scope, check, words};
 use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::driver::client::{Error, InUse};
@@ -87,67 +87,6 @@ pub struct GroupChange {
 }
 
 impl Admin {
-    /// Returns the topic's consumer groups, sorted by name. Deleted groups are omitted.
-    ///
-    /// # Errors
-    ///
-    /// When the name is invalid, [no broker is available](Admin#unavailable-brokers), or a broker refuses a command.
-    pub async fn groups(&self, topic: &str) -> Result<Vec<GroupStatus>, Error> {
-        check(topic)?;
-        let mut scope = self.scope(Access::Read).await?;
-        let registry = scope.registry(topic).await?;
-        let mut found: BTreeMap<String, GroupStatus> = BTreeMap::new();
-        let mut consumers: BTreeMap<(String, String), ConsumerStatus> = BTreeMap::new();
-        for (reports, sightings) in scope.each(|broker| self.groups_on(broker, topic)).await? {
-            for (group, part) in sightings {
-                let consumer = consumers.entry((group, part.name.clone())).or_default();
-                consumer.name = part.name;
-                consumer.connected += part.connected;
-                consumer.pending = consumer.pending.saturating_add(part.pending);
-                consumer.idle_ms = consumer.idle_ms.into_iter().chain(part.idle_ms).min();
-            }
-            for its in reports.into_iter().flat_map(|report| report.groups) {
-                let status = found.entry(its.group.clone()).or_insert_with(|| GroupStatus::new(&its.group));
-                status.pending = status.pending.saturating_add(its.pending);
-                status.lag = status.lag.saturating_add(its.lag);
-                status.retrying = status.retrying.saturating_add(its.retrying);
-                status.oldest_ms = status.oldest_ms.max(its.oldest_ms);
-            }
-        }
-        for (group, live, paused, start) in registry.groups(topic) {
-            if live {
-                let status = found.entry(group.into()).or_insert_with(|| GroupStatus::new(group));
-                status.state = if paused { GroupState::Paused } else { GroupState::Live };
-                status.start = start.into();
-            }
-        }
-        for ((group, _), consumer) in consumers {
-            if let Some(status) = found.get_mut(&group) {
-                status.consumers.push(consumer);
-            }
-        }
-        Ok(found.into_values().collect())
-    }
-
-    /// One broker's partitions, and its consumers by group: one item per connection and per stream.
-    async fn groups_on(
-        &self,
-        broker: Broker,
-        topic: &str,
-    ) -> Result<(Vec<PartitionReport>, Vec<(String, ConsumerStatus)>), Error> {
-        let (mut reports, mut consumers) = (Vec::new(), Vec::new());
-        for (group, name) in broker.readers(topic).await?.unwrap_or_default() {
-            consumers.push((group, ConsumerStatus { name, connected: 1, ..ConsumerStatus::default() }));
-        }
-        let now_ms = broker.read(Command::Time, parse::time).await?;
-        for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
-            let report = broker.partition(topic, partition, now_ms).await?;
-            broker.holders(topic, &report, &mut consumers).await?;
-            reports.push(report);
-        }
-        Ok((reports, consumers))
-    }
-
     /// Pauses a group. Returns `false` if it was already paused.
     ///
     /// Within one claim period its consumers stop reading and claiming messages. They still settle the messages in
@@ -360,21 +299,6 @@ impl Position {
     }
 }
 
-impl GroupStatus {
-    fn new(group: &str) -> Self {
-        Self {
-            group: group.into(),
-            state: GroupState::Unregistered,
-            start: String::new(),
-            pending: 0,
-            lag: 0,
-            retrying: 0,
-            oldest_ms: None,
-            consumers: Vec::new(),
-        }
-    }
-}
-
 impl Scope {
     /// Merges the brokers' registries of a topic's groups.
     async fn registry(&mut self, topic: &str) -> Result<Registry, Error> {
@@ -440,29 +364,6 @@ impl Broker {
             Some((field("name=")?.into(), field("idle=")?.parse().ok()?))
         };
         Ok(Some(reply.view().as_str().unwrap_or_default().lines().filter_map(connection).collect()))
-    }
-
-    /// Adds the consumers of a partition and of its retry streams, with their pending counts.
-    async fn holders(
-        &self,
-        topic: &str,
-        report: &PartitionReport,
-        consumers: &mut Vec<(String, ConsumerStatus)>,
-    ) -> Result<(), Error> {
-        for its in &report.groups {
-            let group = its.group.as_str();
-            let mut holders = self.consumers(&key::partition(topic, report.partition), group).await?;
-            if is_name(group) {
-                let retries = key::retry_stream(topic, report.partition, group);
-                if self.length(&retries).await? > 0 {
-                    holders.extend(self.consumers(&retries, group).await?);
-                }
-            }
-            for (name, pending, idle_ms) in holders {
-                consumers.push((group.into(), ConsumerStatus { name, connected: 0, pending, idle_ms: Some(idle_ms) }));
-            }
-        }
-        Ok(())
     }
 
     /// Name, pending and idle time of a group's consumers on one stream.

@@ -9,6 +9,7 @@ use crate::reply::{Entries, EntriesBuilder, Reply, StreamId, View};
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Group {
     pub(super) name: String,
+    pub(super) consumers: u64,
     pub(super) pending: u64,
     /// The id of the last entry delivered to the group.
     pub(super) last: StreamId,
@@ -24,6 +25,7 @@ pub(super) fn groups(reply: &Reply) -> Option<Vec<Group>> {
 fn group(view: View<'_>) -> Option<Group> {
     Some(Group {
         name: text(view.value_of(b"name")?)?,
+        consumers: unsigned(view.value_of(b"consumers")?)?,
         pending: unsigned(view.value_of(b"pending")?)?,
         last: id(view.value_of(b"last-delivered-id")?)?,
         // Some server versions report a negative lag after deletions.
@@ -68,6 +70,11 @@ pub(super) fn time(reply: &Reply) -> Option<u64> {
 /// A non-negative integer.
 pub(super) fn number(reply: &Reply) -> Option<u64> {
     unsigned(reply.view())
+}
+
+/// `ZRANGE` of an index of scheduled messages or retries.
+pub(super) fn partitions(reply: &Reply) -> Option<Vec<u32>> {
+    Some(reply.view().items()?.filter_map(View::as_str).filter_map(|partition| partition.parse().ok()).collect())
 }
 
 /// `XRANGE`.

@@ -1,69 +1,54 @@
-//! Reports on broadcast channels and list queues, each presented as a topic with one partition per broker.
+//! Counting the messages of list queues, and clearing a queue.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::namespaces::Namespaces;
-use super::{Access, Admin, Broker, GroupReport, PartitionReport, TopicOnBroker, TopicReport, check, parse, words};
+use super::pipeline::try_all;
+#[cfg(feature = "lists")]
+use super::{Access, Admin};
+use super::{Broker, parse, words};
 use crate::driver::client::Error;
-use crate::key::{self, Key};
 use crate::list::{Holds, ListSpec, PAGES_PER_TURN, PREFIX, parse_list};
 use crate::op::OpError;
 use crate::reply::Reply;
+use crate::time::Mono;
 
-/// The message counts on one broker, by channel or queue name.
+/// Queues, or keys of one queue, that are read at a time.
+const IN_FLIGHT: usize = 16;
+/// How long a monitor lists a queue that has no keys.
+const KEEP_EMPTY: Duration = Duration::from_secs(3_600);
+/// Empty queues are not kept beyond this number of queues, because `@imqueue/rpc` creates one per client.
+const MAX_KEPT: usize = 1_000;
+
+/// The list queues that a scan found on one broker.
+#[derive(Debug, Default)]
+pub(super) struct QueueKeys {
+    prefix: String,
+    queues: BTreeMap<String, ScannedQueue>,
+}
+
+#[derive(Debug, Default)]
+struct ScannedQueue {
+    leases: Vec<String>,
+    rejected: Vec<String>,
+    /// When a scan last found a key of the queue.
+    seen: Option<Mono>,
+}
+
+/// The message counts on one broker, by queue name.
 pub(super) type Here = BTreeMap<String, Lies>;
 
-/// The message counts of one channel or queue on one broker.
+/// The message counts of one queue on one broker.
 #[derive(Default)]
 pub(super) struct Lies {
     pub(super) length: u64,
     pub(super) in_hand: u64,
     pub(super) scheduled: u64,
     pub(super) rejected: u64,
-}
-
-impl Admin {
-    /// Returns the number of retained messages of one broadcast channel, or of all channels for `None`, sorted by name.
-    /// The reports have no groups, because subscribers keep no state on the brokers.
-    ///
-    /// # Errors
-    ///
-    /// As [`topics`](Self::topics).
-    pub async fn channels(&self, channel: Option<&str>) -> Result<Vec<TopicReport>, Error> {
-        channel.map_or(Ok(()), check)?;
-        let read = |broker: Broker| async move {
-            let mut here = Here::new();
-            for stream in broker.named(channel, key::broadcast, "stream").await? {
-                if let Some(name) = key::parse_broadcast(&stream) {
-                    let length = broker.length(&Key::from(&*stream)).await?;
-                    here.insert(name.into(), Lies { length, ..Lies::default() });
-                }
-            }
-            report(&broker, here, false).await
-        };
-        Ok(TopicReport::merge(self.scope(Access::Read).await?.each(read).await?))
-    }
-
-    /// Returns the message counts of one list queue, or for `None` of all queues under `prefix`, sorted by name. Each
-    /// report has one unnamed group, which stands for the queue's consumers. Rejected messages count as dead letters.
-    ///
-    /// For one queue, at most 20,000 keys of each broker are searched for messages in flight. On a larger broker, their
-    /// number is an [estimate](super::Coverage::pending_is_estimate).
-    ///
-    /// # Errors
-    ///
-    /// [`Error::ListName`] if the prefix or the name is invalid, and as [`topics`](Self::topics).
-    pub async fn queues(&self, prefix: &str, queue: Option<&str>) -> Result<Vec<TopicReport>, Error> {
-        let list = &*ListSpec::new(prefix, queue.unwrap_or("any")).map_err(Error::ListName)?;
-        let read = |broker: Broker| async move {
-            let here = if queue.is_some() { broker.queue(prefix, list).await? } else { broker.queues(prefix).await? };
-            report(&broker, here, true).await
-        };
-        Ok(TopicReport::merge(self.scope(Access::Read).await?.each(read).await?))
-    }
 }
 
 #[cfg(feature = "lists")]
@@ -86,7 +71,7 @@ impl Admin {
 
 impl Broker {
     /// The message counts of one list queue, at a cost that does not grow with the keyspace.
-    async fn queue(&self, prefix: &str, list: &ListSpec) -> Result<Here, Error> {
+    pub(super) async fn queue(&self, prefix: &str, list: &ListSpec) -> Result<Here, Error> {
         let mut counts = Lies { in_hand: self.in_flight(prefix, list).await?, ..Lies::default() };
         for key in self.existing(&[list.queue().clone(), list.rejected()], "list").await? {
             let count = if key == list.queue().as_str() { &mut counts.length } else { &mut counts.rejected };
@@ -123,53 +108,61 @@ impl Broker {
         Ok(reported.max(leases.len() as u64))
     }
 
-    /// The message counts of all list queues under `prefix`.
-    async fn queues(&self, prefix: &str) -> Result<Here, Error> {
-        let mut here = Here::new();
+    /// Scans for the keys of all list queues under `prefix`.
+    pub(super) async fn queue_keys(&self, prefix: &str) -> Result<QueueKeys, Error> {
+        let mut found = QueueKeys { prefix: prefix.into(), queues: BTreeMap::new() };
         // No namespace starts with the default prefix.
         let others = if prefix != PREFIX { Namespaces::find(self).await? } else { Namespaces::default() };
         let is_own = |key: &String| !others.contain(key, &[prefix]);
-        let delayed = format!("{prefix}:*:delayed");
-        for name in self.keys(&delayed, "zset").await?.into_iter().filter(is_own) {
-            let scheduled = self.read(words(["ZCARD", &name]), parse::number).await?;
-            let name = name.strip_prefix(prefix).and_then(|name| name.strip_prefix(':'));
+        for key in self.keys(&format!("{prefix}:*:delayed"), "zset").await?.into_iter().filter(is_own) {
+            let name = key.strip_prefix(prefix).and_then(|name| name.strip_prefix(':'));
             if let Some(name) = name.and_then(|name| name.strip_suffix(":delayed")) {
-                here.entry(name.into()).or_default().scheduled = scheduled;
+                found.queues.entry(name.into()).or_default();
             }
         }
-        for list in self.keys(&format!("*{prefix}:*"), "list").await?.into_iter().filter(is_own) {
-            let Some((name, holds)) = parse_list(&list, prefix) else { continue };
-            let length = self.read(words(["LLEN", &list]), parse::number).await?;
-            let lies = here.entry(name.into()).or_default();
-            let count = match holds {
-                Holds::Waiting => &mut lies.length,
-                Holds::InHand => &mut lies.in_hand,
-                Holds::Rejected => &mut lies.rejected,
-            };
-            *count = count.saturating_add(length);
+        for key in self.keys(&format!("*{prefix}:*"), "list").await?.into_iter().filter(is_own) {
+            let Some((name, holds)) = parse_list(&key, prefix) else { continue };
+            let queue = found.queues.entry(name.into()).or_default();
+            match holds {
+                Holds::Waiting => {}
+                Holds::InHand => queue.leases.push(key),
+                Holds::Rejected => queue.rejected.push(key),
+            }
         }
-        Ok(here)
+        Ok(found)
+    }
+
+    /// The message counts of the queues that a scan found.
+    pub(super) async fn queues(&self, keys: &QueueKeys) -> Result<Here, Error> {
+        let reads = keys.queues.iter().map(|(name, queue)| self.scanned_queue(&keys.prefix, name, queue)).collect();
+        let counts = try_all(reads, IN_FLIGHT).await?;
+        Ok(keys.queues.keys().cloned().zip(counts).collect())
+    }
+
+    async fn scanned_queue(&self, prefix: &str, name: &str, queue: &ScannedQueue) -> Result<Lies, Error> {
+        Ok(Lies {
+            length: self.total("LLEN", &[format!("{prefix}:{name}")]).await?,
+            in_hand: self.total("LLEN", &queue.leases).await?,
+            scheduled: self.total("ZCARD", &[format!("{prefix}:{name}:delayed")]).await?,
+            rejected: self.total("LLEN", &queue.rejected).await?,
+        })
+    }
+
+    async fn total(&self, command: &str, keys: &[String]) -> Result<u64, Error> {
+        let reads = keys.iter().map(|key| self.size(command, key)).collect();
+        Ok(try_all(reads, IN_FLIGHT).await?.into_iter().fold(0, u64::saturating_add))
     }
 }
 
-/// Describes one broker's channels or queues as topics.
-async fn report(broker: &Broker, here: Here, has_takers: bool) -> Result<Vec<(String, TopicOnBroker)>, Error> {
-    let mut reports = Vec::new();
-    let draining = broker.is_draining().await?;
-    for (name, Lies { length, in_hand, scheduled, rejected }) in here {
-        let takers = GroupReport {
-            group: String::new(),
-            pending: in_hand,
-            retrying: 0,
-            lag: length,
-            owner: None,
-            oldest_ms: None,
-        };
-        let groups = has_takers.then_some(takers).into_iter().collect();
-        // In-flight messages count towards the length, as in a topic.
-        let partition = PartitionReport { partition: 0, length: length.saturating_add(in_hand), groups };
-        let (address, partitions) = (broker.info.address.clone(), [partition].into());
-        reports.push((name, TopicOnBroker { address, dead: rejected, scheduled, draining, partitions }));
+impl QueueKeys {
+    /// Adds the queues that an earlier scan saw within [`KEEP_EMPTY`]. An empty queue has no keys, but its metrics
+    /// should be zero rather than missing.
+    pub(super) fn keep_recent(&mut self, earlier: Option<Self>, now: Mono) {
+        self.queues.values_mut().for_each(|queue| queue.seen = Some(now));
+        for (name, ScannedQueue { seen, .. }) in earlier.into_iter().flat_map(|earlier| earlier.queues) {
+            if seen.is_some_and(|seen| now.since(seen) < KEEP_EMPTY) && self.queues.len() < MAX_KEPT {
+                self.queues.entry(name).or_insert(ScannedQueue { seen, ..ScannedQueue::default() });
+            }
+        }
     }
-    Ok(reports)
 }

@@ -87,6 +87,17 @@ impl Admin {
         if !self.wait(shared.send_init, |fleet| fleet.iter().any(|info| info.ready)).await? {
             return Err(NO_BROKER);
         }
+        self.wait_for_others().await
+    }
+
+    /// Waits briefly for the members of a client that has just started. Succeeds if there are none.
+    pub(super) async fn wait_for_members(&self) -> Result<(), Error> {
+        self.wait(DISCOVERY.min(self.client.admin_shared().send_init), |fleet| !fleet.is_empty()).await?;
+        self.wait_for_others().await
+    }
+
+    async fn wait_for_others(&self) -> Result<(), Error> {
+        let shared = self.client.admin_shared();
         let first_announced = self.client.fleet().iter().filter(|info| !info.is_static).map(|info| info.joined).min();
         if let Some(joined) = first_announced {
             let listened = self.client.inspect().await?.at.since(joined);
@@ -145,6 +156,10 @@ impl Scope {
         }
         self.brokers.iter().for_each(|broker| self.reached(&broker.info));
         Ok(values)
+    }
+
+    pub(super) fn is_partial(&self) -> bool {
+        self.missed.is_some()
     }
 
     /// Records that a broker replied, so that its next outage is reported again.

@@ -28,7 +28,7 @@ fn described(resp3: bool, lag: impl FnOnce(&mut ReplyBuilder) -> &mut ReplyBuild
 }
 
 fn group(lag: Option<u64>) -> Vec<Group> {
-    vec![Group { name: "g".into(), pending: 7, last: StreamId { ms: 5, seq: 1 }, lag }]
+    vec![Group { name: "g".into(), consumers: 2, pending: 7, last: StreamId { ms: 5, seq: 1 }, lag }]
 }
 
 #[test]

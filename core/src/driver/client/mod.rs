@@ -237,6 +237,14 @@ impl Client {
         &self.admin
     }
 
+    /// Reads the driver's clocks.
+    pub(super) async fn now(&self) -> Result<crate::time::Now, Stopped> {
+        match self.handle.push_with_ticket(Message::Now).await {
+            Ok(Completion::Now(now)) => Ok(now),
+            _ => Err(Stopped),
+        }
+    }
+
     pub(super) fn view(&self) -> &Arc<FleetView> {
         &self.fleet
     }

@@ -174,6 +174,7 @@ impl Front {
             }
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),
             Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
+            Message::Now(ticket) => self.completions.push(ticket, Completion::Now(now)),
             Message::Watch(watcher) => {
                 self.prune_watchers();
                 self.watchers.push(watcher);

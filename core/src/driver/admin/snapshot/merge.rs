@@ -1,0 +1,103 @@
+//! Sums the brokers' shards into one [`TopicSnapshot`] per name.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::model::{Counts, GroupSnapshot, PartitionGroupSnapshot, TopicKind, TopicSnapshot};
+use super::shard::Shard;
+use crate::driver::admin::{ConsumerStatus, GroupState};
+use crate::topic::registry::Registry;
+
+/// Returns the topics sorted by kind and name. `is_partial` tells that a broker was not read.
+pub(super) fn topics(shards: impl Iterator<Item = Shard>, is_partial: bool) -> Vec<TopicSnapshot> {
+    let mut by_name: BTreeMap<(TopicKind, String), Vec<Shard>> = BTreeMap::new();
+    for shard in shards {
+        by_name.entry((shard.kind, shard.name.clone())).or_default().push(shard);
+    }
+    let merged = by_name.into_iter().map(|((kind, name), shards)| topic(kind, name, shards, is_partial));
+    merged.filter(|topic| !topic.shards.is_empty() || !topic.groups.is_empty()).collect()
+}
+
+fn topic(kind: TopicKind, name: String, shards: Vec<Shard>, is_partial: bool) -> TopicSnapshot {
+    let mut topic = TopicSnapshot::new(kind, name);
+    shards.iter().for_each(|shard| topic.counts.add(&shard.counts()));
+    let rulings = shards.iter().filter_map(|shard| shard.retention);
+    topic.retention = rulings.max_by_key(|ruling| ruling.version).map(|ruling| ruling.retention);
+    topic.groups = groups(&topic.name, &shards);
+    for group in &mut topic.groups {
+        let parts = [group.lag, group.pending, group.overdue_retries, topic.counts.overdue];
+        group.backlog = parts.into_iter().fold(0, u64::saturating_add);
+        group.lag_is_lower_bound |= is_partial;
+        if kind == TopicKind::Queue {
+            group.state = GroupState::Live;
+        }
+    }
+    topic.shards = shards.into_iter().filter_map(|shard| shard.data).collect();
+    topic
+}
+
+fn groups(topic: &str, shards: &[Shard]) -> Vec<GroupSnapshot> {
+    let mut groups: BTreeMap<&str, GroupSnapshot> = BTreeMap::new();
+    for part in shards.iter().flat_map(Shard::groups) {
+        groups.entry(&part.group).or_insert_with(|| GroupSnapshot::new(&part.group)).add(part);
+    }
+    let mut registry = Registry::default();
+    for reply in shards.iter().filter_map(|shard| shard.registry.as_ref()) {
+        registry.learn(topic, Some(reply.view()));
+    }
+    for (name, _, paused, start) in registry.groups(topic).filter(|(_, live, ..)| *live) {
+        let group = groups.entry(name).or_insert_with(|| GroupSnapshot::new(name));
+        group.state = if paused { GroupState::Paused } else { GroupState::Live };
+        group.start = start.into();
+    }
+    let mut consumers: BTreeMap<(&str, &str), ConsumerStatus> = BTreeMap::new();
+    for (group, part) in shards.iter().flat_map(|shard| &shard.consumers) {
+        let new = || ConsumerStatus { name: part.name.clone(), ..ConsumerStatus::default() };
+        let consumer = consumers.entry((group, &part.name)).or_insert_with(new);
+        consumer.connected += part.connected;
+        consumer.pending = consumer.pending.saturating_add(part.pending);
+        consumer.idle_ms = consumer.idle_ms.into_iter().chain(part.idle_ms).min();
+    }
+    for ((group, _), consumer) in consumers {
+        if let Some(group) = groups.get_mut(group) {
+            group.consumers.push(consumer);
+        }
+    }
+    groups.into_values().collect()
+}
+
+impl TopicSnapshot {
+    pub(super) fn new(kind: TopicKind, name: String) -> Self {
+        let (groups, shards) = (Vec::new(), Vec::new());
+        Self { name, kind, counts: Counts::default(), stranded: 0, retention: None, send_rate: None, groups, shards }
+    }
+}
+
+impl GroupSnapshot {
+    fn new(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            state: GroupState::Unregistered,
+            start: String::new(),
+            lag: 0,
+            lag_is_lower_bound: false,
+            pending: 0,
+            retrying: 0,
+            overdue_retries: 0,
+            backlog: 0,
+            oldest_ms: None,
+            consume_rate: None,
+            consumers: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, part: &PartitionGroupSnapshot) {
+        self.lag = self.lag.saturating_add(part.lag);
+        self.lag_is_lower_bound |= part.lag_is_lower_bound;
+        self.pending = self.pending.saturating_add(part.pending);
+        self.retrying = self.retrying.saturating_add(part.retrying);
+        self.overdue_retries = self.overdue_retries.saturating_add(part.overdue_retries);
+        self.oldest_ms = self.oldest_ms.max(part.oldest_ms);
+    }
+}

@@ -1,0 +1,87 @@
+//! Reads the figures of a server that concern no topic: latency, clock, memory and identity.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use core::time::Duration;
+
+use super::model::{BrokerSnapshot, BrokerState, Counts};
+use super::reader::Reader;
+use crate::command::Command;
+use crate::driver::admin::{Broker, parse, words};
+use crate::driver::client::{BrokerInfo, Error};
+use crate::key;
+use crate::output::UnreadyReason;
+use crate::reply::Reply;
+
+/// A server refuses writes while the connections' buffers take it over `maxmemory`, and frees them right away. It is
+/// therefore full once less than this fraction of the limit is free.
+const FULL_WITHIN: u64 = 50;
+
+impl BrokerSnapshot {
+    /// A broker without figures.
+    pub(super) fn unread(broker: &BrokerInfo) -> Self {
+        Self {
+            id: broker.id,
+            address: broker.address.clone(),
+            state: BrokerState::Unavailable,
+            cause: None,
+            read_ms: None,
+            store_id: None,
+            latency: None,
+            clock_offset_ms: None,
+            used_memory: None,
+            max_memory: None,
+            info: BTreeMap::new(),
+            denied: BTreeSet::new(),
+            counts: Counts::default(),
+            send_rate: None,
+        }
+    }
+
+    /// Fills in the server figures and the state, and returns a reader for the broker's data.
+    pub(super) async fn read_server(&mut self, broker: &Broker) -> Result<Reader, Error> {
+        let reader = Reader::at(broker.clone(), self.read_clock(broker).await?);
+        self.info = reader.optional("INFO", words(["INFO"]), info_fields).await?.unwrap_or_default();
+        let text = |reply: &Reply| Some(reply.view().as_str().map(String::from));
+        self.store_id = reader.optional("GET", words(["GET", key::STORE]), text).await?.flatten();
+        let number = |name: &str| self.info.get(name).and_then(|value| value.parse::<u64>().ok());
+        let used =
+            number("used_memory").map(|used| used.saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0)));
+        (self.used_memory, self.max_memory) = (used, number("maxmemory").filter(|max| *max > 0));
+        let is_full = match (self.used_memory, self.max_memory) {
+            (Some(used), Some(max)) => used >= max - max / FULL_WITHIN,
+            _ => broker.info.unready.as_ref().is_some_and(|why| why.reason == UnreadyReason::Oom),
+        };
+        self.state = match broker.is_draining().await? {
+            true => BrokerState::Draining,
+            false if is_full => BrokerState::Full,
+            false => BrokerState::Ready,
+        };
+        Ok(reader)
+    }
+
+    /// Measures latency and clock offset by the fastest of three `TIME` commands, and returns the broker's time.
+    async fn read_clock(&mut self, broker: &Broker) -> Result<u64, Error> {
+        let client = &broker.admin.client;
+        let (mut before, mut broker_ms) = (client.now().await?, 0);
+        for _ in 0..3 {
+            broker_ms = broker.read(Command::Time, parse::time).await?;
+            let after = client.now().await?;
+            let latency = after.mono.since(before.mono);
+            if latency < self.latency.unwrap_or(Duration::MAX) {
+                let local_ms = before.wall.0.midpoint(after.wall.0);
+                self.latency = Some(latency);
+                self.clock_offset_ms = i64::try_from(broker_ms).ok().map(|ms| ms.saturating_sub(local_ms));
+            }
+            before = after;
+        }
+        Ok(broker_ms)
+    }
+}
+
+fn info_fields(reply: &Reply) -> Option<BTreeMap<String, String>> {
+    let text = String::from_utf8_lossy(reply.view().as_bytes()?);
+    // The verbatim string of RESP3 starts with `txt:# Server`.
+    let fields = text.lines().filter(|line| !line.contains("# ")).filter_map(|line| line.split_once(':'));
+    Some(fields.map(|(name, value)| (name.into(), value.into())).collect())
+}

@@ -1,0 +1,107 @@
+//! [`Shard`]: everything that was read about one topic on one broker.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::model::{Counts, PartitionGroupSnapshot, PartitionSnapshot, ShardSnapshot, TopicKind};
+use crate::config::Endpoint;
+use crate::driver::admin::ConsumerStatus;
+use crate::reply::Reply;
+use crate::topic::retention::Ruling;
+
+#[derive(Debug)]
+pub(super) struct Shard {
+    pub(super) kind: TopicKind,
+    pub(super) name: String,
+    /// `None` if the broker has no data of the topic.
+    pub(super) data: Option<ShardSnapshot>,
+    /// The reply to `HGETALL` of the group registry.
+    pub(super) registry: Option<Reply>,
+    pub(super) retention: Option<Ruling>,
+    /// Consumers by group: one item per connection and per stream.
+    pub(super) consumers: Vec<(String, ConsumerStatus)>,
+    /// The number of entries ever added to the partitions, if known.
+    pub(super) added: Option<u64>,
+    /// A checksum of each group's read positions, which changes when the group reads.
+    pub(super) positions: BTreeMap<String, u64>,
+}
+
+/// The members of a sorted set whose scores are due times.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Waiting {
+    pub(super) all: u64,
+    pub(super) overdue: u64,
+}
+
+impl Shard {
+    pub(super) fn new(kind: TopicKind, name: &str, data: Option<ShardSnapshot>) -> Self {
+        let (consumers, positions) = (Vec::new(), BTreeMap::new());
+        Self { kind, name: name.into(), data, registry: None, retention: None, consumers, added: None, positions }
+    }
+
+    pub(super) fn set_draining(&mut self, draining: bool) {
+        self.data.iter_mut().for_each(|data| data.draining = draining);
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        self.data.as_ref().map(|data| data.counts).unwrap_or_default()
+    }
+
+    /// Each group of each partition.
+    pub(super) fn groups(&self) -> impl Iterator<Item = &PartitionGroupSnapshot> {
+        self.data.iter().flat_map(|data| &data.partitions).flat_map(|partition| &partition.groups)
+    }
+}
+
+impl ShardSnapshot {
+    pub(super) fn new(broker: &Endpoint, partitions: Vec<PartitionSnapshot>, scheduled: Waiting, dead: u64) -> Self {
+        let unprocessed = scheduled.all.saturating_add(dead);
+        let mut counts =
+            Counts { scheduled: scheduled.all, overdue: scheduled.overdue, dead, unprocessed, ..Counts::default() };
+        for PartitionSnapshot { length, groups, .. } in &partitions {
+            let unprocessed = groups.iter().map(PartitionGroupSnapshot::unsettled).max().unwrap_or(*length);
+            counts.add(&Counts { length: *length, unprocessed, ..Counts::default() });
+            for &PartitionGroupSnapshot { lag, pending, retrying, .. } in groups {
+                counts.add(&Counts { lag, pending, retrying, ..Counts::default() });
+            }
+        }
+        Self { broker: broker.clone(), draining: false, counts, partitions }
+    }
+}
+
+impl PartitionGroupSnapshot {
+    pub(super) fn new(group: &str) -> Self {
+        Self {
+            group: group.into(),
+            lag: 0,
+            lag_is_lower_bound: false,
+            pending: 0,
+            retrying: 0,
+            overdue_retries: 0,
+            oldest_ms: None,
+            owner: None,
+        }
+    }
+
+    pub(super) fn unsettled(&self) -> u64 {
+        self.lag.saturating_add(self.pending).saturating_add(self.retrying)
+    }
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, other: &Self) {
+        for (sum, part) in [
+            (&mut self.length, other.length),
+            (&mut self.lag, other.lag),
+            (&mut self.pending, other.pending),
+            (&mut self.retrying, other.retrying),
+            (&mut self.scheduled, other.scheduled),
+            (&mut self.overdue, other.overdue),
+            (&mut self.dead, other.dead),
+            (&mut self.unprocessed, other.unprocessed),
+        ] {
+            *sum = sum.saturating_add(part);
+        }
+    }
+}

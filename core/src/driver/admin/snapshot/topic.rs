@@ -1,0 +1,229 @@
+//! [`TopicReader`]: reads one topic on one broker.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::inventory::TopicKeys;
+use super::model::{PartitionGroupSnapshot, PartitionSnapshot, ShardSnapshot, TopicKind};
+use super::reader::Reader;
+use super::shard::{Shard, Waiting};
+use crate::driver::admin::paging::Lag;
+use crate::driver::admin::parse::{self, Group};
+use crate::driver::admin::pipeline::try_all;
+use crate::driver::admin::{Broker, ConsumerStatus, words};
+use crate::driver::client::Error;
+use crate::key::{self, Key};
+use crate::name::is_name;
+use crate::op::OpError;
+use crate::reply::{ErrorClass, Reply};
+use crate::topic::MAX_PARTITIONS;
+use crate::topic::retention::Ruling;
+
+/// Partitions or groups of one topic that are read at a time.
+const IN_FLIGHT: usize = 16;
+
+#[derive(Clone, Copy)]
+pub(super) struct TopicReader<'a> {
+    reader: &'a Reader,
+    broker: &'a Broker,
+    topic: &'a str,
+    keys: &'a TopicKeys,
+}
+
+/// The length and the groups of a stream.
+struct Stream {
+    key: Key,
+    length: u64,
+    groups: Vec<Group>,
+}
+
+/// The keys that a group has once per topic.
+#[derive(Default)]
+struct GroupKeys {
+    owners: BTreeMap<u32, String>,
+    partitions_with_retries: Vec<u32>,
+}
+
+/// One group in one partition.
+struct Reading {
+    figures: PartitionGroupSnapshot,
+    consumers: Vec<ConsumerStatus>,
+    position: u64,
+}
+
+impl<'a> TopicReader<'a> {
+    pub(super) fn new(reader: &'a Reader, topic: &'a str, keys: &'a TopicKeys) -> Self {
+        Self { reader, broker: reader.broker(), topic, keys }
+    }
+
+    pub(super) async fn shard(self) -> Result<Shard, Error> {
+        let mut shard = Shard::new(TopicKind::Topic, self.topic, None);
+        let registry = words(["HGETALL", key::groups(self.topic).as_str()]);
+        shard.registry = self.reader.optional("HGETALL", registry, |reply| Some(reply.clone())).await?;
+        let (declared, retention) = self.meta().await?;
+        shard.retention = Some(retention);
+        let dead = self.broker.length(&key::dead_letters(self.topic)).await?;
+        let scheduled = self.scheduled().await?;
+        let streams: Vec<Key> = self.keys.partitions().iter().map(|n| key::partition(self.topic, *n)).collect();
+        shard.added = self.reader.added(&streams).await?;
+        let mut partitions = self.read_partitions(&mut shard).await?;
+        if partitions.is_empty() && dead == 0 && scheduled.all == 0 {
+            return Ok(shard);
+        }
+        for partition in 0..declared {
+            if let Err(at) = partitions.binary_search_by_key(&partition, |found| found.partition) {
+                partitions.insert(at, PartitionSnapshot { partition, length: 0, groups: Vec::new() });
+            }
+        }
+        shard.data = Some(ShardSnapshot::new(&self.broker.info.address, partitions, scheduled, dead));
+        Ok(shard)
+    }
+
+    pub(super) async fn partitions(self) -> Result<Vec<PartitionSnapshot>, Error> {
+        self.read_partitions(&mut Shard::new(TopicKind::Topic, self.topic, None)).await
+    }
+
+    /// The partition count of the Java layout, whose streams may not exist yet, and the retention.
+    async fn meta(self) -> Result<(u32, Ruling), Error> {
+        let fields = |reply: &Reply| {
+            let fields = parse::pairs(reply)?;
+            let field = |wanted| fields.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
+            let declared = field("partitionCount").and_then(|count| count.parse::<u32>().ok()).unwrap_or(0);
+            Some((declared.min(MAX_PARTITIONS), field("retention").and_then(Ruling::parse).unwrap_or_default()))
+        };
+        let command = words(["HGETALL", key::meta(self.topic).as_str()]);
+        Ok(self.reader.optional("HGETALL", command, fields).await?.unwrap_or_default())
+    }
+
+    async fn scheduled(self) -> Result<Waiting, Error> {
+        let partitions = self.indexed(&key::delay_index(self.topic)).await?;
+        let buckets: Vec<Key> = partitions.into_iter().map(|n| key::delay_bucket(self.topic, n).items).collect();
+        let reads = buckets.iter().map(|bucket| self.reader.waiting(bucket)).collect();
+        let add = |sum: Waiting, part: Waiting| Waiting {
+            all: sum.all.saturating_add(part.all),
+            overdue: sum.overdue.saturating_add(part.overdue),
+        };
+        Ok(try_all(reads, IN_FLIGHT).await?.into_iter().fold(Waiting::default(), add))
+    }
+
+    /// The partitions in an index of scheduled messages or retries.
+    async fn indexed(self, index: &Key) -> Result<Vec<u32>, Error> {
+        let read = self.broker.read(words(["ZRANGE", index.as_str(), "0", "-1"]), parse::partitions).await;
+        Ok(unless_missing(read)?.unwrap_or_default())
+    }
+
+    /// Returns the partitions, and adds the groups' consumers and positions to `shard`.
+    async fn read_partitions(self, shard: &mut Shard) -> Result<Vec<PartitionSnapshot>, Error> {
+        let numbers = self.keys.partitions();
+        let reads = numbers.iter().map(|number| self.stream(key::partition(self.topic, *number))).collect();
+        let streams = try_all(reads, IN_FLIGHT).await?;
+        let streams: Vec<(u32, Stream)> = numbers.iter().zip(streams).filter_map(|(n, it)| Some((*n, it?))).collect();
+
+        let names: BTreeSet<&str> =
+            streams.iter().flat_map(|(_, stream)| &stream.groups).map(|group| group.name.as_str()).collect();
+        let reads = names.iter().map(|name| self.group_keys(name)).collect();
+        let keys = try_all(reads, IN_FLIGHT).await?;
+        let keys: BTreeMap<&str, GroupKeys> = names.into_iter().zip(keys).collect();
+
+        let mut reads = Vec::new();
+        for (number, stream) in &streams {
+            reads.extend(stream.groups.iter().map(|it| self.group(*number, stream, it, &keys[it.name.as_str()])));
+        }
+        let mut readings = try_all(reads, IN_FLIGHT).await?.into_iter();
+
+        let mut partitions = Vec::new();
+        for (partition, stream) in &streams {
+            let mut groups = Vec::new();
+            for Reading { figures, consumers, position } in readings.by_ref().take(stream.groups.len()) {
+                shard.consumers.extend(consumers.into_iter().map(|consumer| (figures.group.clone(), consumer)));
+                let sum = shard.positions.entry(figures.group.clone()).or_default();
+                *sum = sum.wrapping_add(position);
+                groups.push(figures);
+            }
+            partitions.push(PartitionSnapshot { partition: *partition, length: stream.length, groups });
+        }
+        Ok(partitions)
+    }
+
+    async fn stream(self, key: Key) -> Result<Option<Stream>, Error> {
+        let groups = self.broker.read(words(["XINFO", "GROUPS", key.as_str()]), parse::groups).await;
+        let Some(groups) = unless_missing(groups)? else { return Ok(None) };
+        Ok(Some(Stream { length: self.broker.length(&key).await?, key, groups }))
+    }
+
+    async fn group_keys(self, group: &str) -> Result<GroupKeys, Error> {
+        // Flota creates no keys for a group that another program gave an invalid name.
+        if !is_name(group) {
+            return Ok(GroupKeys::default());
+        }
+        let owners = unless_missing(self.broker.owners(self.topic, group).await)?.unwrap_or_default();
+        Ok(GroupKeys { owners, partitions_with_retries: self.indexed(&key::retry_index(self.topic, group)).await? })
+    }
+
+    async fn group(self, partition: u32, stream: &Stream, group: &Group, keys: &GroupKeys) -> Result<Reading, Error> {
+        let (topic, name) = (self.topic, group.name.as_str());
+        let owner = keys.owners.get(&partition).cloned();
+        let figures = PartitionGroupSnapshot { owner, ..PartitionGroupSnapshot::new(name) };
+        let mut reading = Reading { figures, consumers: Vec::new(), position: 0 };
+        self.add_stream(&mut reading, stream, group).await?;
+        if keys.partitions_with_retries.contains(&partition) {
+            let retries = self.reader.waiting(&key::retry_bucket(topic, partition, name).items).await?;
+            (reading.figures.retrying, reading.figures.overdue_retries) = (retries.all, retries.overdue);
+        }
+        if is_name(name) && self.keys.may_have_retry_stream(name, partition) {
+            self.add_retry_stream(&mut reading, key::retry_stream(topic, partition, name)).await?;
+        }
+        if reading.figures.lag_is_lower_bound {
+            self.broker.admin.coverage.lock().add_capped(topic, name, &self.broker.info.address, partition);
+        }
+        Ok(reading)
+    }
+
+    async fn add_retry_stream(self, reading: &mut Reading, key: Key) -> Result<(), Error> {
+        if self.broker.length(&key).await? == 0 {
+            return Ok(());
+        }
+        let Some(stream) = self.stream(key).await? else { return Ok(()) };
+        match stream.groups.iter().find(|group| group.name == reading.figures.group) {
+            Some(group) => self.add_stream(reading, &stream, group).await?,
+            None => reading.figures.lag = reading.figures.lag.saturating_add(stream.length),
+        }
+        Ok(())
+    }
+
+    /// Adds the group's figures in a partition or in a retry stream.
+    async fn add_stream(self, reading: &mut Reading, stream: &Stream, group: &Group) -> Result<(), Error> {
+        let Lag { entries, capped, first } = self.broker.lag(&stream.key, stream.length, group).await?;
+        let mut oldest = first;
+        if group.pending > 0 {
+            let pending = unless_missing(self.broker.oldest_pending(&stream.key, &group.name).await)?.flatten();
+            oldest = oldest.into_iter().chain(pending).min();
+        }
+        if group.consumers > 0 {
+            for (name, pending, idle_ms) in self.broker.consumers(&stream.key, &group.name).await? {
+                reading.consumers.push(ConsumerStatus { name, connected: 0, pending, idle_ms: Some(idle_ms) });
+            }
+        }
+        let figures = &mut reading.figures;
+        figures.lag = figures.lag.saturating_add(entries);
+        figures.lag_is_lower_bound |= capped;
+        figures.pending = figures.pending.saturating_add(group.pending);
+        figures.oldest_ms = figures.oldest_ms.max(oldest.map(|id| self.reader.now_ms().saturating_sub(id.ms)));
+        reading.position = reading.position.wrapping_add(group.last.ms.rotate_left(20) ^ group.last.seq);
+        Ok(())
+    }
+}
+
+/// Maps the refusal for a key or group that was just deleted, or for a stray key of another type, to `None`.
+fn unless_missing<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Op(OpError::Refused(why)))
+            if matches!(why.error.class(), ErrorClass::NoGroup | ErrorClass::WrongType)
+                || why.error.text().contains("no such key") =>
+        {
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}

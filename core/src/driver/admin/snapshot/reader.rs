@@ -78,13 +78,13 @@ impl Reader {
         Ok(shards)
     }
 
-    /// Reads some partitions of a topic.
+    /// Counts the messages in some partitions of a topic, for a drain.
     pub(in crate::driver::admin) async fn partitions(
         &self,
         topic: &str,
         numbers: &BTreeSet<u32>,
     ) -> Result<Vec<PartitionSnapshot>, Error> {
-        TopicReader::new(self, topic, &TopicKeys::with(numbers.clone())).partitions().await
+        TopicReader::new(self, topic, &TopicKeys::with(numbers.clone())).counts().await
     }
 
     pub(super) async fn channels(&self, streams: &BTreeSet<String>) -> Result<Vec<Shard>, Error> {

@@ -29,6 +29,7 @@ pub(super) struct TopicReader<'a> {
     broker: &'a Broker,
     topic: &'a str,
     keys: &'a TopicKeys,
+    counts_only: bool,
 }
 
 /// The length and the groups of a stream.
@@ -54,7 +55,7 @@ struct Reading {
 
 impl<'a> TopicReader<'a> {
     pub(super) fn new(reader: &'a Reader, topic: &'a str, keys: &'a TopicKeys) -> Self {
-        Self { reader, broker: reader.broker(), topic, keys }
+        Self { reader, broker: reader.broker(), topic, keys, counts_only: false }
     }
 
     pub(super) async fn shard(self) -> Result<Shard, Error> {
@@ -80,8 +81,10 @@ impl<'a> TopicReader<'a> {
         Ok(shard)
     }
 
-    pub(super) async fn partitions(self) -> Result<Vec<PartitionSnapshot>, Error> {
-        self.read_partitions(&mut Shard::new(TopicKind::Topic, self.topic, None)).await
+    /// Reads the partitions without owners and consumers. It checks every retry bucket instead of trusting the index,
+    /// because a drain loses what it does not count.
+    pub(super) async fn counts(self) -> Result<Vec<PartitionSnapshot>, Error> {
+        Self { counts_only: true, ..self }.read_partitions(&mut Shard::new(TopicKind::Topic, self.topic, None)).await
     }
 
     /// The partition count of the Java layout, whose streams may not exist yet, and the retention.
@@ -154,7 +157,7 @@ impl<'a> TopicReader<'a> {
 
     async fn group_keys(self, group: &str) -> Result<GroupKeys, Error> {
         // Flota creates no keys for a group that another program gave an invalid name.
-        if !is_name(group) {
+        if self.counts_only || !is_name(group) {
             return Ok(GroupKeys::default());
         }
         let owners = unless_missing(self.broker.owners(self.topic, group).await)?.unwrap_or_default();
@@ -167,7 +170,7 @@ impl<'a> TopicReader<'a> {
         let figures = PartitionGroupSnapshot { owner, ..PartitionGroupSnapshot::new(name) };
         let mut reading = Reading { figures, consumers: Vec::new(), position: 0 };
         self.add_stream(&mut reading, stream, group).await?;
-        if keys.partitions_with_retries.contains(&partition) {
+        if (self.counts_only && is_name(name)) || keys.partitions_with_retries.contains(&partition) {
             let retries = self.reader.waiting(&key::retry_bucket(topic, partition, name).items).await?;
             (reading.figures.retrying, reading.figures.overdue_retries) = (retries.all, retries.overdue);
         }
@@ -200,7 +203,7 @@ impl<'a> TopicReader<'a> {
             let pending = unless_missing(self.broker.oldest_pending(&stream.key, &group.name).await)?.flatten();
             oldest = oldest.into_iter().chain(pending).min();
         }
-        if group.consumers > 0 {
+        if group.consumers > 0 && !self.counts_only {
             for (name, pending, idle_ms) in self.broker.consumers(&stream.key, &group.name).await? {
                 reading.consumers.push(ConsumerStatus { name, connected: 0, pending, idle_ms: Some(idle_ms) });
             }

@@ -44,6 +44,7 @@ mod routing;
 mod shapes;
 #[cfg(feature = "lists")]
 mod smoke;
+mod snapshot;
 mod spread;
 mod stored;
 mod threads;

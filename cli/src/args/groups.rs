@@ -11,7 +11,8 @@ use super::values::{name, position};
 ///
 /// FROM is the position at which the group was created or last reset. PENDING counts messages that are delivered but
 /// not yet acknowledged, and LAG those not yet delivered; a `+` marks a lower bound. OLDEST is the age of the oldest
-/// such message. RETRYING counts messages waiting for a retry.
+/// such message. RETRYING counts messages waiting for a retry, and OVERDUE the topic's delayed messages that are due.
+/// BACKLOG is the work that a consumer could do now: pending messages, lag, due retries and overdue messages.
 ///
 /// For each consumer, BROKERS is the number of brokers that it is connected to, and IDLE is the time since it last
 /// fetched or renewed a message.

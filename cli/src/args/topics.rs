@@ -14,8 +14,9 @@ use super::values::{name, positive_seconds, topic_or_queue};
 ///
 /// LENGTH counts stored messages. PENDING counts messages that are delivered but not yet acknowledged, and LAG those
 /// not yet delivered; both are summed over the groups, and a `+` marks a lower bound. OLDEST is the age of the oldest
-/// such message. SCHEDULED counts delayed messages, RETRYING those waiting for a retry, and DEAD dead letters. OWNER is
-/// the consumer that holds the partition in a partitioned group.
+/// such message. SCHEDULED counts delayed messages, RETRYING those waiting for a retry, and DEAD dead letters. OVERDUE
+/// counts the delayed messages that are due; they accumulate while no consumer runs. OWNER is the consumer that holds
+/// the partition in a partitioned group.
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("List everything", "flota topics"),

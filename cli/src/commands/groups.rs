@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use anstyle::AnsiColor;
-use flota_core::driver::{ConsumerStatus, Coverage, Error, GroupChange, GroupState, GroupStatus, Position};
+use flota_core::driver::{ConsumerStatus, Error, GroupChange, GroupSnapshot, GroupState, Position};
 use flota_core::reply::StreamId;
 use flota_core::script::FREE;
 use serde::Serialize;
@@ -61,17 +61,17 @@ pub(crate) fn refused(what: &str, why: &Error) -> Failure {
 // ---- listing ----
 
 async fn show(marked: &mut PartialAdmin, topic: &str, json: bool) -> Result<(), Failure> {
-    let groups = marked.admin.groups(topic).await;
-    let coverage = marked.update();
-    let groups = groups.map_err(|why| refused(&format!("list the groups of topic {topic}"), &why))?;
+    let found = marked.admin.topic_snapshots(Some(topic)).await;
+    let found = found.map_err(|why| refused(&format!("list the groups of topic {topic}"), &why))?;
+    let (overdue, groups) = found.into_iter().next().map(|it| (it.counts.overdue, it.groups)).unwrap_or_default();
     if json {
-        return groups.iter().try_for_each(|group| marked.json(&Group::of(topic, group, &coverage)));
+        return groups.iter().try_for_each(|group| marked.json(&Group::of(topic, group, overdue)));
     }
     if groups.is_empty() {
         return output::line(&format!("topic {topic} has no groups"));
     }
     let style = Style::for_stream(io::stdout().is_terminal());
-    let mut text = table_of(topic, &groups, &coverage).render(style);
+    let mut text = table_of(&groups, overdue).render(style);
     if groups.iter().flat_map(listed_consumers).next().is_some() {
         text = format!("{text}\n{}", consumers_of(&groups).render(style));
     }
@@ -84,31 +84,44 @@ async fn show(marked: &mut PartialAdmin, topic: &str, json: bool) -> Result<(), 
     output::styled(&text)
 }
 
-fn table_of(topic: &str, groups: &[GroupStatus], coverage: &Coverage) -> Table {
-    let mut table = Table::new(&["GROUP", "STATE", "FROM", "PENDING", "LAG", "RETRYING", "OLDEST", "CONSUMERS"]);
+fn table_of(groups: &[GroupSnapshot], overdue: u64) -> Table {
+    let mut table = Table::new(&[
+        "GROUP",
+        "STATE",
+        "FROM",
+        "PENDING",
+        "LAG",
+        "RETRYING",
+        "OLDEST",
+        "CONSUMERS",
+        "OVERDUE",
+        "BACKLOG",
+    ]);
     for group in groups {
         let there = group.consumers.iter().filter(|consumer| consumer.connected > 0).count();
         let state = Cell::text(state(group.state));
         table.row(vec![
-            Cell::text(&group.group),
+            Cell::text(&group.name),
             if group.state == GroupState::Live { state } else { state.painted(AnsiColor::Yellow) },
             Cell::text(start(&group.start)),
             Cell::number(group.pending),
-            lag_cell(group.lag, coverage.lag_is_lower_bound(topic, Some(&group.group))),
+            lag_cell(group.lag, group.lag_is_lower_bound),
             Cell::number(group.retrying),
             Cell::number(age(group.oldest_ms)),
             Cell::number(there),
+            Cell::number(overdue),
+            lag_cell(group.backlog, group.lag_is_lower_bound),
         ]);
     }
     table
 }
 
 /// The consumers of a group. The pseudo-consumer that holds released messages is listed only while it holds some.
-fn listed_consumers(group: &GroupStatus) -> impl Iterator<Item = &ConsumerStatus> {
+fn listed_consumers(group: &GroupSnapshot) -> impl Iterator<Item = &ConsumerStatus> {
     group.consumers.iter().filter(|consumer| consumer.name != FREE || consumer.pending > 0)
 }
 
-fn consumers_of(groups: &[GroupStatus]) -> Table {
+fn consumers_of(groups: &[GroupSnapshot]) -> Table {
     let mut table = Table::new(&["CONSUMER", "GROUP", "BROKERS", "PENDING", "IDLE"]);
     for group in groups {
         for consumer in listed_consumers(group) {
@@ -119,7 +132,7 @@ fn consumers_of(groups: &[GroupStatus]) -> Table {
             };
             table.row(vec![
                 Cell::text(name),
-                Cell::text(&group.group),
+                Cell::text(&group.name),
                 brokers,
                 Cell::number(consumer.pending),
                 Cell::number(age(consumer.idle_ms)),
@@ -160,6 +173,9 @@ struct Group<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lag_is_lower_bound: bool,
     retrying: u64,
+    overdue: u64,
+    overdue_retries: u64,
+    backlog: u64,
     oldest_ms: Option<u64>,
     consumers: Vec<Consumer<'a>>,
 }
@@ -173,16 +189,30 @@ struct Consumer<'a> {
 }
 
 impl<'a> Group<'a> {
-    fn of(topic: &'a str, status: &'a GroupStatus, coverage: &Coverage) -> Self {
-        let &GroupStatus { pending, lag, retrying, oldest_ms, .. } = status;
+    fn of(topic: &'a str, status: &'a GroupSnapshot, overdue: u64) -> Self {
+        let &GroupSnapshot { pending, lag, lag_is_lower_bound, retrying, overdue_retries, backlog, oldest_ms, .. } =
+            status;
         let consumers = status.consumers.iter().map(|consumer| {
             let &ConsumerStatus { connected, pending, idle_ms, .. } = consumer;
             Consumer { name: &consumer.name, connected, pending, idle_ms }
         });
         let (state, consumers) = (state(status.state), consumers.collect());
-        let (group, start) = (&status.group, &status.start);
-        let lag_is_lower_bound = coverage.lag_is_lower_bound(topic, Some(group));
-        Self { topic, group, state, start, pending, lag, lag_is_lower_bound, retrying, oldest_ms, consumers }
+        let (group, start) = (&status.name, &status.start);
+        Self {
+            topic,
+            group,
+            state,
+            start,
+            pending,
+            lag,
+            lag_is_lower_bound,
+            retrying,
+            overdue,
+            overdue_retries,
+            backlog,
+            oldest_ms,
+            consumers,
+        }
     }
 }
 

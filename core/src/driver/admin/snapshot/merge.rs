@@ -101,3 +101,26 @@ impl GroupSnapshot {
         self.oldest_ms = self.oldest_ms.max(part.oldest_ms);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+    use crate::driver::admin::snapshot::shard::Waiting;
+    use crate::driver::admin::snapshot::{PartitionSnapshot, ShardSnapshot};
+
+    #[test]
+    fn sums_of_huge_counts_saturate() {
+        let most = u64::MAX / 2;
+        let group =
+            PartitionGroupSnapshot { pending: most, retrying: most, lag: most, ..PartitionGroupSnapshot::new("g") };
+        let partition = PartitionSnapshot { partition: 0, length: most, groups: vec![group; 3] };
+        let address = "10.0.0.1:6379".parse().unwrap();
+        let data = ShardSnapshot::new(&address, vec![partition; 3], Waiting { all: most, overdue: most }, most);
+        let topic = topics((0..3).map(|_| Shard::new(TopicKind::Topic, "t", Some(data.clone()))), false).remove(0);
+        let Counts { length, lag, pending, retrying, scheduled, overdue, dead, unprocessed } = topic.counts;
+        assert_eq!([length, lag, pending, retrying, scheduled, overdue, dead, unprocessed], [u64::MAX; 8]);
+        assert_eq!(topic.groups[0].backlog, u64::MAX);
+    }
+}

@@ -13,6 +13,7 @@ mod help;
 mod lines;
 mod lists;
 mod messages;
+mod scheduled;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub(crate) use self::help::examples;
 pub(crate) use self::lines::LineArgs;
 pub(crate) use self::lists::{ClearArgs, ListArgs, PopArgs, PushArgs};
 pub(crate) use self::messages::{ConsumeArgs, From, OrderBy, SendArgs, TailArgs};
+pub(crate) use self::scheduled::{ScheduledArgs, ScheduledCancelArgs, ScheduledCommand, ScheduledListArgs};
 pub(crate) use self::services::{CallArgs, ServeArgs};
 pub(crate) use self::topics::{DeleteArgs, GrowArgs, RetainArgs, TopicArgs, TopicCommand, TopicsArgs};
 use crate::commands::demo;
@@ -83,6 +85,7 @@ pub(crate) enum Command {
     Topic(TopicArgs),
     Groups(Box<GroupsArgs>),
     Dlq(DlqArgs),
+    Scheduled(ScheduledArgs),
     Publish(PublishArgs),
     Subscribe(SubscribeArgs),
     Call(CallArgs),
@@ -144,6 +147,7 @@ impl Command {
                 DlqCommand::Drop(args) => args.which.of.json,
                 DlqCommand::Replay(args) => args.which.of.json,
             },
+            Self::Scheduled(args) => args.command.common().json,
             Self::Drain(args) => args.json,
             Self::Demo(args) => args.json,
             Self::Dev(args) => args.json,

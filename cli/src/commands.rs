@@ -13,6 +13,7 @@ pub(crate) mod groups;
 pub(crate) mod pop;
 pub(crate) mod publish;
 pub(crate) mod push;
+pub(crate) mod scheduled;
 pub(crate) mod send;
 pub(crate) mod serve;
 pub(crate) mod subscribe;

@@ -116,6 +116,7 @@ fn run(command: &Command) -> Outcome {
         Command::Topic(args) => in_runtime(topic::run(args)),
         Command::Groups(args) => in_runtime(groups::run(args)),
         Command::Dlq(args) => in_runtime(dlq::run(args)),
+        Command::Scheduled(args) => in_runtime(commands::scheduled::run(args)),
         Command::Drain(args) => in_runtime(drain::run(args)),
     }
 }

@@ -24,6 +24,8 @@ pub use self::build::ReplyBuilder;
 pub use self::entries::{Entries, EntriesBuilder, Fields};
 pub use self::error::{ErrorClass, ErrorReply};
 pub(crate) use self::foreign::Writer;
+#[cfg(feature = "std")]
+pub(crate) use self::foreign::unfold as unpack_fields;
 pub use self::id::StreamId;
 pub use self::short::Short;
 #[cfg(feature = "std")]

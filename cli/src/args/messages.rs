@@ -21,6 +21,7 @@ use super::values::{header, name, positive_seconds, seconds};
     ("Send a whole file as one message", "flota send invoices - < invoice.pdf"),
     ("Keep one customer's messages in order", r#"flota send orders "4 apples" --key customer-42 --partitions 8"#),
     ("Deliver a message in 10 minutes", r#"flota send reminders "call back" --delay 10m"#),
+    ("Keep the id, to cancel the message later", r#"id=$(flota send reminders "call back" --delay 1h --print-ids)"#),
     ("Wait until a replica has the message", r#"flota send payments "invoice 4711" --replicas 1"#),
 ]))]
 pub(crate) struct SendArgs {
@@ -59,6 +60,10 @@ pub(crate) struct SendArgs {
     /// Add a header to each message; may be repeated
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     pub(crate) headers: Vec<(String, String)>,
+    /// Print the id of each stored message, one per line in input order; a failed message prints nothing. The summary
+    /// goes to standard error. With --json, each id is an object with its input line, and the summary follows them
+    #[arg(long)]
+    pub(crate) print_ids: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Print the summary as JSON

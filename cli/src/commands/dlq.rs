@@ -99,16 +99,14 @@ async fn for_each_selected(
 
 async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failure> {
     let (topic, letters) = (&args.of.topic, args.filter.narrow(Letters::all()));
-    if args.of.json {
-        return for_each_selected(marked, topic, letters, |marked, letter| marked.json(&DeadLetterLine::of(letter)))
-            .await
-            .map(drop);
-    }
     let everything = letters == Letters::all();
     let mut table = Table::new(&["ID", "GROUP", "BROKER", "PARTITION", "ATTEMPTS", "FAILED", "REASON"]);
     let mut count = 0u64;
-    let row = |_: &mut PartialAdmin, letter: &DeadLetter| {
+    let row = |marked: &mut PartialAdmin, letter: &DeadLetter| {
         count += 1;
+        if args.of.json {
+            return marked.json(&DeadLetterLine::of(letter));
+        }
         table.row(vec![
             Cell::text(&letter.id),
             Cell::text(&letter.group),
@@ -121,10 +119,25 @@ async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failu
         Ok(())
     };
     for_each_selected(marked, topic, letters, row).await?;
+    if count == 0 {
+        warn_if_unknown_topic(marked, topic).await;
+    }
     match count {
+        _ if args.of.json => Ok(()),
         0 if everything => output::line(&format!("topic {topic} has no dead letters")),
         0 => output::line(&format!("no dead letters in topic {topic} match the filters")),
         _ => output::styled(&table.render(Style::for_stream(io::stdout().is_terminal()))),
+    }
+}
+
+/// Explains an empty result if the topic does not exist, which is usually a misspelt name or a wrong namespace.
+pub(super) async fn warn_if_unknown_topic(admin: &PartialAdmin, topic: &str) {
+    // The result stands without this check, so its errors are ignored.
+    if admin.admin.topics(Some(topic)).await.is_ok_and(|topics| topics.is_empty()) {
+        tracing::warn!(
+            code = "unknown_topic",
+            "topic {topic} does not exist on any available broker; `flota topics` lists the topics"
+        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! `flota send`: sends messages to a topic. `publish` and `push` share its input handling.
 
 mod bodies;
+mod ids;
 mod lint;
 mod replicas;
 mod tally;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use self::bodies::{Bodies, Place};
 pub(crate) use self::bodies::{Format, not_utf8};
+use self::ids::Ids;
 use self::tally::Tally;
 pub(crate) use self::tally::blocked;
 use crate::args::{LineArgs, SendArgs};
@@ -33,7 +35,8 @@ const RESULTS_AT_ONCE: usize = 1_024;
 
 pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let signals = Signals::new()?;
-    let sending = Sending::new(&args.topic, args.body.as_deref(), args.lines, Format::Bytes, args.json);
+    let mut sending = Sending::new(&args.topic, args.body.as_deref(), args.lines, Format::Bytes, args.json);
+    sending.ids = args.print_ids.then(|| Ids::new(args.json));
     let mut options = args.fleet.options()?;
     if args.strict {
         options.config_mut().placement = Placement::Strict;
@@ -50,12 +53,13 @@ pub(crate) struct Sending<'a> {
     many: bool,
     json: bool,
     bodies: Bodies,
+    ids: Option<Ids>,
 }
 
 impl<'a> Sending<'a> {
     /// Starts reading the input.
     pub(crate) fn new(to: &'a str, body: Option<&OsStr>, lines: LineArgs, format: Format, json: bool) -> Self {
-        Self { to, many: body.is_none(), json, bodies: Bodies::read(body, lines, format) }
+        Self { to, many: body.is_none(), json, bodies: Bodies::read(body, lines, format), ids: None }
     }
 
     /// Passes the stream of messages to `send`, counts the results, and prints the summary.
@@ -75,8 +79,10 @@ impl<'a> Sending<'a> {
         if matches!(ended, Ok(End::Done)) {
             let bodies = stream::poll_fn(|cx| self.bodies.poll_next(cx));
             let messages = bodies.map(move |(place, body)| (place, message(body))).boxed();
-            ended = Ok(count_results(send(messages), &mut signals, &mut tally).await);
+            ended = Ok(count_results(send(messages), &mut signals, &mut tally, &mut self.ids).await);
         }
+        let has_ids = self.ids.is_some();
+        let ids_printed = self.ids.take().map_or(Ok(()), Ids::finish);
         let unsent = self.bodies.finish();
         if let Some((first, lines)) = unsent.oversized {
             tally.count_oversized(first, lines);
@@ -94,7 +100,12 @@ impl<'a> Sending<'a> {
             Err(bad) => return Err(bad),
         };
         fleet.client.clone().close(CLOSE).await?;
-        let printed = tally.summary(self.json);
+        let printed = if has_ids && !self.json {
+            tally.log_summary();
+            ids_printed
+        } else {
+            ids_printed.and_then(|()| tally.summary(self.json))
+        };
         let end = outcome.map_err(|failure| tally.resume().into_iter().fold(failure, Failure::detail))?;
         if let Some(resume) = tally.resume() {
             tracing::warn!("{resume}");
@@ -114,7 +125,12 @@ impl<'a> Sending<'a> {
 }
 
 /// Counts results until every message has one. A signal or a failure stops the input.
-async fn count_results(mut sends: Sends<'_, Place>, signals: &mut Signals, tally: &mut Tally) -> End {
+async fn count_results(
+    mut sends: Sends<'_, Place>,
+    signals: &mut Signals,
+    tally: &mut Tally,
+    ids: &mut Option<Ids>,
+) -> End {
     let mut progress = Progress::new();
     let (mut end, mut is_ending) = (End::Done, false);
     let last_sends = sleep(LAST_SENDS);
@@ -126,10 +142,13 @@ async fn count_results(mut sends: Sends<'_, Place>, signals: &mut Signals, tally
                 end = End::Interrupted;
                 sends.stop();
             }
-            more = count_ready(&mut sends, tally) => if !more { break },
+            more = count_ready(&mut sends, tally, ids) => if !more { break },
             () = &mut last_sends, if is_ending => break,
         }
-        progress.update(format_args!("{} sent", tally.sent()));
+        match ids {
+            Some(ids) => ids.print_ready(),
+            None => progress.update(format_args!("{} sent", tally.sent())),
+        }
         // Lines that were read later would otherwise extend the wait for a broker to twice `--wait`.
         if !is_ending && (end == End::Interrupted || tally.is_blocked()) {
             is_ending = true;
@@ -141,11 +160,14 @@ async fn count_results(mut sends: Sends<'_, Place>, signals: &mut Signals, tally
 }
 
 /// Waits for a result, and counts it and those that are ready too. Returns `false` after the last. Cancel safe.
-async fn count_ready(sends: &mut Sends<'_, Place>, tally: &mut Tally) -> bool {
+async fn count_ready(sends: &mut Sends<'_, Place>, tally: &mut Tally, ids: &mut Option<Ids>) -> bool {
     let mut next = sends.next().await;
     let mut counted = 0;
     let more = loop {
         let Some((place, result)) = next else { break false };
+        if let Some(ids) = ids {
+            ids.record(place, result.as_ref().ok().map(|stored| stored.id));
+        }
         tally.count(place, result);
         if tally.is_stopped() {
             sends.stop();

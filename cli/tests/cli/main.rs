@@ -33,6 +33,7 @@ mod partitions;
 mod pid_one;
 mod pipelining;
 mod replicas;
+mod scheduled;
 mod signing;
 mod spread;
 mod tail;

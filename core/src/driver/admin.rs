@@ -20,6 +20,7 @@ mod remove;
 mod reports;
 mod retain;
 mod scheduled;
+mod scheduled_list;
 mod scope;
 mod snapshot;
 mod tail;
@@ -53,6 +54,7 @@ pub use letters::Letters;
 pub use preview::Discarded;
 pub use reports::{GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 pub use retain::Retained;
+pub use scheduled_list::{ScheduledMessage, ScheduledSelection};
 pub(super) use scope::Shared;
 pub use snapshot::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,

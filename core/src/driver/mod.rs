@@ -39,6 +39,7 @@ pub use admin::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
     ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
+pub use admin::{ScheduledMessage, ScheduledSelection};
 pub use alarm::{Alarm, Timer};
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
 pub use client::group::{Group, Subscription};
@@ -79,6 +80,7 @@ pub mod app {
         BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
         ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
     };
+    pub use super::{ScheduledMessage, ScheduledSelection};
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
     pub use crate::call::{Answer, CallError, Content};

@@ -168,7 +168,7 @@ fn members(json: &[u8]) -> Option<Vec<(String, String)>> {
 }
 
 /// Decodes a MessagePack array of strings, names and values in turn.
-fn unfold(mut packed: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
+pub(crate) fn unfold(mut packed: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
     let count = match *packed.split_off_first()? {
         tag @ 0x90..=0x9f => usize::from(tag & 0x0f),
         0xdc => take_length(&mut packed, 2)?,

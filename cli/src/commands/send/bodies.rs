@@ -48,6 +48,8 @@ pub(crate) struct Place {
     pub(super) line: u64,
     /// The number of bodies before this one. Skipped blank lines are not bodies.
     pub(super) index: u64,
+    /// The number of bodies that were passed on to be sent before this one, which excludes oversized ones.
+    pub(super) sequence: u64,
     /// When the body was passed on to be sent.
     pub(super) taken: Instant,
 }
@@ -104,7 +106,8 @@ impl Bodies {
 
     /// Returns the line's body, unless the line is skipped or cannot be sent.
     fn accept(&mut self, Line { number, bytes }: Line) -> Option<(Place, Bytes)> {
-        let place = Place { line: number, index: self.count, taken: Instant::now() };
+        let sequence = self.count - self.unsent.oversized.map_or(0, |(_, lines)| lines);
+        let place = Place { line: number, index: self.count, sequence, taken: Instant::now() };
         match bytes {
             None => {
                 self.count += 1;

@@ -192,9 +192,21 @@ impl Tally {
         if json {
             return output::json(&Summary { sent, failed, by_broker, stopped_at_line: self.stopped_at_line() });
         }
-        let places: Vec<String> = by_broker.iter().map(|(address, count)| format!("{count} to {address}")).collect();
+        output::line(&self.summary_text())
+    }
+
+    /// Writes the summary to standard error, unless `--quiet` is set.
+    pub(super) fn log_summary(&self) {
+        if tracing::enabled!(tracing::Level::WARN) {
+            output::show(format_args!("{}\n", self.summary_text()));
+        }
+    }
+
+    fn summary_text(&self) -> String {
+        let places: Vec<String> =
+            self.by_broker.iter().map(|(address, count)| format!("{count} to {address}")).collect();
         let colon = if places.is_empty() { "" } else { ": " };
-        output::line(&format!("sent {}{colon}{}", output::count(sent, "message"), places.join(", ")))
+        format!("sent {}{colon}{}", output::count(self.sent, "message"), places.join(", "))
     }
 
     /// Every line before this one is stored or skipped.

@@ -15,6 +15,8 @@ mod failover;
 mod identity;
 mod lend;
 mod monitor;
+#[cfg(feature = "std")]
+mod obstacles;
 mod placing;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod property;
@@ -37,6 +39,8 @@ use core::time::Duration;
 #[cfg(any(test, feature = "mutants"))]
 #[doc(hidden)]
 pub use audit::Footprint;
+#[cfg(feature = "std")]
+pub(crate) use obstacles::Obstacles;
 
 use crate::access::AccessTable;
 use crate::announce::Guid;

@@ -53,6 +53,8 @@ pub(crate) struct Settings {
     #[cfg(feature = "std")]
     pub(crate) spans: Option<SharedPropagator>,
     #[cfg(feature = "std")]
+    pub(crate) max_poll_interval: Duration,
+    #[cfg(feature = "std")]
     pub(crate) connection: Connection,
 }
 
@@ -69,6 +71,8 @@ impl Options {
             tracing: true,
             #[cfg(feature = "std")]
             spans: None,
+            #[cfg(feature = "std")]
+            max_poll_interval: Duration::from_secs(300),
             #[cfg(feature = "std")]
             connection: Connection::default(),
         };
@@ -87,6 +91,15 @@ impl Options {
     #[cfg(feature = "std")]
     pub fn tracing(mut self, enabled: bool) -> Self {
         self.settings.tracing = enabled;
+        self
+    }
+
+    /// Sets how long a loop over a subscription may leave a message waiting before
+    /// [`Client::health`](crate::driver::Client::health) reports it as stuck. The default is 5 minutes. Runners are
+    /// judged by their handler timeout instead.
+    #[cfg(feature = "std")]
+    pub fn max_poll_interval(mut self, interval: Duration) -> Self {
+        self.settings.max_poll_interval = interval;
         self
     }
 

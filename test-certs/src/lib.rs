@@ -70,6 +70,14 @@ impl Authority {
         self.sign(file, &expired(params(file, names)))
     }
 
+    /// Like [`issue`](Self::issue), for a certificate that expires after `remaining`.
+    #[must_use]
+    pub fn issue_expiring(&self, file: &str, names: &[&str], remaining: std::time::Duration) -> Identity {
+        let mut params = params(file, names);
+        params.not_after = date_time_ymd(1970, 1, 1) + std::time::UNIX_EPOCH.elapsed().unwrap() + remaining;
+        self.sign(file, &params)
+    }
+
     /// Writes a self-signed certificate that is marked as a CA, as `openssl req -x509` does by default.
     #[must_use]
     pub fn self_signed(&self, file: &str, names: &[&str]) -> Identity {

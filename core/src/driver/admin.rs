@@ -4,6 +4,7 @@
 
 mod coverage;
 mod dead;
+mod doctor;
 mod drain;
 mod groups;
 mod grow;
@@ -46,6 +47,7 @@ use crate::topic::{BadName, MAX_PARTITIONS};
 
 pub use coverage::Coverage;
 pub use dead::{DeadLetter, DeadLetterPages, Sweep, Swept};
+pub use doctor::{Doctor, Finding};
 pub use drain::{Drain, DrainPreview, Drained, Left, LeftKind};
 pub use groups::{ConsumerStatus, GroupChange, GroupState, GroupStatus};
 pub use grow::Grown;

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use super::client::broadcast::ListenerQueue;
 use super::client::{BrokerInfo, CloseReport, Inspection};
+use super::health::Health;
 use super::inbox::{Inbox, Ticket, refresh, wake};
 use super::telemetry::Meter;
 use crate::call::{Answer, Ask, CallError, Serve};
@@ -70,6 +71,8 @@ pub(crate) enum Message {
     Report(Box<Diagnostic>),
     /// Replaces the announcer's destinations.
     AnnounceTo(Vec<SocketAddr>),
+    /// Answered with `Health`.
+    Health(Ticket),
     /// Answered with `Stalls`.
     Stalls(Ticket),
     /// Answered with `SignatureRefusals`.
@@ -141,6 +144,8 @@ pub(crate) enum Completion {
     /// A snapshot of the fleet and the counters.
     Inspected(Box<Inspection>),
     Now(crate::time::Now),
+    /// The client's health.
+    Health(Health),
     /// The current stalls.
     Stalls(Vec<Diagnostic>),
     /// The announcements refused because of their signature.
@@ -167,6 +172,15 @@ struct QueueState {
     fenced: Vec<DeliveryId>,
     waker: Option<Waker>,
     ended: bool,
+    /// How often the application has polled the queue. It wraps around.
+    polls: u32,
+    has_runner: bool,
+}
+
+/// A [`Queue`] that the application should poll, and is not waiting on.
+pub(super) struct Unattended {
+    pub(super) polls: u32,
+    pub(super) has_runner: bool,
 }
 
 impl Queue {
@@ -187,6 +201,7 @@ impl Queue {
     /// Takes one at a time, so that the rest stay in the queue, where unsubscribing releases them.
     pub(crate) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
         let mut state = self.state.lock();
+        state.polls = state.polls.wrapping_add(1);
         // Deliveries taken this way have already started, so fence notices do not apply.
         state.fenced.clear();
         if let Some(delivery) = state.deliveries.pop_front() {
@@ -214,6 +229,7 @@ impl Queue {
         fenced: &mut Vec<DeliveryId>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
+        (state.polls, state.has_runner) = (state.polls.wrapping_add(1), true);
         let take = most.min(state.deliveries.len());
         if take == state.deliveries.len() && into.is_empty() {
             mem::swap(into, &mut state.deliveries);
@@ -238,6 +254,13 @@ impl Queue {
     /// The subscription's id, once it has started.
     pub(crate) fn sub(&self) -> Option<SubId> {
         self.state.lock().sub
+    }
+
+    /// A runner always returns to its queue. The application's own loop needs to only if a message is waiting.
+    pub(super) fn unattended(&self) -> Option<Unattended> {
+        let state = self.state.lock();
+        let is_needed = !state.ended && (state.has_runner || !state.deliveries.is_empty());
+        (is_needed && state.waker.is_none()).then(|| Unattended { polls: state.polls, has_runner: state.has_runner })
     }
 
     pub(super) fn opened(&self, sub: SubId) {

@@ -11,11 +11,13 @@
 
 mod admin;
 mod alarm;
+mod certificates;
 pub mod client;
 mod connect;
 mod connection;
 mod diagnostics;
 mod env;
+mod health;
 #[cfg_attr(not(test), allow(dead_code, reason = "not every handle uses all of it"))]
 mod inbox;
 mod message;
@@ -39,6 +41,7 @@ pub use admin::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
     ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
+pub use admin::{Doctor, Finding};
 pub use admin::{ScheduledMessage, ScheduledSelection};
 pub use alarm::{Alarm, Timer};
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
@@ -57,6 +60,7 @@ pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Ins
 pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};
 pub use connection::Connection;
 pub use diagnostics::Diagnostics;
+pub use health::{Health, HealthStatus};
 pub use message::FleetEvent;
 pub use task::turn::{Driver, Setup};
 #[cfg(feature = "conformance")]
@@ -80,9 +84,10 @@ pub mod app {
         BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
         ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
     };
-    pub use super::{ScheduledMessage, ScheduledSelection};
+    pub use super::{Doctor, Finding, Health, HealthStatus};
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
+    pub use super::{ScheduledMessage, ScheduledSelection};
     pub use crate::call::{Answer, CallError, Content};
     pub use crate::command::Command;
     pub use crate::config::{Config, Endpoint};

@@ -16,11 +16,13 @@ mod calls;
 mod connect;
 mod cuts;
 mod diagnostics;
+mod doctor;
 mod drain;
 mod exclusive;
 mod faults;
 mod fleet;
 mod handles;
+mod health;
 mod held_up;
 mod identity;
 #[cfg(feature = "lists")]

@@ -13,6 +13,7 @@ use core::time::Duration;
 use super::{Admin, Broker};
 use crate::config::{Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
+use crate::driver::certificates::Certificates;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::message::Message;
 use crate::id::BrokerId;
@@ -20,7 +21,7 @@ use crate::op::{OpError, Reject};
 use crate::options::Options;
 use crate::reply::ErrorClass;
 use crate::send::NotSent;
-use crate::sync::Mutex;
+use crate::sync::{Arc, Mutex};
 
 /// How long a new client needs to hear every broker, at the default announcement interval of one second.
 const DISCOVERY: Duration = Duration::from_millis(1_200);
@@ -32,6 +33,9 @@ pub(in crate::driver) struct Shared {
     connect: Duration,
     pub(super) placement: Placement,
     pub(super) namespace: Option<String>,
+    /// The ACL user, if it is the same for all brokers.
+    pub(super) user: Option<String>,
+    pub(super) certificates: Arc<Certificates>,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
 }
@@ -41,7 +45,13 @@ impl Shared {
         let config = options.config();
         let namespace = options.settings().namespace.as_deref().map(|name| name.trim_end_matches(':').into());
         let (send_init, connect) = (config.timing.send_init, config.timing.connect);
-        Self { send_init, connect, placement: config.placement, namespace, reported: Mutex::new(BTreeSet::new()) }
+        let (user, certificates) = (super::doctor::configured_user(options), Arc::new(Certificates::new()));
+        let reported = Mutex::new(BTreeSet::new());
+        Self { send_init, connect, placement: config.placement, namespace, user, certificates, reported }
+    }
+
+    pub(in crate::driver) fn certificates(&self) -> Arc<Certificates> {
+        Arc::clone(&self.certificates)
     }
 }
 

@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 use super::conn::Conn;
 use super::conns::Conns;
 use crate::config::{ConfigError, Endpoint};
+use crate::driver::client::Client;
 use crate::driver::net::Net;
 use crate::driver::tls::Connector;
 use crate::engine::Engine;
@@ -27,16 +28,19 @@ pub(crate) struct Target<'a> {
 
 impl<N: Net> Dialler<N> {
     /// Loads the TLS files, if any broker uses TLS.
-    pub(crate) fn new(net: N, options: &Options) -> Result<Self, ConfigError> {
+    pub(crate) fn new(net: N, options: &Options, client: &Client) -> Result<Self, ConfigError> {
         let settings = &options.settings().connection;
-        let connector = settings.uses_any_tls().then(|| Connector::new(&settings.tls)).transpose()?;
+        let connector = settings
+            .uses_any_tls()
+            .then(|| Connector::new(&settings.tls, client.admin_shared().certificates()))
+            .transpose()?;
         Ok(Self { net, tls: connector.map(|connector| Box::new((settings.clone(), connector))) })
     }
 
     pub(crate) fn dial(&mut self, target: &Target<'_>, conns: &mut Conns<N>, engine: &mut Engine, now: Now) {
         let session = match self.tls.as_deref_mut() {
             Some((settings, connector)) if settings.uses_tls(target.broker) => {
-                connector.session(target.broker).map(Some)
+                connector.session(target.broker, target.address).map(Some)
             }
             _ => Ok(None),
         };

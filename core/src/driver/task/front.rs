@@ -19,6 +19,7 @@ use crate::call::Ask;
 use crate::driver::client::broadcast::ListenerQueue;
 use crate::driver::client::{BrokerInfo, Client, Inspection};
 use crate::driver::diagnostics::Reporter;
+use crate::driver::health::HandlerWatch;
 use crate::driver::inbox::{Completions, Taken, Ticket};
 use crate::driver::message::{Completion, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
 use crate::driver::sockets::Gauge;
@@ -41,6 +42,7 @@ pub(super) struct Front {
     calls: Routes<CallId, (Ticket, Started)>,
     receipts: Receipts,
     failures: Failures,
+    handlers: HandlerWatch,
     subscribers: Routes<SubId, Subscriber>,
     listeners: Routes<ListenerId, ListenerState>,
     /// The timers that handles requested, by deadline.
@@ -79,7 +81,7 @@ struct ListenerState {
 }
 
 impl Front {
-    pub(crate) fn new(client: &Client, reporter: Reporter) -> Self {
+    pub(crate) fn new(client: &Client, reporter: Reporter, handlers: HandlerWatch) -> Self {
         Self {
             inbox: Arc::clone(client.inbox()),
             fleet: Arc::clone(client.view()),
@@ -88,6 +90,7 @@ impl Front {
             calls: Routes::new(),
             receipts: Receipts::new(),
             failures: Failures::default(),
+            handlers,
             subscribers: Routes::new(),
             listeners: Routes::new(),
             timers: BTreeSet::new(),
@@ -182,6 +185,10 @@ impl Front {
             Message::WatchDiagnostics(watcher) => self.reporter.watch(watcher),
             Message::Report(diagnostic) => self.reporter.report(&diagnostic),
             Message::AnnounceTo(to) => engine.set_announce_destinations(now, to),
+            Message::Health(ticket) => {
+                let health = self.handlers.health(engine, now.mono, self.closing.is_some());
+                self.completions.push(ticket, Completion::Health(health));
+            }
             Message::Stalls(ticket) => {
                 self.completions.push(ticket, Completion::Stalls(engine.stalls().cloned().collect()))
             }
@@ -235,6 +242,7 @@ impl Front {
         verdict: Verdict,
         ticket: Option<Ticket>,
     ) {
+        self.handlers.on_verdict(engine, delivery, &verdict);
         // Most receipts are dropped immediately. Without a receipt, the settlement can be batched with others.
         let Some(ticket) = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket)) else {
             let _ = engine.settle(now, delivery, verdict, false);
@@ -319,6 +327,7 @@ impl Front {
                 let _ = engine.set_prefetch(now, id, prefetch);
                 self.metrics.subscribed(engine, id, &source, queue.meter());
                 queue.opened(id);
+                self.handlers.add(id, &name, &queue, source.handler_timeout());
                 let subscriber = Subscriber {
                     source: name.into(),
                     is_service,
@@ -364,6 +373,7 @@ impl Front {
         let id = queue.sub();
         if let Some((id, subscriber)) = id.and_then(|id| Some((id, self.subscribers.get_mut(id)?))) {
             subscriber.leaving = true;
+            self.handlers.remove(id);
             release(engine, now, subscriber);
             subscriber.tickets.extend(ticket);
             // The remaining messages were delivered. Count those deliveries, or a message whose handler never returns
@@ -408,6 +418,7 @@ impl Front {
                 }
             }
             Event::Overdue { sub, delivery } => {
+                self.handlers.on_timeout(sub, now.mono);
                 if let Some(subscriber) = self.subscribers.get_mut(sub) {
                     subscriber.overdue.push(delivery);
                     self.touched.push(sub);
@@ -479,6 +490,7 @@ impl Front {
 
     fn unsubscribed(&mut self, sub: SubId) {
         self.metrics.unsubscribed(sub);
+        self.handlers.remove(sub);
         if let Some(subscriber) = self.subscribers.remove(sub) {
             subscriber.queue.end();
             for ticket in subscriber.tickets {
@@ -582,8 +594,9 @@ mod tests {
 
     #[test]
     fn timers_nobody_waits_for_do_not_pile_up() {
-        let client = Client::new(&Config::discover().into(), Seed::from_u64(1));
-        let mut front = Front::new(&client, Reporter::new(false));
+        let options = Config::discover().into();
+        let client = Client::new(&options, Seed::from_u64(1));
+        let mut front = Front::new(&client, Reporter::new(false), HandlerWatch::new(&options));
         for n in 0..100 {
             let after = Duration::from_secs(1);
             drop(client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));

@@ -1,5 +1,6 @@
 //! Stands in for the TLS layer in builds without it: asking for TLS is an error, never a plaintext connection.
 
+use alloc::sync::Arc;
 use core::convert::Infallible;
 use core::marker::PhantomData;
 use core::task::{Context, Poll};
@@ -9,17 +10,18 @@ use bytes::BufMut;
 
 use crate::config::{ConfigError, Endpoint};
 use crate::diagnostic::Diagnostic;
+use crate::driver::certificates::Certificates;
 use crate::driver::net::Stream;
 use crate::tls::Tls;
 
 pub(super) enum Connector {}
 
 impl Connector {
-    pub(super) fn new(_: &Tls) -> Result<Self, ConfigError> {
+    pub(super) fn new(_: &Tls, _: Arc<Certificates>) -> Result<Self, ConfigError> {
         Err(ConfigError::new("tls", "", "this program was built without TLS; enable Flota's cargo feature `tls`"))
     }
 
-    pub(super) fn session(&mut self, _: &Endpoint) -> io::Result<Session> {
+    pub(super) fn session(&mut self, _: &Endpoint, _: &Endpoint) -> io::Result<Session> {
         match *self {}
     }
 

@@ -10,10 +10,12 @@ use std::io;
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 
+use super::expiry::{self, Recorder};
 use super::explain::Context;
 use super::material::{Loaded, Material};
 use crate::config::{ConfigError, Endpoint, redact};
 use crate::diagnostic::Diagnostic;
+use crate::driver::certificates::Certificates;
 use crate::driver::net::DialError;
 use crate::tls::Tls;
 
@@ -26,16 +28,18 @@ pub(in crate::driver) struct Connector {
     /// A file has changed since `current` was built.
     outdated: bool,
     diagnostics: VecDeque<Diagnostic>,
+    certificates: Arc<Certificates>,
 }
 
 /// The TLS state of one connection before its handshake.
 pub(in crate::driver) struct Session {
     pub(super) connection: Box<ClientConnection>,
     pub(super) context: Arc<Context>,
+    pub(super) recorder: Box<Recorder>,
 }
 
 impl Connector {
-    pub(in crate::driver) fn new(settings: &Tls) -> Result<Self, ConfigError> {
+    pub(in crate::driver) fn new(settings: &Tls, certificates: Arc<Certificates>) -> Result<Self, ConfigError> {
         let pinned = |name: &str| {
             let must = "must be a DNS name or an IP address, without a port or a wildcard";
             server_name(name).ok_or_else(|| ConfigError::new("tls.server_name", &redact(name), must))
@@ -50,11 +54,13 @@ impl Connector {
             let remedy = "set a CA file and turn verification on (unset IMQ_REDIS_TLS_REJECT_UNAUTHORIZED)";
             diagnostics.push_back(Diagnostic::warning("tls_unverified", message).with_remedy(remedy));
         }
-        Ok(Self { material, current, server_name, failure: None, outdated: false, diagnostics })
+        Ok(Self { material, current, server_name, failure: None, outdated: false, diagnostics, certificates })
     }
 
-    pub(in crate::driver) fn session(&mut self, broker: &Endpoint) -> io::Result<Session> {
+    /// `broker` decides the server name, and `address` is dialled.
+    pub(in crate::driver) fn session(&mut self, broker: &Endpoint, address: &Endpoint) -> io::Result<Session> {
         self.reload();
+        self.certificates.set_client(self.current.context.client_certificate().map(expiry::read));
         let name = match (&self.server_name, broker) {
             (Some(pinned), _) => pinned.clone(),
             (None, Endpoint::Ip(address)) => address.ip().to_canonical().into(),
@@ -66,7 +72,9 @@ impl Connector {
         };
         let connection = ClientConnection::new(self.current.config.clone(), name);
         let connection = connection.map_err(|error| DialError::Tls(error.to_string()))?;
-        Ok(Session { connection: Box::new(connection), context: self.current.context.clone() })
+        let recorder =
+            Box::new(Recorder { certificates: self.certificates.clone(), names: [broker.clone(), address.clone()] });
+        Ok(Session { connection: Box::new(connection), context: self.current.context.clone(), recorder })
     }
 
     pub(in crate::driver) fn poll_diagnostic(&mut self) -> Option<Diagnostic> {

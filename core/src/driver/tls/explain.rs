@@ -30,6 +30,10 @@ impl Context {
         Self { ca_file: settings.ca_file.clone(), client: cert_file.zip(own), provider }
     }
 
+    pub(super) fn client_certificate(&self) -> Option<&CertificateDer<'static>> {
+        self.client.as_ref().map(|(_, certificate)| certificate)
+    }
+
     pub(super) fn explain(&self, error: &Error, is_handshaking: bool) -> String {
         use AlertDescription as Alert;
         match error {

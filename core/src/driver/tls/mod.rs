@@ -1,6 +1,7 @@
 //! TLS for broker connections, with rustls, on top of any runtime's [`Stream`].
 
 mod connector;
+mod expiry;
 mod explain;
 mod material;
 mod stream;

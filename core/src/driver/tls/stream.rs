@@ -15,6 +15,7 @@ use bytes::BufMut;
 use rustls::ClientConnection;
 
 use super::connector::Session;
+use super::expiry::Recorder;
 use super::explain;
 use crate::driver::net::{DialError, Stream};
 use crate::driver::task::conn::READ;
@@ -23,6 +24,8 @@ pub(in crate::driver) struct TlsStream<S: Stream> {
     socket: S,
     tls: Box<ClientConnection>,
     context: Arc<explain::Context>,
+    /// Taken when the handshake ends.
+    recorder: Option<Box<Recorder>>,
     /// rustls moves 4 to 16 KiB of ciphertext at a time. These buffers make one system call of many such steps.
     incoming: Buffer,
     outgoing: Buffer,
@@ -51,9 +54,9 @@ impl Buffer {
 }
 
 impl<S: Stream> TlsStream<S> {
-    pub(in crate::driver) fn new(socket: S, Session { connection, context }: Session) -> Self {
+    pub(in crate::driver) fn new(socket: S, Session { connection, context, recorder }: Session) -> Self {
         let (incoming, outgoing) = (Buffer::default(), Buffer::default());
-        Self { socket, tls: connection, context, incoming, outgoing, failure: None }
+        Self { socket, tls: connection, context, recorder: Some(recorder), incoming, outgoing, failure: None }
     }
 
     /// Ready once the server's certificate is verified. In TLS 1.3 the server judges the client's certificate later, and a
@@ -67,6 +70,7 @@ impl<S: Stream> TlsStream<S> {
             // After a failed write, the server's alert may still be readable.
             let flushed = ready!(flushed);
             if !self.tls.is_handshaking() {
+                self.recorder.take().into_iter().for_each(|recorder| recorder.record(&self.tls));
                 return Poll::Ready(Ok(()));
             }
             if self.incoming.rest().is_empty() {

@@ -80,7 +80,7 @@ impl Pair {
         let key = PrivateKeyDer::from_pem_file(&server.key).unwrap();
         let server = ServerConfig::builder_with_provider(provider().unwrap()).with_safe_default_protocol_versions();
         let server = server.unwrap().with_no_client_auth().with_single_cert(chain, key).unwrap();
-        Self { connector: Connector::new(client).unwrap(), server: Arc::new(server) }
+        Self { connector: connector(client).unwrap(), server: Arc::new(server) }
     }
 
     fn trusting(ca: &Authority) -> Self {
@@ -91,7 +91,8 @@ impl Pair {
         let server = ServerConnection::new(self.server.clone()).unwrap();
         let peer = Peer { server, received: Vec::new(), to_client: Vec::new(), reset_after: usize::MAX, step };
         let socket = Socket(Rc::new(RefCell::new(peer)));
-        let session = self.connector.session(&"broker.test.:6379".parse().unwrap())?;
+        let broker = "broker.test.:6379".parse().unwrap();
+        let session = self.connector.session(&broker, &broker)?;
         let mut stream = TlsStream::new(socket.clone(), session);
         let Poll::Ready(result) = stream.poll_handshake(&mut context()) else { panic!("the handshake stalls") };
         result.map(|()| (stream, socket))
@@ -192,16 +193,20 @@ fn unusable_files_are_named_with_the_reason() {
         (base().client_cert(&client.cert, &encrypted), &encrypted, "is encrypted"),
         (base().client_cert(&client.cert, &encrypted).key_passphrase("wrong"), &encrypted, "wrong passphrase"),
     ] {
-        let error = Connector::new(&tls).err().unwrap();
+        let error = connector(&tls).err().unwrap();
         assert!(error.value == *file && error.must.contains(reason), "{error}");
     }
     let decrypting = base().client_cert(&client.cert, &encrypted).key_passphrase("phrase");
-    assert!(Connector::new(&decrypting).is_ok());
+    assert!(connector(&decrypting).is_ok());
     assert!(!format!("{decrypting:?}").contains("phrase"));
 
     // One file for both, as a Windows editor saves it.
     let combined = ca.path("combined.pem");
     let text = fs::read_to_string(&client.cert).unwrap() + &fs::read_to_string(&client.key).unwrap();
     fs::write(&combined, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
-    assert!(Connector::new(&base().client_cert(&combined, &combined)).is_ok());
+    assert!(connector(&base().client_cert(&combined, &combined)).is_ok());
+}
+
+fn connector(settings: &Tls) -> Result<Connector, crate::config::ConfigError> {
+    Connector::new(settings, Arc::new(crate::driver::certificates::Certificates::new()))
 }

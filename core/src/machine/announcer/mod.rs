@@ -80,6 +80,12 @@ impl Announcer {
         }
     }
 
+    /// The destinations, while the broker is announced as `up`.
+    #[cfg(feature = "std")]
+    pub(crate) fn announced_to(&self) -> Option<&[SocketAddr]> {
+        self.up.then_some(&self.what.to)
+    }
+
     pub(crate) fn set_keys(&mut self, keys: Keys) {
         self.signer.set_keys(keys);
     }

@@ -96,10 +96,15 @@ impl Stalls {
 
     /// The warning of each current stall, reported or not.
     pub(crate) fn current(&self) -> impl Iterator<Item = &Diagnostic> {
+        self.open().map(|(_, failure)| &failure.warning)
+    }
+
+    /// The current stalls, except those that an outage of their broker hides.
+    pub(crate) fn open(&self) -> impl Iterator<Item = (Activity, &Failure)> {
         self.stalls
             .iter()
             .filter(|(activity, stall)| stall.ended.is_none() && self.outage(**activity).is_none_or(Stall::has_ended))
-            .map(|(_, stall)| &stall.failure.warning)
+            .map(|(activity, stall)| (*activity, &stall.failure))
     }
 
     pub(crate) fn on_failure(&mut self, activity: Activity, failure: Failure, cx: &mut Cx<'_>) {

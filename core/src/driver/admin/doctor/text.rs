@@ -1,0 +1,97 @@
+//! Formats the figures, names and commands in findings.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use crate::driver::admin::{TopicKind, TopicSnapshot};
+use crate::name::is_name;
+
+/// The most characters of a name or a reason that a finding repeats.
+const MAX_QUOTED: usize = 200;
+
+/// Builds the `flota` commands that hints suggest.
+pub(super) struct Commands {
+    /// Without it, a pasted command could change a topic of the same name outside the namespace.
+    namespace: Option<String>,
+}
+
+impl Commands {
+    pub(super) fn new(namespace: Option<&str>) -> Self {
+        Self { namespace: namespace.map(String::from) }
+    }
+
+    /// A key with its namespace, for a command that is run on the server.
+    pub(super) fn key(&self, key: &str) -> String {
+        shell_word(&self.namespace.as_ref().map_or_else(|| key.into(), |namespace| format!("{namespace}:{key}")))
+    }
+
+    /// `flota SUBCOMMAND NAMES FLAGS` in backticks.
+    pub(super) fn flota(&self, subcommand: &str, names: &[&str], flags: &[&str]) -> String {
+        let is_ambiguous = names.iter().any(|name| name.starts_with('-'));
+        let names: Vec<String> = names.iter().map(|name| shell_word(name)).collect();
+        let namespace = self.namespace.as_ref().map(|name| format!("--namespace={}", shell_word(name)));
+        let flags: Vec<String> = flags.iter().map(ToString::to_string).chain(namespace).collect();
+        let arguments =
+            if is_ambiguous { [flags, ["--".into()].into(), names].concat() } else { [names, flags].concat() };
+        arguments.iter().fold(format!("`flota {subcommand}"), |line, argument| format!("{line} {argument}")) + "`"
+    }
+}
+
+/// Quotes text as one word of a POSIX shell. Text that cannot be pasted safely becomes a placeholder.
+pub(super) fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) && text.len() <= MAX_QUOTED {
+        text.into()
+    } else if text.len() > MAX_QUOTED || text.contains(|c: char| c.is_control() || matches!(c, '`' | '\\')) {
+        "NAME".into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+/// A name as it is, or in quotes if Flota would not accept it.
+pub(super) fn name(name: &str) -> String {
+    if name.split(':').all(is_name) && name.len() <= MAX_QUOTED { name.into() } else { quoted(name) }
+}
+
+/// Untrusted text in quotes, with a bounded length.
+pub(super) fn quoted(text: &str) -> String {
+    let start: String = text.chars().take(MAX_QUOTED).collect();
+    format!("{start:?}{}", if start.len() < text.len() { "..." } else { "" })
+}
+
+/// `topic orders`, `channel news` or `list queue mail`.
+pub(super) fn topic(topic: &TopicSnapshot) -> String {
+    let kind = if topic.kind == TopicKind::Queue { "list queue" } else { topic.kind.as_str() };
+    format!("{kind} {}", name(&topic.name))
+}
+
+/// `1 message` or `2 messages`.
+pub(super) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// A duration in its largest fitting unit: `450 ms`, `2.5 s`, `40 s`, `3 min`, `5 h` or `3 days`.
+pub(super) fn duration(ms: u64) -> String {
+    match ms / 1_000 {
+        0 => format!("{ms} ms"),
+        seconds @ 1..10 => format!("{seconds}.{} s", ms % 1_000 / 100),
+        seconds @ 10..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// `1.5 MiB` or `4.0 GiB`.
+pub(super) fn bytes(bytes: u64) -> String {
+    let (shift, unit) = match bytes {
+        0..0x400 => return format!("{bytes} B"),
+        0x400..0x10_0000 => (10, "KiB"),
+        0x10_0000..0x4000_0000 => (20, "MiB"),
+        _ => (30, "GiB"),
+    };
+    let tenths = (u128::from(bytes) * 10) >> shift;
+    format!("{}.{} {unit}", tenths / 10, tenths % 10)
+}

@@ -1,0 +1,113 @@
+//! [`Health`]: whether a client does its work, for liveness and readiness probes.
+
+mod handlers;
+
+use alloc::vec::Vec;
+use core::fmt;
+
+pub(super) use self::handlers::HandlerWatch;
+use super::client::Client;
+use super::message::{Completion, Message};
+use crate::diagnostic::Diagnostic;
+use crate::engine::Obstacles;
+
+impl Client {
+    /// Reports whether this client can send and consume, and if not, why. It sends no command to a broker.
+    ///
+    /// An idle topic, a paused group, a rate-limited consumer and a member of an exclusive group that owns no partition
+    /// are healthy.
+    ///
+    /// Call it regularly, as a probe does: the time for which the application has taken no message is measured from the
+    /// first call that saw a message waiting. The driver task answers the call, so apply a timeout to detect a blocked
+    /// runtime.
+    ///
+    /// ```
+    /// # async fn example(client: flota_core::driver::Client) {
+    /// let health = client.health().await;
+    /// let status_code = if health.is_ready() { 200 } else { 503 };
+    /// println!("{status_code} {health}");
+    /// # }
+    /// ```
+    pub async fn health(&self) -> Health {
+        if let Ok(Completion::Health(health)) = self.inbox().push_with_ticket(Message::Health).await {
+            return health;
+        }
+        let stopped = Diagnostic::warning("client_stopped", "the client was closed, or its driver task has stopped");
+        Health::new(Obstacles::default(), [(HealthStatus::Failed, stopped.with_remedy("restart the process"))])
+    }
+}
+
+/// The result of [`Client::health`]. `Display` gives the status, followed by one line per reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Health {
+    status: HealthStatus,
+    reasons: Vec<Diagnostic>,
+}
+
+/// The summary of a [`Health`]. Worse states compare greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum HealthStatus {
+    /// Nothing blocks the client.
+    Healthy,
+    /// Some brokers cannot be used, and the client works with the others.
+    Degraded,
+    /// The client cannot do its work, and a restart would not help: for example, no broker is available.
+    NotReady,
+    /// The process itself has stopped working, and should be restarted.
+    Failed,
+}
+
+impl Health {
+    /// The status of the worst reason.
+    #[must_use]
+    pub fn status(&self) -> HealthStatus {
+        self.status
+    }
+
+    /// The answer to a liveness probe: `false` if the process should be restarted. It never depends on a broker.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        self.status < HealthStatus::Failed
+    }
+
+    /// The answer to a readiness probe: `true` if sends and all subscriptions can use at least one broker.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.status < HealthStatus::NotReady
+    }
+
+    /// Why the client is not healthy, worst first. `docs/health.md` lists the codes.
+    #[must_use]
+    pub fn reasons(&self) -> &[Diagnostic] {
+        &self.reasons
+    }
+
+    /// Combines the engine's obstacles with the driver's own reasons.
+    pub(super) fn new(obstacles: Obstacles, own: impl IntoIterator<Item = (HealthStatus, Diagnostic)>) -> Self {
+        let blocking = obstacles.blocking.into_iter().map(|reason| (HealthStatus::NotReady, reason));
+        let partial = obstacles.partial.into_iter().map(|reason| (HealthStatus::Degraded, reason));
+        let mut reasons: Vec<_> = own.into_iter().chain(blocking).chain(partial).collect();
+        reasons.sort_by_key(|(status, _)| core::cmp::Reverse(*status));
+        let status = reasons.first().map_or(HealthStatus::Healthy, |(status, _)| *status);
+        Self { status, reasons: reasons.into_iter().map(|(_, reason)| reason).collect() }
+    }
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.status.fmt(f)?;
+        self.reasons.iter().try_for_each(|reason| write!(f, "\n{}: {reason}", reason.code()))
+    }
+}
+
+impl fmt::Display for HealthStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::NotReady => "not ready",
+            Self::Failed => "failed",
+        })
+    }
+}

@@ -6,6 +6,7 @@
 mod broadcast;
 mod brokers;
 mod dlq;
+mod doctor;
 mod drain_on_stop;
 mod fleet;
 mod groups;
@@ -13,6 +14,7 @@ mod help;
 mod lines;
 mod lists;
 mod messages;
+mod metrics;
 mod scheduled;
 mod services;
 #[cfg(test)]
@@ -20,12 +22,15 @@ mod tests;
 mod topics;
 mod values;
 
+use std::net::SocketAddr;
+
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 pub(crate) use self::broadcast::{PublishArgs, SubscribeArgs};
 pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, Destination, DevArgs, DrainArgs, WatchArgs};
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
+pub(crate) use self::doctor::DoctorArgs;
 pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, Urls, with_discover_joined};
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
 pub(crate) use self::help::examples;
@@ -86,6 +91,7 @@ pub(crate) enum Command {
     Groups(Box<GroupsArgs>),
     Dlq(DlqArgs),
     Scheduled(ScheduledArgs),
+    Doctor(DoctorArgs),
     Publish(PublishArgs),
     Subscribe(SubscribeArgs),
     Call(CallArgs),
@@ -120,6 +126,22 @@ impl Command {
         matches!(self, Self::Serve(_) | Self::Consume(ConsumeArgs { exec: Some(_), .. }))
     }
 
+    /// The address of `--metrics`.
+    pub(crate) fn metrics(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Send(args) => args.monitoring.metrics,
+            Self::Consume(args) => args.monitoring.metrics,
+            Self::Tail(args) => args.monitoring.metrics,
+            Self::Serve(args) => args.monitoring.metrics,
+            Self::Pop(args) => args.monitoring.metrics,
+            Self::Subscribe(args) => args.monitoring.metrics,
+            Self::Announce(args) => args.monitoring.metrics,
+            Self::Dev(args) => args.monitoring.metrics,
+            Self::Watch(args) => args.monitoring.metrics,
+            _ => None,
+        }
+    }
+
     /// Whether errors and logs are written as JSON.
     pub(crate) fn json(&self) -> bool {
         match self {
@@ -148,6 +170,7 @@ impl Command {
                 DlqCommand::Replay(args) => args.which.of.json,
             },
             Self::Scheduled(args) => args.command.common().json,
+            Self::Doctor(args) => args.json,
             Self::Drain(args) => args.json,
             Self::Demo(args) => args.json,
             Self::Dev(args) => args.json,

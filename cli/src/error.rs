@@ -22,6 +22,8 @@ pub(crate) enum End {
     Done,
     /// The command received SIGINT, or any signal before it had finished. The exit status is 130.
     Interrupted,
+    /// The command finished, and has printed the errors that it found. The exit status is 1.
+    FoundErrors,
 }
 
 impl End {
@@ -29,6 +31,7 @@ impl End {
         match self {
             Self::Done => ExitCode::SUCCESS,
             Self::Interrupted => ExitCode::from(130),
+            Self::FoundErrors => ExitCode::FAILURE,
         }
     }
 }
@@ -61,6 +64,10 @@ impl Failure {
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+
+    pub(crate) fn remedy(&self) -> Option<&str> {
+        self.hint.as_deref()
     }
 
     /// The message and its details, without the hint.

@@ -201,6 +201,7 @@ impl Exec {
             status
         };
         let (status, (printed, last_line)) = tokio::join!(wait, copy);
+        crate::monitoring::on_command_ended(status.is_none() && answer.len() <= answer_limit(), self.timeout);
         printed.map_err(|error| output_failure(&error))?;
         Ok(match status {
             Some(Ok(status)) if !status.success() && inherits_stdout && STDOUT.is_closed() => {

@@ -45,8 +45,15 @@ impl Fleet {
     pub(crate) async fn connect_as(options: Options) -> Result<Self, Failure> {
         let config = options.config().clone();
         let client = flota_tokio::connect_with(options).await?;
+        crate::monitoring::watch(&client);
         crate::logs::follow(client.events());
         Ok(Self { client, config })
+    }
+
+    /// Connects without logging the client's warnings.
+    pub(crate) async fn connect_quietly(options: Options) -> Result<Self, Failure> {
+        let config = options.config().clone();
+        Ok(Self { client: flota_tokio::connect_with(options.tracing(false)).await?, config })
     }
 
     /// Waits until discovery is complete and each broker is either ready or has failed to connect.

@@ -74,6 +74,14 @@ impl<S: Subscriber> Layer<S> for Objects {
     }
 }
 
+/// Logs a line about normal operation that is shown by default, unlike the level `info`.
+pub(crate) fn notice(line: &str, json: bool) {
+    if tracing::enabled!(tracing::Level::WARN) {
+        let line = if json { object("info", line) } else { format!("{line}\n") };
+        output::show(format_args!("{line}"));
+    }
+}
+
 /// Formats a log message as a line of JSON.
 pub(crate) fn object(level: &str, message: &str) -> String {
     Log::new(level, message).line()

@@ -11,6 +11,8 @@ mod interfaces;
 mod logs;
 mod loopback;
 mod loss;
+#[cfg_attr(not(feature = "monitoring"), path = "monitoring/absent.rs")]
+mod monitoring;
 mod output;
 mod partial;
 mod print_loop;
@@ -34,8 +36,8 @@ use clap::{CommandFactory, Parser};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    announce, call, clear, consume, decode, demo, dev, dlq, drain, groups, pop, publish, push, send, serve, subscribe,
-    tail, topic, topics, watch,
+    announce, call, clear, consume, decode, demo, dev, dlq, doctor, drain, groups, pop, publish, push, send, serve,
+    subscribe, tail, topic, topics, watch,
 };
 use crate::error::{End, Failure, Outcome};
 
@@ -87,6 +89,9 @@ fn report_parse_error(error: &clap::Error, given: &[OsString]) -> ExitCode {
 }
 
 fn run(command: &Command) -> Outcome {
+    if let Some(address) = command.metrics() {
+        monitoring::start(address, command.json())?;
+    }
     match command {
         Command::Decode(args) => decode::run(args),
         Command::Completion { shell } => {
@@ -117,6 +122,7 @@ fn run(command: &Command) -> Outcome {
         Command::Groups(args) => in_runtime(groups::run(args)),
         Command::Dlq(args) => in_runtime(dlq::run(args)),
         Command::Scheduled(args) => in_runtime(commands::scheduled::run(args)),
+        Command::Doctor(args) => in_runtime(doctor::run(args)),
         Command::Drain(args) => in_runtime(drain::run(args)),
     }
 }

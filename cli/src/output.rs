@@ -186,7 +186,7 @@ impl Style {
         self.paint(AnsiColor::BrightBlack, text)
     }
 
-    fn paint(self, colour: AnsiColor, text: &str) -> String {
+    pub(crate) fn paint(self, colour: AnsiColor, text: &str) -> String {
         if !self.colour {
             return text.to_string();
         }

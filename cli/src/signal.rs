@@ -19,9 +19,11 @@ impl Signals {
 
     /// Waits for a signal and returns how a long-running command should end. SIGTERM is a normal exit.
     pub(crate) async fn next(&mut self) -> End {
-        tokio::select! {
+        let end = tokio::select! {
             _ = self.interrupt.recv() => End::Interrupted,
             _ = self.terminate.recv() => End::Done,
-        }
+        };
+        crate::monitoring::on_shutdown();
+        end
     }
 }

@@ -37,6 +37,12 @@ mod user_guide {
 
     #[doc = include_str!("../../docs/diagnostics.md")]
     struct Diagnostics;
+
+    #[doc = include_str!("../../docs/doctor.md")]
+    struct Doctor;
+
+    #[doc = include_str!("../../docs/health.md")]
+    struct Health;
 }
 
 #[cfg(doctest)]

@@ -9,6 +9,7 @@ use flota_core::driver::KEPT;
 use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
+use super::metrics::MetricsArgs;
 use super::values::{header, name, positive_seconds};
 
 /// Broadcast messages to all subscribers of a channel
@@ -72,4 +73,6 @@ pub(crate) struct SubscribeArgs {
     /// Print one JSON object per message
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }

@@ -12,6 +12,7 @@ use flota_tokio::BrokerUrl;
 use super::drain_on_stop::DrainOnStopArgs;
 use super::examples;
 use super::fleet::{ConnectionArgs, FleetArgs, Urls};
+use super::metrics::MetricsArgs;
 use super::values::seconds;
 
 /// Announce a Redis or Valkey server so that services discover it
@@ -68,6 +69,8 @@ pub(crate) struct AnnounceArgs {
     /// Write errors and logs as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }
 
 /// Run local brokers for development, without installing Redis
@@ -106,6 +109,8 @@ pub(crate) struct DevArgs {
     /// Print one JSON object per event
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }
 
 /// Show brokers as they join, fail and leave
@@ -127,6 +132,8 @@ pub(crate) struct WatchArgs {
     /// Print one JSON object per change
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }
 
 /// Decode announcement datagrams into JSON

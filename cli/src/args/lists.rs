@@ -9,6 +9,7 @@ use flota_core::list::PREFIX;
 use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
+use super::metrics::MetricsArgs;
 use super::values::{positive_seconds, seconds};
 
 /// Identifies a list queue.
@@ -98,4 +99,6 @@ pub(crate) struct PopArgs {
     /// Print one JSON object per message
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }

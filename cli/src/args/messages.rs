@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
+use super::metrics::MetricsArgs;
 use super::values::{header, name, positive_seconds, seconds};
 
 /// Send messages to a topic
@@ -69,6 +70,8 @@ pub(crate) struct SendArgs {
     /// Print the summary as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }
 
 /// The unit of ordering.
@@ -163,6 +166,8 @@ pub(crate) struct ConsumeArgs {
     /// Print one JSON object per message
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }
 
 /// Print the messages of a topic without consuming them
@@ -193,4 +198,6 @@ pub(crate) struct TailArgs {
     /// Print one JSON object per message
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }

@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::examples;
 use super::fleet::FleetArgs;
+use super::metrics::MetricsArgs;
 use super::values::positive_seconds;
 
 /// Send a request to a service and print the reply
@@ -64,4 +65,6 @@ pub(crate) struct ServeArgs {
     /// Write errors and logs as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
 }

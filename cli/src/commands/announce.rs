@@ -7,6 +7,7 @@ mod dns;
 mod drain;
 #[cfg_attr(not(feature = "kubernetes"), path = "announce/no_kubernetes.rs")]
 mod kubernetes;
+mod metrics;
 mod monitor;
 mod peers;
 mod role;
@@ -26,8 +27,7 @@ use self::destinations::Destinations;
 use self::shutdown::Shutdown;
 use crate::args::AnnounceArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::logs;
-use crate::output;
+use crate::logs::notice as log;
 use crate::signal::Signals;
 use crate::signatures;
 
@@ -57,6 +57,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
     };
     let mut shutdown = Shutdown::prepare(args, &options, &what, destinations.port()).await?;
     let client = start(options.announce_port(port), what.clone()).await?;
+    metrics::set_draining(false);
     let mut diagnostics = client.diagnostics();
     let mut sources = destinations.follow(&client);
     let watched = client.clone();
@@ -94,6 +95,7 @@ fn warn_of_image_variables(args: &AnnounceArgs) {
         ("FLOTA_DRAIN_ON_STOP", "--drain-on-stop", args.drain.drain_on_stop.is_some()),
         ("FLOTA_ADVERTISE", "--advertise", args.advertise.is_some()),
         ("FLOTA_ANNOUNCE_TO", "--to", !args.to.is_empty()),
+        ("FLOTA_METRICS", "--metrics", args.monitoring.metrics.is_some()),
         ("FLOTA_SELECTOR", "--selector", args.selector.is_some()),
     ] {
         if !is_given && variable(name).is_some() {
@@ -109,7 +111,9 @@ pub(crate) async fn start(mut options: Options, what: Announce) -> Result<Client
     // one interval.
     config.timing.backoff_cap = what.interval.max(config.timing.backoff_base);
     config.announce = Some(what);
-    Ok(flota_tokio::connect_with(options).await?)
+    let client = flota_tokio::connect_with(options).await?;
+    crate::monitoring::watch(&client);
+    Ok(client)
 }
 
 /// Logs when announcing starts or stops, and why.
@@ -138,13 +142,6 @@ fn log_diagnostic(args: &AnnounceArgs, what: &Announce, to: &Destinations, diagn
         "broker_unready" => log(&format!("not announcing: {diagnostic}")),
         "risky_setting" => tracing::warn!(code = diagnostic.code(), "{diagnostic}"),
         _ => {}
-    }
-}
-
-fn log(line: &str, json: bool) {
-    if tracing::enabled!(tracing::Level::WARN) {
-        let line = if json { logs::object("info", line) } else { format!("{line}\n") };
-        output::show(format_args!("{line}"));
     }
 }
 

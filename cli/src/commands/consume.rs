@@ -27,7 +27,8 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let output = if args.json { Output::Stderr } else { Output::Stdout };
     let exec = args.exec.as_ref().map(|script| Exec::new(script, args.handler_timeout, args.concurrency, output));
     let exec = exec.transpose()?;
-    let fleet = Fleet::connect(&args.fleet).await?;
+    let options = args.fleet.options()?.max_poll_interval(args.handler_timeout.saturating_add(SETTLE));
+    let fleet = Fleet::connect_as(options).await?;
     let jobs = subscribe(&fleet, args).await?;
     let mut consumer =
         Consumer { jobs, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };

@@ -29,6 +29,7 @@ pub(crate) async fn run(args: &WatchArgs) -> Outcome {
     let options = args.fleet.options()?;
     let mut signals = Signals::new()?;
     let client = flota_tokio::connect_with(options).await?;
+    crate::monitoring::watch(&client);
     // Subscribing before taking the snapshot ensures that no change is missed.
     let mut events = client.events();
     let mut diagnostics = client.diagnostics();

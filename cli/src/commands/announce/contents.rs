@@ -48,6 +48,11 @@ impl Contents {
         self.by_kind.is_empty() && self.denied.is_empty()
     }
 
+    /// The number of unprocessed messages.
+    pub(super) fn messages(&self) -> u64 {
+        total(self.by_kind.values().copied())
+    }
+
     /// The number of processed or moved messages that retention keeps.
     pub(super) fn retained(&self) -> u64 {
         self.retained
@@ -69,7 +74,7 @@ impl fmt::Display for Contents {
         let parts: Vec<String> =
             self.by_kind.iter().map(|(kind, number)| format!("{number} {}", label(*kind))).collect();
         let at_least = if self.is_lower_bound { "at least " } else { "" };
-        let messages = count(total(self.by_kind.values().copied()), "message");
+        let messages = count(self.messages(), "message");
         match self.by_kind.first_key_value() {
             None => f.write_str("no messages")?,
             Some((kind, _)) if parts.len() == 1 => write!(f, "{at_least}{messages} ({})", label(*kind))?,

@@ -66,6 +66,7 @@ impl Destinations {
     /// Starts one task for each name and one for the pods. They update `client` until the result is dropped.
     pub(super) fn follow(&self, client: &Client) -> Sources {
         let lists = Arc::new(Mutex::new(vec![self.fixed().into_iter().collect()]));
+        super::metrics::set_destinations(self.fixed().iter().collect::<BTreeSet<_>>().len());
         let source = || {
             let mut all = lists.lock().unwrap_or_else(PoisonError::into_inner);
             all.push(BTreeSet::new());
@@ -113,6 +114,7 @@ impl Source {
         let has_changed = lists[self.index] != addresses;
         if has_changed {
             lists[self.index] = addresses;
+            super::metrics::set_destinations(lists.iter().flatten().collect::<BTreeSet<_>>().len());
             // The lock keeps the updates in order. The command's main loop notices a client that has stopped.
             let _ = self.client.set_announce_destinations(lists.iter().flatten().copied());
         }

@@ -86,6 +86,7 @@ impl Counter {
             let begun = Instant::now();
             match self.server.count().await {
                 Ok(contents) => {
+                    super::metrics::set_messages(contents.messages());
                     self.last.send_replace(Count::Taken(contents.clone()));
                     tracing::debug!("counted {contents}");
                 }

@@ -122,6 +122,7 @@ impl Shutdown {
     async fn drain(&self, peers: &Peers, limit: Duration, announcer: &mut Announcer) -> Outcome {
         let (name, log) = (&self.name, |line: &str| log(line, self.json));
         log(&format!("draining {name} for up to {limit:?}"));
+        super::metrics::set_draining(true);
         let mut drainer = Drainer::new(&self.server, peers, limit, self.interval);
         let result = timeout(limit, drainer.run(announcer, log)).await;
         let at_least = if result.is_err() && drainer.moved() > 0 { "at least " } else { "" };

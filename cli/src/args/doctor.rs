@@ -1,0 +1,29 @@
+//! Flags of `doctor`.
+
+use clap::Args;
+
+use super::examples;
+use super::fleet::FleetArgs;
+
+/// Check the fleet for problems, and show how to fix each
+///
+/// Checks the brokers' availability, eviction policy, persistence, memory, permissions, clocks, latency, store ids and
+/// certificates, and looks for abandoned groups, stuck messages and dead letters. It changes no message or setting.
+///
+/// Permissions are those of the user that this command connects as, so run it with the credentials of your services.
+///
+/// Unlike other commands, it waits only 3 seconds for brokers unless --wait is given. The exit status is 1 if a finding
+/// has the level `error`.
+#[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("Check the brokers that are announced on this network", "flota doctor"),
+    ("Check two servers", "flota doctor --broker 10.0.0.5,10.0.0.6"),
+    ("List the codes of the findings", "flota doctor --json | jq -r .code"),
+]))]
+pub(crate) struct DoctorArgs {
+    #[command(flatten)]
+    pub(crate) fleet: FleetArgs,
+    /// Print one JSON object per finding
+    #[arg(long)]
+    pub(crate) json: bool,
+}

@@ -1,0 +1,97 @@
+//! `flota doctor`: checks the fleet and prints each problem with its fix.
+
+mod report;
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use flota_tokio::diagnostic::Level;
+use flota_tokio::{Finding, Snapshot};
+use serde::{Serialize, Serializer};
+use tokio::time::timeout;
+
+use crate::args::DoctorArgs;
+use crate::error::{End, Failure, Outcome};
+use crate::fleet::{Fleet, interruptible};
+use crate::output::{self, Style};
+
+/// The default of `--wait`: enough for two announcements, or for a connection attempt to time out.
+const WAIT: Duration = Duration::from_secs(3);
+
+/// A finding, as `--json` writes it.
+#[derive(Clone, Debug, Serialize)]
+struct Line {
+    #[serde(serialize_with = "level")]
+    level: Level,
+    code: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    broker: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    message: String,
+    hint: String,
+}
+
+pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
+    interruptible(examine(args)).await
+}
+
+async fn examine(args: &DoctorArgs) -> Outcome {
+    let wait = args.fleet.wait.unwrap_or(WAIT);
+    let mut options = args.fleet.options()?;
+    options.config_mut().timing.send_init = wait;
+    // The client's warnings would repeat the findings.
+    let fleet = Fleet::connect_quietly(options).await?;
+    // The snapshot waits for the other brokers.
+    drop(timeout(wait, fleet.client.until(|brokers| !brokers.is_empty())).await);
+    let admin = fleet.client.admin();
+    let snapshot = admin.snapshot().await.map_err(|error| Failure::new("internal", error.to_string()))?;
+    let mut lines: Vec<Line> = admin.doctor().examine(&snapshot).await.iter().map(Line::from).collect();
+    add_discovery(&fleet, &snapshot, &mut lines).await?;
+    let printed = if args.json {
+        lines.iter().try_for_each(output::json)
+    } else {
+        output::styled(&report::render(&snapshot, &lines, Style::for_stream(io::stdout().is_terminal())))
+    };
+    // The verdict stands even if the reader has left, as in `flota doctor | head`.
+    printed.or_else(|failure| if failure.is_broken_pipe() { Ok(()) } else { Err(failure) })?;
+    Ok(if lines.iter().any(|line| line.level >= Level::Error) { End::FoundErrors } else { End::Done })
+}
+
+/// Adds what this process has observed of the announcements.
+async fn add_discovery(fleet: &Fleet, snapshot: &Snapshot, lines: &mut Vec<Line>) -> Result<(), Failure> {
+    if let Some(line) = lines.iter_mut().find(|line| line.code == "no_broker" && snapshot.brokers.is_empty()) {
+        let failure = fleet.no_broker_error(fleet.wait()).await?;
+        line.message = failure.in_one_line();
+        failure.remedy().into_iter().for_each(|remedy| line.hint = remedy.into());
+        return Ok(());
+    }
+    for refused in fleet.client.signature_refusals().await? {
+        let refused = refused.diagnostic();
+        let (message, hint) = (refused.message().into(), refused.remedy().unwrap_or("see `flota watch`").into());
+        let (level, code) = (Level::Warn, "announcement_refused");
+        let at = lines.partition_point(|line| line.level >= level);
+        lines.insert(at, Line { level, code, broker: None, topic: None, group: None, message, hint });
+    }
+    Ok(())
+}
+
+impl From<&Finding> for Line {
+    fn from(finding: &Finding) -> Self {
+        Self {
+            level: finding.level(),
+            code: finding.code(),
+            broker: finding.broker().map(ToString::to_string),
+            topic: finding.topic().map(String::from),
+            group: finding.group().map(String::from),
+            message: finding.message().into(),
+            hint: finding.hint().into(),
+        }
+    }
+}
+
+fn level<S: Serializer>(level: &Level, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(level)
+}

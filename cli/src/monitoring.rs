@@ -1,0 +1,119 @@
+//! `--metrics`: serves the process's metrics and health over HTTP.
+//!
+//! The state is global, like the metrics recorder. Without the flag, the functions that report to it do nothing.
+
+mod connections;
+mod probes;
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{StatusCode, header};
+use axum::routing::get;
+use flota_tokio::Client;
+use metrics::{describe_gauge, gauge};
+use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+
+use self::connections::LimitedListener;
+use self::probes::{Probe, Probes};
+use crate::error::Failure;
+use crate::logs;
+
+/// The upper bounds of the latency histograms, in seconds: from a send on one host to a slow handler.
+const BUCKETS: [f64; 17] =
+    [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0];
+/// How often recorded latencies are moved into their buckets, which frees their memory, and health is sampled.
+const UPKEEP: Duration = Duration::from_secs(1);
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+static PROBES: OnceLock<Probes> = OnceLock::new();
+
+/// Installs the metrics recorder and starts the server. Call it before connecting, because a client keeps its recorder.
+///
+/// The server has its own thread and runtime, so that it and the command cannot delay each other.
+pub(crate) fn start(address: SocketAddr, json: bool) -> Result<(), Failure> {
+    let listener = TcpListener::bind(address).map_err(|error| {
+        Failure::new("bind", format!("cannot serve metrics on {address}: {error}"))
+            .hint("give --metrics an address of this host and a free port, or port 0 for any")
+    })?;
+    let recorder = install_recorder().map_err(|error| Failure::new("internal", error.to_string()))?;
+    let bound = spawn_server(listener, recorder).map_err(|error| Failure::io("cannot serve metrics", &error))?;
+    logs::notice(&format!("serving /metrics, /healthz and /readyz on http://{bound}"), json);
+    Ok(())
+}
+
+/// Makes the probes report the health of `client`.
+pub(crate) fn watch(client: &Client) {
+    PROBES.get().into_iter().for_each(|probes| probes.watch(client));
+}
+
+/// Makes the process unready because it is shutting down. It stays live, so that a drain is not interrupted.
+pub(crate) fn on_shutdown() {
+    PROBES.get().into_iter().for_each(Probes::on_shutdown);
+}
+
+/// Records the end of a command of `--exec`, whose `timeout` the client does not see.
+pub(crate) fn on_command_ended(timed_out: bool, timeout: Duration) {
+    PROBES.get().into_iter().for_each(|probes| probes.on_command_ended(timed_out, timeout));
+}
+
+/// Sets a gauge of the command itself.
+pub(crate) fn set_gauge(name: &'static str, help: &'static str, value: u64) {
+    describe_gauge!(name, help);
+    gauge!(name).set(value as f64);
+}
+
+fn install_recorder() -> Result<PrometheusHandle, BuildError> {
+    PrometheusBuilder::new().set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &BUCKETS)?.install_recorder()
+}
+
+fn spawn_server(listener: TcpListener, recorder: PrometheusHandle) -> io::Result<SocketAddr> {
+    let bound = listener.local_addr()?;
+    listener.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let listener = {
+        let _context = runtime.enter();
+        LimitedListener::new(tokio::net::TcpListener::from_std(listener)?)
+    };
+    let probes = PROBES.get_or_init(Probes::default);
+    drop(runtime.spawn(upkeep(recorder.clone(), probes)));
+    let serve = move || {
+        if let Err(error) = runtime.block_on(axum::serve(listener, router(recorder, probes)).into_future()) {
+            tracing::error!("stopped serving metrics on {bound}: {error}");
+        }
+    };
+    std::thread::Builder::new().name("metrics".into()).spawn(serve)?;
+    Ok(bound)
+}
+
+fn router(recorder: PrometheusHandle, probes: &'static Probes) -> Router {
+    let metrics = move || async move {
+        let report = probes.report().await;
+        let passes = |probe| u64::from(report.passes(probe));
+        set_gauge("flota_process_live", "Whether /healthz succeeds.", passes(Probe::Liveness));
+        set_gauge("flota_process_ready", "Whether /readyz succeeds.", passes(Probe::Readiness));
+        ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], recorder.render())
+    };
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route("/healthz", get(move || answer(probes, Probe::Liveness)))
+        .route("/readyz", get(move || answer(probes, Probe::Readiness)))
+        .fallback(async || (StatusCode::NOT_FOUND, "not found: use /metrics, /healthz or /readyz\n"))
+}
+
+async fn answer(probes: &Probes, probe: Probe) -> (StatusCode, String) {
+    let report = probes.report().await;
+    (if report.passes(probe) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, report.to_string())
+}
+
+async fn upkeep(recorder: PrometheusHandle, probes: &Probes) {
+    loop {
+        tokio::time::sleep(UPKEEP).await;
+        recorder.run_upkeep();
+        // The client times a stuck consumer from the first check that sees it.
+        probes.report().await;
+    }
+}

@@ -1,0 +1,86 @@
+//! `flota doctor`: its output and exit status. The library's live tests cover each check.
+
+use serde_json::{Value, json};
+
+use crate::support::{Redis, Running, everybody, free_tcp_port, free_udp_port, redis_is_there, run};
+
+fn find<'a>(lines: &'a [Value], code: &str) -> &'a Value {
+    lines.iter().find(|line| line["code"] == code).unwrap_or_else(|| panic!("no {code} in {lines:#?}"))
+}
+
+#[test]
+fn an_evicting_policy_is_an_error_until_its_fix_is_applied() {
+    if !redis_is_there() {
+        return;
+    }
+    let servers = [(); 2].map(|()| Redis::with(free_tcp_port(), &["--maxmemory-policy", "allkeys-lru"]));
+    let brokers = format!("--broker={},{}", servers[0].address, servers[1].address);
+    let output = run(&["doctor", &brokers], b"");
+    assert_eq!((output.code(), output.err.as_str()), (1, ""), "{output:?}");
+    let text = output.text();
+    let headings: Vec<&str> = text.lines().filter(|line| line.starts_with("error")).collect();
+    assert!(headings.len() == 1 && servers.iter().all(|server| headings[0].contains(&server.address())), "{text}");
+    assert!(
+        text.contains("permissions, clocks") && text.lines().last().unwrap().starts_with("UNHEALTHY: 1 error"),
+        "{text}"
+    );
+
+    let lines = run(&["doctor", "--json", &brokers], b"").json();
+    for (line, server) in
+        lines.iter().take(2).map(|line| (line, servers.iter().find(|of| line["broker"] == of.address())))
+    {
+        assert_eq!((&line["level"], &line["code"]), (&json!("error"), &json!("eviction_policy")));
+        let fix: Vec<&str> = line["hint"].as_str().unwrap().split('`').nth(1).unwrap().split(' ').collect();
+        assert_eq!(server.unwrap().ask(&fix), "OK");
+    }
+    assert!(run(&["doctor", &brokers], b"").succeeded().text().contains("AT RISK: no errors"));
+}
+
+#[test]
+fn development_brokers_are_healthy_and_show_a_poison_message() {
+    let port = free_udp_port();
+    let dev = Running::start(&["dev", "--json", "--brokers=1", "--to", &everybody(port)]);
+    let broker = format!("--broker={}", dev.until(|line| line["event"] == "listening")["address"].as_str().unwrap());
+    let findings = || {
+        let mut lines = run(&["doctor", "--json", &broker], b"").succeeded().json();
+        // A loaded machine can delay any broker.
+        lines.retain(|line| line["code"] != "broker_slow");
+        lines
+    };
+    assert_eq!(findings(), [Value::Null; 0]);
+    run(&["send", "orders", "poison", &broker], b"").succeeded();
+    let handler = "echo 'no such price' >&2; exit 1";
+    run(&["consume", "orders", "-g", "billing", "--max=1", "--max-deliveries=1", "--exec", handler, &broker], b"")
+        .succeeded();
+    let lines = findings();
+    let dead = find(&lines, "dead_letters");
+    assert_eq!((lines.len(), &dead["topic"], &dead["group"]), (1, &json!("orders"), &json!("billing")));
+    assert!(dead["message"].as_str().unwrap().contains("no such price"), "{dead}");
+}
+
+#[test]
+fn a_frozen_broker_does_not_hide_the_others() {
+    if !redis_is_there() {
+        return;
+    }
+    let (frozen, working) = (Redis::start(), Redis::start());
+    assert_eq!(frozen.ask(&["CLIENT", "PAUSE", "600000"]), "OK");
+    let output = run(&["doctor", "--json", "--broker", &frozen.address(), "--broker", &working.address()], b"");
+    let lines = output.json();
+    assert_eq!(output.code(), 1, "{output:?}");
+    assert_eq!(find(&lines, "broker_unavailable")["broker"], frozen.address());
+    assert!(find(&lines, "broker_unavailable")["hint"].as_str().unwrap().contains("frozen"));
+    assert_eq!(find(&lines, "no_persistence")["broker"], working.address());
+}
+
+#[test]
+fn no_broker_is_a_finding() {
+    let port = free_udp_port();
+    let unheard = run(&["doctor", "--json", "--discover", &everybody(port)], b"");
+    assert_eq!(unheard.code(), 1, "{unheard:?}");
+    let message = find(&unheard.json(), "no_broker")["message"].to_string();
+    assert!(message.contains("after 3 s") && message.contains(&port.to_string()), "{message}");
+    let refused = run(&["doctor", "--broker", &format!("127.0.0.1:{}", free_tcp_port())], b"");
+    assert!(refused.code() == 1 && refused.text().contains("broker_unavailable"), "{refused:?}");
+    assert!(!refused.text().contains("passed"), "{refused:?}");
+}

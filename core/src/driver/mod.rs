@@ -34,8 +34,8 @@ mod tls;
 
 pub use admin::{
     Admin, ConsumerStatus, Coverage, DeadLetter, DeadLetterPages, Discarded, Drain, DrainPreview, Drained, GroupChange,
-    GroupReport, GroupState, GroupStatus, Grown, KeySpace, Left, LeftKind, Letters, PartitionReport, Retained, Seen,
-    Sweep, Swept, Tail, TopicOnBroker, TopicReport,
+    GroupReport, GroupState, GroupStatus, Grown, KeySpace, Left, LeftKind, Letters, NewestDeadLetters, PartitionReport,
+    Retained, Seen, Sweep, Swept, Tail, TopicOnBroker, TopicReport,
 };
 pub use admin::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
@@ -74,9 +74,9 @@ pub mod app {
         Admin, Answering, Batch, Batches, Broadcast, BrokerInfo, Client, CloseReport, ConnectError, ConsumerStatus,
         Coverage, DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents,
         Group, GroupChange, GroupReport, GroupState, GroupStatus, Grown, HandlerResult, InUse, Inspection, IntoAnswer,
-        IntoVerdict, Job, Left, LeftKind, Letters, Listener, Moment, Overflow, PartitionReport, Position, Published,
-        Receipt, Reject, Request, Retained, Run, Seen, Sends, Service, SocketInfo, Spawned, Stopped, Stopper,
-        Subscription, Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
+        IntoVerdict, Job, Left, LeftKind, Letters, Listener, Moment, NewestDeadLetters, Overflow, PartitionReport,
+        Position, Published, Receipt, Reject, Request, Retained, Run, Seen, Sends, Service, SocketInfo, Spawned,
+        Stopped, Stopper, Subscription, Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
     };
     #[cfg(feature = "serde")]
     pub use super::{AnsweringJson, CallJsonError, Typed};

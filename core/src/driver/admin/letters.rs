@@ -1,6 +1,6 @@
 //! The dead-letter filter, and the paged search that applies it.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use super::dead::{id, partition, text};
 use super::{Access, Admin, Broker, PAGE, Scope, check, parse, words};
 use crate::command::Command;
+use crate::config::Endpoint;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::position::Moment;
@@ -15,8 +16,8 @@ use crate::reply::{Entries, StreamId};
 
 /// A filter that selects dead letters of a topic.
 ///
-/// Start with [`all`](Self::all) or [`ids`](Self::ids). Each method adds a condition, and a dead letter must meet all
-/// of them.
+/// Start with [`all`](Self::all), [`ids`](Self::ids) or [`entries`](Self::entries). Each method adds a condition, and
+/// a dead letter must meet all of them.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::reply::{Entries, StreamId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Letters {
     ids: Option<BTreeSet<String>>,
+    entries: Option<BTreeMap<Endpoint, BTreeSet<StreamId>>>,
     group: Option<String>,
     reason: Option<String>,
     partition: Option<u32>,
@@ -44,6 +46,17 @@ impl Letters {
     #[must_use]
     pub fn ids(ids: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { ids: Some(ids.into_iter().map(Into::into).collect()), ..Self::default() }
+    }
+
+    /// Selects exactly these dead letters, each named by its [`broker`](super::DeadLetter::broker) and
+    /// [`entry`](super::DeadLetter::entry). A message id is less precise: it has one dead letter per group that failed.
+    #[must_use]
+    pub fn entries(entries: impl IntoIterator<Item = (Endpoint, StreamId)>) -> Self {
+        let mut by_broker: BTreeMap<Endpoint, BTreeSet<StreamId>> = BTreeMap::new();
+        for (broker, entry) in entries {
+            by_broker.entry(broker).or_default().insert(entry);
+        }
+        Self { entries: Some(by_broker), ..Self::default() }
     }
 
     /// Selects only the dead letters of this consumer group.
@@ -74,6 +87,13 @@ impl Letters {
     #[must_use]
     pub fn before(self, moment: Moment) -> Self {
         Self { before: Some(moment), ..self }
+    }
+
+    /// Whether the filter allows this entry of this broker.
+    fn has_entry(&self, broker: Option<&Broker>, entry: StreamId) -> bool {
+        self.entries.as_ref().is_none_or(|entries| {
+            broker.and_then(|broker| entries.get(&broker.info.address)).is_some_and(|ids| ids.contains(&entry))
+        })
     }
 
     /// Whether an entry matches. [`Walk`] applies the time range.
@@ -207,7 +227,7 @@ impl Search {
         let mut places = Vec::new();
         for at in 0..page.len() {
             let id = id(page, at);
-            if self.letters.mean(page, at, &id) {
+            if self.letters.has_entry(self.broker(), page.id(at)) && self.letters.mean(page, at, &id) {
                 places.push(at);
                 if self.letters.ids.is_some() {
                     self.met.insert(id);
@@ -250,6 +270,12 @@ impl Walk {
             after = letters.since.map(last_before);
             until = until.map(|newest| letters.before.map_or(newest, |moment| last_before(moment).min(newest)));
         }
+        if let Some(entries) = &letters.entries {
+            let ids = entries.get(&broker.info.address);
+            after = after.max(ids.and_then(BTreeSet::first).map(|first| predecessor(*first)));
+            // `None` is the smaller value, so a broker without selected entries is not read.
+            until = until.min(ids.and_then(BTreeSet::last).copied());
+        }
         Ok(Self { stream, after, until })
     }
 
@@ -258,6 +284,15 @@ impl Walk {
         let page = broker.range(&self.stream, self.after.unwrap_or(StreamId::MIN), until, PAGE).await?;
         (self.after, self.until) = (page.last(), page.more.then_some(until));
         Ok(self.after.map(|_| page.entries))
+    }
+}
+
+/// The greatest id below `id`, or `0-0`, which no entry has.
+pub(super) fn predecessor(id: StreamId) -> StreamId {
+    match (id.ms.checked_sub(1), id.seq.checked_sub(1)) {
+        (_, Some(seq)) => StreamId { ms: id.ms, seq },
+        (Some(ms), None) => StreamId { ms, seq: u64::MAX },
+        (None, None) => StreamId::MIN,
     }
 }
 

@@ -17,10 +17,12 @@ use flota_tokio::Client;
 use metrics::{describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
-use self::connections::LimitedListener;
+pub(crate) use self::connections::LimitedListener;
 use self::probes::{Probe, Probes};
 use crate::error::Failure;
 use crate::logs;
+
+const MAX_CONNECTIONS: usize = 64;
 
 /// The upper bounds of the latency histograms, in seconds: from a send on one host to a slow handler.
 const BUCKETS: [f64; 17] =
@@ -76,7 +78,7 @@ fn spawn_server(listener: TcpListener, recorder: PrometheusHandle) -> io::Result
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = {
         let _context = runtime.enter();
-        LimitedListener::new(tokio::net::TcpListener::from_std(listener)?)
+        LimitedListener::new(tokio::net::TcpListener::from_std(listener)?, MAX_CONNECTIONS)
     };
     let probes = PROBES.get_or_init(Probes::default);
     drop(runtime.spawn(upkeep(recorder.clone(), probes)));

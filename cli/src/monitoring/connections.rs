@@ -11,24 +11,23 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-const MAX_CONNECTIONS: usize = 64;
-
-/// A listener that closes its oldest connection when it has more than [`MAX_CONNECTIONS`].
-pub(super) struct LimitedListener {
+/// A listener that closes its oldest connection when it has more than `limit`.
+pub(crate) struct LimitedListener {
     listener: TcpListener,
+    limit: usize,
     /// Dropping a sender closes its connection.
     open: VecDeque<oneshot::Sender<()>>,
 }
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     stream: TcpStream,
     /// `None` once the listener has closed the connection.
     evicted: Option<oneshot::Receiver<()>>,
 }
 
 impl LimitedListener {
-    pub(super) fn new(listener: TcpListener) -> Self {
-        Self { listener, open: VecDeque::new() }
+    pub(crate) fn new(listener: TcpListener, limit: usize) -> Self {
+        Self { listener, limit, open: VecDeque::new() }
     }
 }
 
@@ -39,7 +38,7 @@ impl Listener for LimitedListener {
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
         self.open.retain(|connection| !connection.is_closed());
-        if self.open.len() == MAX_CONNECTIONS {
+        if self.open.len() == self.limit {
             self.open.pop_front();
         }
         let (sender, evicted) = oneshot::channel();

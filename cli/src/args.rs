@@ -5,6 +5,7 @@
 
 mod broadcast;
 mod brokers;
+mod dash;
 mod dlq;
 mod doctor;
 mod drain_on_stop;
@@ -29,6 +30,7 @@ use clap_complete::Shell;
 
 pub(crate) use self::broadcast::{PublishArgs, SubscribeArgs};
 pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, Destination, DevArgs, DrainArgs, WatchArgs};
+pub(crate) use self::dash::DashArgs;
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
 pub(crate) use self::doctor::DoctorArgs;
 pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, Urls, with_discover_joined};
@@ -92,6 +94,7 @@ pub(crate) enum Command {
     Dlq(DlqArgs),
     Scheduled(ScheduledArgs),
     Doctor(DoctorArgs),
+    Dash(DashArgs),
     Publish(PublishArgs),
     Subscribe(SubscribeArgs),
     Call(CallArgs),
@@ -173,6 +176,7 @@ impl Command {
             Self::Doctor(args) => args.json,
             Self::Drain(args) => args.json,
             Self::Demo(args) => args.json,
+            Self::Dash(args) => args.json,
             Self::Dev(args) => args.json,
             Self::DemoBroker(_) | Self::DemoWorker(_) | Self::DemoGuard(_) | Self::Completion { .. } => false,
         }

@@ -4,6 +4,8 @@ pub(crate) mod announce;
 pub(crate) mod call;
 pub(crate) mod clear;
 pub(crate) mod consume;
+#[cfg_attr(not(feature = "monitoring"), path = "commands/dash/disabled.rs")]
+pub(crate) mod dash;
 pub(crate) mod decode;
 pub(crate) mod demo;
 pub(crate) mod dev;

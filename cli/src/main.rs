@@ -112,6 +112,7 @@ fn run(command: &Command) -> Outcome {
         Command::Publish(args) => in_runtime(publish::run(args)),
         Command::Subscribe(args) => in_runtime(subscribe::run(args)),
         Command::Demo(args) => in_runtime(demo::run(args)),
+        Command::Dash(args) => in_runtime(commands::dash::run(args)),
         Command::Dev(args) => in_runtime(dev::run(args)),
         Command::DemoBroker(args) => in_runtime(demo::broker(args)),
         Command::DemoWorker(args) => in_runtime(demo::worker(args)),

@@ -4,6 +4,7 @@
 mod board;
 mod faults;
 mod ledger;
+mod page;
 mod processes;
 mod queries;
 mod sender;
@@ -26,6 +27,7 @@ use tokio::task::JoinHandle;
 use self::board::Board;
 use self::faults::{Facts, Stage};
 use self::ledger::{Account, Ledger};
+use self::page::Page;
 use self::sender::Pace;
 pub(crate) use self::servers::Ports;
 use self::servers::{Segment, Server};
@@ -64,6 +66,7 @@ const STOP: Duration = Duration::from_secs(3);
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("Run the demo", "flota demo"),
+    ("Watch it in a browser", "flota demo --dash"),
     ("Run a short demo without faults", "flota demo --calm --messages 500"),
     ("Keep the logs and print the report as JSON", "flota demo --keep ./demo-run --json"),
 ]))]
@@ -87,6 +90,10 @@ pub(crate) struct DemoArgs {
     /// Inject no faults
     #[arg(long)]
     calm: bool,
+    /// Show the demo on a web page: print its URL, start when it is opened or after 60 seconds, and keep the page up
+    /// until Ctrl-C
+    #[arg(long)]
+    dash: bool,
     /// Keep the broker data, the sent ids and each worker's log in DIR, which must be new or empty, so that you can
     /// verify the counts [default: delete them]
     #[arg(long, value_name = "DIR")]
@@ -180,10 +187,16 @@ pub(crate) async fn run(args: &DemoArgs) -> Outcome {
     }
     // Dropped last, after every child process has exited.
     let folder = Folder::make(args.keep.as_deref())?;
-    tokio::select! {
-        result = show(args, &folder.path) => result.map(|()| End::Done),
-        _ = signals.next() => Ok(End::Interrupted),
+    let shown = tokio::select! {
+        result = show(args, &folder.path) => result?,
+        _ = signals.next() => return Ok(End::Interrupted),
+    };
+    if let Some((page, mut stage)) = shown {
+        page.print_end()?;
+        signals.next().await;
+        stage.stop_brokers(Instant::now() + STOP).await;
     }
+    Ok(End::Done)
 }
 
 /// Runs `flota demo-broker`.
@@ -212,7 +225,8 @@ pub(crate) fn guard(args: &GuardArgs) -> Outcome {
     processes::guard(args.parent, &args.words).map(|never| match never {})
 }
 
-async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
+/// Runs the demo and prints its report. With `--dash`, returns the page and the brokers, which are still running.
+async fn show<'a>(args: &DemoArgs, folder: &'a Path) -> Result<Option<(Page, Stage<'a>)>, Failure> {
     let messages = args.messages as usize;
     let server = Server::pick(args.embedded);
     let sent_log = folder.join("sent.log");
@@ -227,6 +241,7 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let options =
         flota_tokio::Options::new(processes::config(segment.listen(0), segment.name(), "demo-sender")).tracing(false);
     let client = connect_with(options).await?;
+    let page = if args.dash { Some(Page::open(&client, args.json).await?) } else { None };
     let pace = Pace::new(messages, args.rate, flow(args), args.workers);
     let mut stage = Stage::new(board.clone(), client.clone(), server.clone(), folder, segment, ports, pace.workload());
 
@@ -248,15 +263,17 @@ async fn show(args: &DemoArgs, folder: &Path) -> Result<(), Failure> {
     let dead = stage.count_dead().await;
     drop((watch, pending));
     let report = report(&server, &board, &stage, &facts, start);
-    stage.stop_brokers(Instant::now() + STOP).await;
-    drop(stage);
+    if page.is_none() {
+        stage.stop_brokers(Instant::now() + STOP).await;
+    }
+    let running = page.zip(Some(stage));
     stop_display.notify_one();
     // A failure of the display does not affect the result.
     let _ = (&mut shown.0).await;
     print_report(args, &report, &facts)?;
     let mut problems = facts.missing(args.calm);
     problems.extend(delivery_problems(&board, messages, drained, dead));
-    check(problems, args.keep.as_deref())
+    check(problems, args.keep.as_deref()).map(|()| running)
 }
 
 /// Picks the discovery addresses, and tells the user if it has to fall back to unicast.

@@ -12,6 +12,8 @@ mod calls;
 mod cold_start;
 mod connect;
 mod consume;
+#[cfg(feature = "monitoring")]
+mod dash;
 mod decode;
 mod demo;
 mod dev;

@@ -1,0 +1,156 @@
+//! `flota dash`: a web page, a JSON API and fleet-wide metrics.
+//!
+//! `poll` reads the brokers and stores the result. Requests read that result, or the cache in `listings`, so the load on
+//! the brokers does not depend on the number of viewers.
+
+mod assets;
+mod auth;
+mod changes;
+mod guard;
+mod history;
+mod listings;
+mod messages;
+mod metrics;
+mod poll;
+mod refusal;
+mod routes;
+mod text;
+mod topics;
+mod verdict;
+mod views;
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::serve::ListenerExt;
+use flota_tokio::Client;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use self::auth::Auth;
+use self::guard::Hosts;
+use self::listings::Listings;
+use self::poll::Readings;
+use crate::args::DashArgs;
+use crate::error::{Failure, Outcome};
+use crate::fleet::{CLOSE, Fleet};
+use crate::monitoring::LimitedListener;
+use crate::output;
+use crate::signal::Signals;
+
+/// A browser opens up to six connections.
+const MAX_CONNECTIONS: usize = 512;
+/// The demo's faults last a few seconds, so its dashboard reads the brokers more often than the default.
+const DEMO_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) async fn run(args: &DashArgs) -> Outcome {
+    let mut signals = Signals::new()?;
+    let auth = args.token_file.as_deref().map(Auth::from_file).transpose()?;
+    if auth.is_none() && !args.listen.ip().to_canonical().is_loopback() {
+        return Err(Failure::usage(format!(
+            "--listen {} is not a loopback address, so it requires --token-file",
+            args.listen
+        ))
+        .hint("run `openssl rand -hex 32 > dash.token` and add `--token-file dash.token`"));
+    }
+    let listener = bind(args.listen).await?;
+    let fleet = Fleet::connect(&args.fleet).await?;
+    let access =
+        Access { hosts: Hosts::new(&args.allow_host, auth.is_some()), auth, allow_changes: args.allow_changes };
+    let mut dashboard = Dashboard::start(listener, &fleet.client, access, args.interval)?;
+    if args.json {
+        output::json(&json!({ "event": "listening", "url": dashboard.url(), "address": dashboard.address }))?;
+    } else {
+        let mode = if args.allow_changes { "changes allowed" } else { "read-only" };
+        output::line(&format!("dashboard at {} ({mode}, listening on {})", dashboard.url(), dashboard.address))?;
+    }
+    let end = tokio::select! {
+        end = signals.next() => end,
+        failure = dashboard.failed() => return Err(failure),
+    };
+    drop(dashboard);
+    fleet.client.close(CLOSE).await?;
+    Ok(end)
+}
+
+async fn bind(address: SocketAddr) -> Result<TcpListener, Failure> {
+    TcpListener::bind(address).await.map_err(|error| {
+        Failure::new("bind", format!("cannot listen on {address}: {error}"))
+            .hint("choose another address with --listen; port 0 picks a free port")
+    })
+}
+
+/// A running dashboard. It stops when dropped.
+pub(crate) struct Dashboard {
+    address: SocketAddr,
+    app: Arc<App>,
+    tasks: JoinSet<Failure>,
+}
+
+impl Dashboard {
+    /// Starts a read-only dashboard on a free loopback port.
+    pub(crate) async fn for_demo(client: &Client) -> Result<Self, Failure> {
+        let access = Access { hosts: Hosts::new(&[], false), auth: None, allow_changes: false };
+        Self::start(bind((Ipv4Addr::LOCALHOST, 0).into()).await?, client, access, DEMO_INTERVAL)
+    }
+
+    fn start(listener: TcpListener, client: &Client, access: Access, interval: Duration) -> Result<Self, Failure> {
+        let address =
+            listener.local_addr().map_err(|error| Failure::io("cannot read the listening address", &error))?;
+        let (readings, poller) = Readings::new(client, interval);
+        let (client, listings, viewed) = (client.clone(), Listings::new(client), watch::Sender::new(false));
+        let app = Arc::new(App { client, access, readings, listings, viewed });
+        let service = routes::router(&app).into_make_service_with_connect_info::<SocketAddr>();
+        // axum passes the peer address of a custom listener only through `tap_io`.
+        let listener = LimitedListener::new(listener, MAX_CONNECTIONS).tap_io(|_| ());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(poller.run());
+        tasks.spawn(async move {
+            let cause = axum::serve(listener, service).await.err().map(|error| format!(": {error}"));
+            Failure::new("io", format!("the dashboard's HTTP server stopped{}", cause.unwrap_or_default()))
+        });
+        Ok(Self { address, app, tasks })
+    }
+
+    /// The URL for a browser on this machine.
+    pub(crate) fn url(&self) -> String {
+        let mut address = self.address;
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        format!("http://{address}/")
+    }
+
+    /// Waits until a viewer has requested data.
+    pub(crate) async fn viewed(&self) {
+        // `self` keeps the sender alive, so this cannot fail.
+        let _ = self.app.viewed.subscribe().wait_for(|viewed| *viewed).await;
+    }
+
+    /// Waits until the poller or the HTTP server stops.
+    async fn failed(&mut self) -> Failure {
+        self.tasks.join_next().await.and_then(Result::ok).unwrap_or_else(|| {
+            Failure::new("internal", "a task of the dashboard stopped unexpectedly")
+                .hint("this is a bug in Flota; please report it with the output above")
+        })
+    }
+}
+
+/// The state that all requests share.
+struct App {
+    client: Client,
+    access: Access,
+    readings: Readings,
+    listings: Listings,
+    viewed: watch::Sender<bool>,
+}
+
+/// Which requests the dashboard accepts.
+struct Access {
+    hosts: Hosts,
+    auth: Option<Auth>,
+    allow_changes: bool,
+}

@@ -1,0 +1,43 @@
+//! `flota dash`: its HTTP API, its guards and its load on the brokers. The page itself is tested in `tests/browser`.
+
+mod api;
+mod changes;
+mod guards;
+pub(crate) mod http;
+
+use self::http::Dash;
+use crate::support::{Redis, Running, run};
+
+/// Sends one message for each line.
+fn send(redis: &Redis, topic: &str, lines: &str, flags: &[&str]) {
+    run(&[&["send", topic, "--broker", &redis.address()], flags].concat(), lines.as_bytes()).succeeded();
+}
+
+/// Creates a group that has consumed one message.
+fn create_group(redis: &Redis, topic: &str, group: &str) {
+    send(redis, topic, "first\n", &[]);
+    run(&["consume", topic, "-g", group, "--max", "1", "--broker", &redis.address()], b"").succeeded();
+}
+
+/// Adds dead letters with the entry ids `1-0` to `COUNT-0`, and the bodies `order-1` to `order-COUNT`.
+fn add_dead_letters(redis: &Redis, topic: &str, count: usize) {
+    let script = "for n = 1, ARGV[1] do redis.call('XADD', KEYS[1], n .. '-0', 'id', 'id-' .. n, 'payload', 'order-' .. n, \
+                  'dead-group', 'g', 'dead-partition', 0, 'dead-reason', 'Timeout') end";
+    let key = format!("stream:topic:{topic}:dlq");
+    assert_eq!(redis.ask(&["EVAL", script, "1", &key, &count.to_string()]), "");
+}
+
+#[test]
+fn the_demo_starts_when_its_page_is_opened_and_keeps_the_page_up() {
+    let process = Running::start(&["demo", "--dash", "--calm", "--embedded", "--messages", "200", "--json"]);
+    let invitation = process.until_said("to start the demo");
+    let address = invitation.split('/').nth(2).unwrap().to_string();
+    let dash = Dash { process, address };
+    assert_eq!(dash.until("/api/overview", |view| view["status"].is_object())["status"]["allow_changes"], false);
+    assert_eq!(dash.process.until(|report| report["sent"].is_number())["handled"], 200);
+    dash.process.until_said("press Ctrl-C");
+    let topic = dash.until("/api/topic?name=demo", |view| view["counts"]["length"] == 200);
+    assert_eq!(topic["status"]["brokers"], 3);
+    dash.process.signal("INT");
+    dash.process.ended().succeeded();
+}

@@ -2,7 +2,7 @@
 # Runs a broker: a Redis or Valkey server and its announcer. docs/broker-image.md lists the variables.
 #
 #   entrypoint.sh [redis-server | valkey-server] [--SETTING VALUE]...   run a broker
-#   entrypoint.sh health                                                exit 0 if the server answers PING
+#   entrypoint.sh health                                                exit 0 if the broker is ready
 #   entrypoint.sh alive                                                 exit 0 also while it loads or is busy
 #   entrypoint.sh COMMAND [ARGUMENT]...                                 run any other command unchanged
 #

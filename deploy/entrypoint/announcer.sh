@@ -11,6 +11,8 @@ configure_announcer() {
   local mode
   read_choice mode IMQ_BROKER_MODE promoter unicaster none
   if [[ $mode == none ]]; then
+    [[ -z ${FLOTA_METRICS:-} ]] || refuse "$(shown FLOTA_METRICS) needs the announcer, but IMQ_BROKER_MODE is none" \
+      "choose another mode, or unset FLOTA_METRICS"
     log "IMQ_BROKER_MODE is none: the broker is not announced, and is not drained when it stops"
     return
   fi
@@ -21,6 +23,7 @@ configure_announcer() {
   configure_advertised_address
   configure_destinations "$mode"
   configure_drain
+  configure_metrics
 }
 
 print_announcer_command() {
@@ -119,4 +122,10 @@ configure_drain() {
     off | no | false | 0) drain_time=off announcer_variables+=(FLOTA_DRAIN_ON_STOP=) ;;
     *) announcer_flag --drain-on-stop "$drain_time" FLOTA_DRAIN_ON_STOP "use a duration, such as 60s or 5m, or off" ;;
   esac
+}
+
+configure_metrics() {
+  local address
+  read_text address FLOTA_METRICS
+  [[ -z $address ]] || announcer_flag --metrics "$address" FLOTA_METRICS "use IP:PORT, such as 0.0.0.0:9464"
 }

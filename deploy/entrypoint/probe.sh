@@ -1,7 +1,10 @@
 # shellcheck shell=bash
-# The health checks. They use a Unix socket, so they need no client certificate and do not fail when one expires.
+# The health checks. They reach the server by a Unix socket, so they need no client certificate and do not fail when one
+# expires. With FLOTA_METRICS, they also ask the announcer.
 
 readonly PROBE_SECONDS=4
+# Longer than the announcer waits for its own I/O task.
+readonly HTTP_SECONDS=3
 
 # The name depends on the settings, because brokers outside containers share /tmp.
 probe_socket() {
@@ -21,12 +24,33 @@ check_probe_socket() {
 # probe health|alive: exits 0 or 1, because Docker reserves other statuses.
 probe() {
   local reply
+  check_announcer "$1" || exit 1
   reply=$(ping_server "$1" 2>&1) || true
   [[ $reply != PONG && $reply != *$'\n'PONG ]] || exit 0
   if [[ $1 == alive && $reply =~ LOADING|BUSY|MISCONF|NOAUTH|WRONGPASS|NOPERM|max\ number\ of\ clients ]]; then exit 0; fi
   log "the server is not ready: ${reply:-no reply to PING within $PROBE_SECONDS s}"
   if [[ $reply == *WRONGPASS* ]]; then log "if the password has changed, restart the broker"; fi
   exit 1
+}
+
+# check_announcer health|alive
+check_announcer() {
+  local address host path=/readyz reply status=0
+  read_text address FLOTA_METRICS
+  [[ -n $address && $address != *:0 ]] || return 0
+  [[ $1 == health ]] || path=/healthz
+  host=${address%:*}
+  case $host in 0.0.0.0) host=127.0.0.1 ;; '[::]') host=::1 ;; *) host=${host//[][]/} ;; esac
+  # shellcheck disable=SC2016 # The inner shell expands the arguments.
+  reply=$(timeout "$HTTP_SECONDS" bash -c 'exec 3<>"/dev/tcp/$1/$2" && printf "GET %s HTTP/1.0\r\n\r\n" "$3" >&3 && cat <&3' \
+    _ "$host" "${address##*:}" "$path" 2>/dev/null) || status=$?
+  [[ $reply != HTTP/1.?\ 200* ]] || return 0
+  # The announcer starts after the server and exits before it. The entrypoint itself notices an announcer that has died.
+  [[ $1 == health || -n $reply || $status == 124 ]] || return 0
+  reply=${reply#*$'\r\n\r\n'}
+  reply=${reply//$'\n'/; }
+  log "the announcer fails $path: ${reply:-no reply}"
+  return 1
 }
 
 ping_server() {

@@ -18,6 +18,9 @@ spec:
         # The pod accepts announcements from brokers, and only what your own NetworkPolicies allow besides.
         # A service that takes requests and has no policy of its own needs "open" instead.
         flota-ingress: isolated
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9464"
     spec:
       automountServiceAccountToken: false
       # Otherwise each Service of the namespace adds variables, which can collide with FLOTA_* and REDIS_*.
@@ -33,7 +36,17 @@ spec:
         - name: billing
           # The broker image includes the flota command.
           image: flota-broker:0.1.0
-          command: [flota, consume, orders, --group, billing]
+          command: [flota, consume, orders, --group, billing, "--metrics=0.0.0.0:9464"]
+          ports:
+            - {name: metrics, containerPort: 9464}
+          # Fails only if the process is stuck, so an outage of the brokers restarts no pod.
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            timeoutSeconds: 3
+          # Also fails without a broker, or if reads are refused. That stops a rollout with wrong settings.
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            timeoutSeconds: 3
           env:
             - name: FLOTA_PASSWORD_FILE
               value: /etc/flota/password
@@ -62,3 +75,19 @@ spec:
                   name: flota-auth
               - secret:
                   name: flota-signing
+---
+# Lets Prometheus scrape the isolated pods. Replace "monitoring" with its namespace.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: billing-metrics
+spec:
+  podSelector:
+    matchLabels:
+      app: billing
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+      ports:
+        - {protocol: TCP, port: metrics}

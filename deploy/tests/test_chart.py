@@ -39,8 +39,11 @@ OPTIONS = {
             "egress": ON | {"extraListeners": [OTHER_NAMESPACE], "apiServer": {"cidrs": ["10.0.0.1/32"]}},
         },
     },
+    "values of a release without metrics": {"metrics": None},
     "no persistence": {"persistence": OFF},
-    "everything off": dict.fromkeys(("auth", "signing", "drain", "networkPolicy", "podDisruptionBudget"), OFF)
+    "everything off": dict.fromkeys(
+        ("auth", "signing", "drain", "networkPolicy", "podDisruptionBudget", "metrics"), OFF
+    )
     | {"rbac": {"create": False}, "serviceAccount": {"create": False, "name": "default"}},
     "ids from the platform": {"podSecurityContext": dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"))},
     "empty sections": dict.fromkeys(("podLabels", "podAnnotations", "extraEnv", "affinity", "livenessProbe")),
@@ -93,6 +96,8 @@ REFUSED = [
     ({"discovery": {"extraTargets": ["listeners"]}}, "write each target as HOST:PORT"),
     ({"discovery": {"extraTargets": ["a:1"]}, "networkPolicy": {"egress": ON}}, "networkPolicy.egress.extraListeners"),
     ({"discovery": {"label": {"key": "app.kubernetes.io/name"}}}, "choose another key"),
+    ({"metrics": {"port": 6379}}, "choose another"),
+    ({"metrics": OFF | {"podMonitor": ON}}, "set metrics.enabled=true"),
     ({"podLabels": {"flota-ingress": "open"}}, "remove it"),
     ({"extraEnv": [{"name": "FLOTA_DRAIN_ON_STOP", "value": "1h"}]}, "use the matching setting"),
 ]
@@ -144,7 +149,7 @@ class ChartTest(ChartTestCase):
         )
 
         ports = {port["name"]: port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
-        self.assertEqual(ports, {"redis": 7000, "announce": 7001})
+        self.assertEqual(ports, {"redis": 7000, "announce": 7001, "metrics": 9464})
         self.assertEqual([(port["port"], port["targetPort"]) for port in service["spec"]["ports"]], [(7000, "redis")])
         self.assertEqual((env["FLOTA_LISTEN"], env["FLOTA_DISCOVER"]), ("0.0.0.0:7000", "0.0.0.0:7001"))
         self.assertEqual(env["REDIS_BROADCAST_PORT"], "7001")
@@ -156,6 +161,36 @@ class ChartTest(ChartTestCase):
             scaler["behavior"]["scaleDown"]["policies"], [{"type": "Pods", "value": 1, "periodSeconds": 630}]
         )
         self.assertNotRegex(self.helm("template", values), r"\n  replicas:")
+
+    def test_the_metrics_port_is_probed_scraped_and_allowed(self):
+        prometheus = {"app": "prometheus"}
+        objects = self.render({"metrics": {"port": 9000, "scrapers": [{"podSelector": {"matchLabels": prometheus}}]}})
+        pod = broker_pod(objects)
+        container, labels = pod["spec"]["containers"][0], pod["metadata"]["labels"]
+        self.assertEqual(variables(pod)["FLOTA_METRICS"], "0.0.0.0:9000")
+        self.assertEqual(container["readinessProbe"]["httpGet"]["path"], "/readyz")
+        self.assertEqual(pod["metadata"]["annotations"]["prometheus.io/port"], "9000")
+        self.assertTrue(allowed(objects, prometheus, labels, "TCP", 9000))
+        self.assertFalse(
+            allowed(objects, prometheus, labels, "TCP", 6379) or allowed(objects, FLEET, labels, "TCP", 9000)
+        )
+
+        exporter = broker_pod(self.render({"podAnnotations": {"prometheus.io/port": "9121"}}))
+        self.assertEqual(exporter["metadata"]["annotations"]["prometheus.io/port"], "9121")
+        without = broker_pod(self.render({"metrics": OFF}))
+        self.assertNotIn("FLOTA_METRICS", variables(without))
+        self.assertEqual(without["spec"]["containers"][0]["readinessProbe"]["exec"]["command"][1], "health")
+
+    def test_the_pod_monitor_selects_the_brokers(self):
+        # The test cluster lacks the Prometheus Operator's resource, so kubectl only parses the manifest.
+        values = {"metrics": {"podMonitor": ON | {"labels": {"release": "prometheus"}}}}
+        manifest = self.helm("template", values, "--show-only=templates/podmonitor.yaml")
+        monitor = json.loads(self.kubectl("label", "--local", "--filename=-", "--output=json", "a=b", stdin=manifest))
+        pod = broker_pod(self.render())
+        self.assertEqual(monitor["metadata"]["labels"]["release"], "prometheus")
+        self.assertTrue(selects(monitor["spec"]["selector"], pod["metadata"]["labels"]))
+        ports = [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
+        self.assertIn(monitor["spec"]["podMetricsEndpoints"][0]["port"], ports)
 
     def test_maxmemory_follows_the_memory_limit(self):
         for values, size in [

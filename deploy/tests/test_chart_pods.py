@@ -1,10 +1,14 @@
 """Runs the chart's pods as local processes, so that the chart, the entrypoint and the command cannot drift apart."""
 
 import base64
+import http.client
 import itertools
+import os
+import signal
 import socket
 import subprocess
 import textwrap
+from pathlib import Path
 
 from charts import EXAMPLE, ChartTestCase, broker_pod, one
 from support import FLOTA, ROOT, environment, free_port, json_lines, redis, wait_for
@@ -31,6 +35,7 @@ class LocalPod:
 
     def start(self, *command):
         program, *args = command or self.container.get("command", [ENTRYPOINT])
+        args = [arg.replace("0.0.0.0", self.ip).replace(":9464", f":{self._test.metrics_port}") for arg in args]
         return self._test.start(PROGRAMS.get(program, program), *args, env=self.env)
 
     def run(self, program, *args, stdin=""):
@@ -40,7 +45,25 @@ class LocalPod:
     def probes(self):
         """Returns the names of the probes that pass."""
         names = ("startupProbe", "readinessProbe", "livenessProbe")
-        return [name for name in names if self.run(*self.container[name]["exec"]["command"]).returncode == 0]
+        return [name for name in names if name in self.container and self._passes(self.container[name])]
+
+    def get(self, path):
+        """Returns the status and body from the port `metrics`, or (None, "") if it does not answer."""
+        connection = http.client.HTTPConnection(self.ip, self._test.metrics_port, timeout=5)
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        except OSError:
+            return None, ""
+        finally:
+            connection.close()
+
+    def _passes(self, probe):
+        if "exec" in probe:
+            return self.run(*probe["exec"]["command"]).returncode == 0
+        self._test.assertIn(probe["httpGet"]["port"], [port["name"] for port in self.container["ports"]])
+        return self.get(probe["httpGet"]["path"])[0] == 200
 
     def _fill(self, folder, volume):
         folder.mkdir(parents=True)
@@ -77,10 +100,11 @@ class PodTest(ChartTestCase):
 
     def install(self, values):
         """Installs the chart on free ports, and returns its notes."""
-        self.port, self.udp_port = free_port(), free_port(socket.SOCK_DGRAM)
+        self.port, self.metrics_port, self.udp_port = free_port(), free_port(), free_port(socket.SOCK_DGRAM)
         (self.folder / "bin").mkdir()
         (self.folder / "bin/flota").symlink_to(FLOTA)
-        return self.helm("install", values | {"port": self.port, "discovery": {"port": self.udp_port}})
+        ports = {"port": self.port, "discovery": {"port": self.udp_port}, "metrics": {"port": self.metrics_port}}
+        return self.helm("install", values | ports)
 
     def start_broker(self):
         pod = LocalPod(self, broker_pod([self.get("statefulset/flota")]))
@@ -109,6 +133,8 @@ class PodTest(ChartTestCase):
         consumer = example.start()
         self.assert_runs(producer, "flota", "send", "orders", "4 apples")
         wait_for(lambda: "4 apples" in consumer.stdout(), consumer.stderr)
+        self.assertEqual(example.probes(), ["readinessProbe", "livenessProbe"])
+        self.assertIn("\nflota_process_ready 1\n", broker.get("/metrics")[1])
 
         address = (broker.ip, self.port)
         password = base64.b64decode(self.get("secret/flota-auth")["data"]["password"]).decode()
@@ -120,6 +146,16 @@ class PodTest(ChartTestCase):
         process.terminate()
         process.wait()
         self.assertEqual(broker.probes(), [])
+        wait_for(lambda: example.probes() == ["livenessProbe"], consumer.stderr)
+
+    def test_a_frozen_announcer_fails_the_liveness_probe(self):
+        self.install({"drain": {"enabled": False}})
+        broker, process = self.start_broker()
+        children = Path(f"/proc/{process.popen.pid}/task/{process.popen.pid}/children").read_text().split()
+        (announcer,) = (int(pid) for pid in children if Path(f"/proc/{pid}/comm").read_text() == "flota\n")
+        os.kill(announcer, signal.SIGSTOP)
+        probe = broker.run(*broker.container["livenessProbe"]["exec"]["command"])
+        self.assertEqual((probe.returncode, probe.stderr), (1, "entrypoint: the announcer fails /healthz: no reply\n"))
 
     def test_a_broker_that_loads_its_data_is_alive_but_not_ready(self):
         slow_load = "key-load-delay 100000\nloading-process-events-interval-bytes 1024\nrdbcompression no"
@@ -138,7 +174,7 @@ class PodTest(ChartTestCase):
 
     def test_a_broker_with_tls_drains_to_another_within_the_grace_period(self):
         service = self.service_from(self.install({"tls": {"enabled": True}}))
-        _, process = self.start_broker()
+        leaving, process = self.start_broker()
         bodies = [f"order {number}" for number in range(50)]
         self.assert_runs(service, "flota", "send", "orders", stdin="\n".join(bodies))
         staying, _ = self.start_broker()
@@ -147,6 +183,8 @@ class PodTest(ChartTestCase):
         watch.kill()
 
         process.terminate()
+        wait_for(lambda: "\nflota_announcer_draining 1\n" in leaving.get("/metrics")[1], process.stderr)
+        self.assertEqual(leaving.probes(), ["startupProbe", "livenessProbe"])
         grace = self.get("statefulset/flota")["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
         self.assertEqual(process.wait(grace), 0, process.stderr())
         flags = ("--group=billing", "--max=50", "--idle=30s", "--json")

@@ -32,6 +32,8 @@ REFUSED_VARIABLES = [
     ({"FLOTA_ADVERTISE": "127.0.0.1:0"}, "FLOTA_ADVERTISE='127.0.0.1:0' is invalid", "IP:PORT"),
     ({"FLOTA_ANNOUNCE_TO": "127.0.0.1:1,127.0.0.1:x"}, "FLOTA_ANNOUNCE_TO", "HOST:PORT"),
     ({"FLOTA_DRAIN_ON_STOP": "soon"}, "FLOTA_DRAIN_ON_STOP='soon' is invalid", "60s"),
+    ({"FLOTA_METRICS": "9464"}, "FLOTA_METRICS='9464' is invalid", "IP:PORT"),
+    ({"FLOTA_METRICS": "127.0.0.1:9464", "IMQ_BROKER_MODE": "none"}, "needs the announcer", "unset FLOTA_METRICS"),
     ({"FLOTA_ANNOUNCE_KEY_FILE": "/missing"}, "FLOTA_ANNOUNCE_KEY_FILE", "mount the file"),
     ({"FLOTA_SELECTOR": "app=shop"}, "IMQ_BROKER_MODE is promoter", "unicaster"),
     ({"REDIS_BROADCAST_PORT": "0"}, "REDIS_BROADCAST_PORT='0'", "1 to 65535"),

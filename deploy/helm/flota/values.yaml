@@ -123,6 +123,21 @@ networkPolicy:
     # More peers that receive announcements. Required with discovery.extraTargets.
     extraListeners: []
 
+metrics:
+  # Each broker's announcer serves /metrics, /healthz and /readyz, without authentication. The probes use the last two.
+  enabled: true
+  port: 9464
+  # Add the annotations prometheus.io/scrape and prometheus.io/port to the pods, unless podAnnotations has such a key.
+  annotations: true
+  # The peers that the network policy lets connect to this port. Default: all pods of the cluster. Probes need no entry.
+  scrapers:
+    - namespaceSelector: {}
+  # For the Prometheus Operator, which must be installed.
+  podMonitor:
+    enabled: false
+    # The labels that your Prometheus selects, such as {release: kube-prometheus-stack}.
+    labels: {}
+
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
@@ -139,7 +154,7 @@ autoscaling:
   # The load must stay low for this long before a broker is removed.
   scaleDownAfterSeconds: 900
 
-# Timing of the probes. Startup and liveness also pass while the server loads its data or runs a long script.
+# Timing of the probes. Startup and liveness also pass while the server loads its data, runs a long script or drains.
 startupProbe:
   periodSeconds: 2
   timeoutSeconds: 5

@@ -42,6 +42,14 @@
 {{- if and .Values.tls.existingSecret (not .Values.tls.serverName) -}}
 {{- fail "tls.existingSecret needs tls.serverName: set it to a DNS name in the certificate's subjectAltName" -}}
 {{- end -}}
+{{- with .Values.metrics -}}
+{{- if and .enabled (eq (int .port) (int $.Values.port)) -}}
+{{- fail (printf "metrics.port=%v is the brokers' own port: choose another" .port) -}}
+{{- end -}}
+{{- if and .podMonitor.enabled (not .enabled) -}}
+{{- fail "metrics.podMonitor would have nothing to scrape: set metrics.enabled=true" -}}
+{{- end -}}
+{{- end -}}
 
 {{- if .Values.autoscaling.enabled -}}
 {{- if not .Values.drain.enabled -}}

@@ -39,6 +39,10 @@
 - name: FLOTA_DRAIN_ON_STOP
   value: "off"
 {{- end }}
+{{- with include "flota.metricsPort" . }}
+- name: FLOTA_METRICS
+  value: "{{ $any }}:{{ . }}"
+{{- end }}
 {{- if .Values.serverConfig }}
 - name: IMQ_REDIS_CONF
   value: /etc/flota/config/redis.conf

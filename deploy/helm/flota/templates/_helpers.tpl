@@ -61,6 +61,11 @@ labels:
 {{ .Values.tls.serverName | default (printf "%s.%s.svc" (include "flota.name" .) .Release.Namespace) }}
 {{- end -}}
 
+{{/* The announcer's HTTP port, or nothing. `helm upgrade --reuse-values` of an older release has no `metrics`. */}}
+{{- define "flota.metricsPort" -}}
+{{- with .Values.metrics }}{{ if .enabled }}{{ int .port }}{{ end }}{{ end -}}
+{{- end -}}
+
 {{- define "flota.image" -}}
 {{- with .Values.image -}}
 {{- if .digest -}}

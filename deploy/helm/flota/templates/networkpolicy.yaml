@@ -20,6 +20,12 @@ spec:
         {{- list $brokers | toYaml | nindent 8 }}
       ports:
         - {protocol: UDP, port: {{ $udp }}}
+    {{- if and (include "flota.metricsPort" .) .Values.metrics.scrapers }}
+    - from:
+        {{- toYaml .Values.metrics.scrapers | nindent 8 }}
+      ports:
+        - {protocol: TCP, port: {{ include "flota.metricsPort" . }}}
+    {{- end }}
   {{- if $policy.egress.enabled }}
   egress:
     - to:

@@ -1,4 +1,5 @@
 {{- include "flota.checks" . -}}
+{{- $metricsPort := include "flota.metricsPort" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -29,7 +30,12 @@ spec:
         {{- with .Values.serverConfig }}
         checksum/config: {{ sha256sum . | quote }}
         {{- end }}
-        {{- with .Values.podAnnotations }}
+        {{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
+        {{- /* Annotations can name only one port, so those in podAnnotations take precedence. */}}
+        {{- if and $metricsPort .Values.metrics.annotations (not (keys $annotations | join " " | contains "prometheus.io/")) }}
+        {{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" $metricsPort) }}
+        {{- end }}
+        {{- with $annotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
@@ -75,10 +81,20 @@ spec:
             - name: announce
               containerPort: {{ .Values.discovery.port }}
               protocol: UDP
+            {{- with $metricsPort }}
+            - name: metrics
+              containerPort: {{ . }}
+              protocol: TCP
+            {{- end }}
+          {{- /* Liveness must cover the server too, and a container has one probe of each kind, so `alive` asks /healthz. */}}
           {{- range $probe, $check := dict "startupProbe" "alive" "livenessProbe" "alive" "readinessProbe" "health" }}
           {{ $probe }}:
+            {{- if and $metricsPort (eq $check "health") }}
+            httpGet: {path: /readyz, port: metrics}
+            {{- else }}
             exec:
               command: [/usr/local/bin/entrypoint.sh, {{ $check }}]
+            {{- end }}
             {{- with index $.Values $probe }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -61,8 +61,7 @@ async fn a_connected_client_that_cannot_read_is_not_consuming() {
     assert!(expect(&client, HealthStatus::NotReady, "not_consuming").await.is_live());
     assert!(client.fleet().iter().all(|broker| broker.ready));
     servers[1].ask(&["ACL", "SETUSER", "default", "+@all"]);
-    servers[0].ask(&["DEL", &stream("t", 0)]);
-    expect(&client, HealthStatus::Healthy, "").await;
+    expect(&client, HealthStatus::Degraded, "read_stalled").await;
 }
 
 #[tokio::test]

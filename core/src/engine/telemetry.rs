@@ -16,6 +16,13 @@ impl Engine {
         self.caller.set_trace(call, trace);
     }
 
+    /// Whether a broker is ready and neither full nor draining.
+    #[cfg(feature = "metrics")]
+    pub(crate) fn accepts_sends(&self, broker: &super::BrokerView<'_>) -> bool {
+        let is_closed = self.brokers.placement.is_memory_full(broker.id) || self.brokers.draining.is_marked(broker.id);
+        broker.ready && !broker.leaving && !is_closed
+    }
+
     /// Starts counting the outcomes of a subscription.
     #[cfg(feature = "metrics")]
     pub(crate) fn start_tally(&mut self, sub: SubId) -> Tally {

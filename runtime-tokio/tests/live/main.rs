@@ -35,6 +35,8 @@ mod lists;
 mod membership;
 mod memory;
 mod messages;
+#[cfg(feature = "metrics")]
+mod metrics;
 mod modules;
 mod names;
 mod oversized;

@@ -43,7 +43,7 @@ impl Brokers {
         let (mut ready, mut unavailable, mut leaving) = (0, 0, 0);
         // A replica and its ready primary are one broker, as in `Client::fleet`.
         for broker in engine.fleet().filter(|broker| !engine.is_spare(broker)) {
-            let is_ready = broker.ready && broker.unready.is_none() && !broker.leaving;
+            let is_ready = engine.accepts_sends(&broker);
             match (is_ready, broker.leaving) {
                 (true, _) => ready += 1,
                 (false, false) => unavailable += 1,

@@ -3,6 +3,8 @@
 //! The pages are included here because this crate is not published: a published crate cannot include a file from outside
 //! its folder.
 
+pub mod propagator;
+
 #[cfg(doctest)]
 mod user_guide {
     #[doc = include_str!("../../README.md")]
@@ -43,6 +45,12 @@ mod user_guide {
 
     #[doc = include_str!("../../docs/health.md")]
     struct Health;
+
+    #[doc = include_str!("../../docs/metrics.md")]
+    struct Metrics;
+
+    #[doc = include_str!("../../docs/tracing.md")]
+    struct Tracing;
 }
 
 #[cfg(doctest)]

@@ -5,7 +5,12 @@
 mod api;
 #[cfg(unix)]
 mod orders;
+#[cfg(unix)]
+#[path = "../../../runtime-tokio/tests/live/support/mod.rs"]
+mod servers;
 mod simulator;
+#[cfg(unix)]
+mod telemetry;
 
 use std::io::{BufRead, BufReader};
 use std::net::UdpSocket;

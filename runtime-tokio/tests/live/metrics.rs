@@ -52,6 +52,21 @@ async fn counters_of_several_clients_equal_the_outcomes() {
 }
 
 #[tokio::test]
+async fn a_busy_series_samples_its_histogram_but_not_its_counters() {
+    let Some(recorded) = Recorded::start() else { return };
+    let servers = Redis::several(1, &[]);
+    let orders = client_of(&servers).await.topic("orders");
+    assert!(orders.send_all(vec!["x"; 5_000]).await.iter().all(Result::is_ok));
+    tokio::spawn(orders.group("billing").run(|_: Job| async {}));
+    recorded.outcomes(BILLING, Outcomes { consumed: 5_000, acknowledged: 5_000, ..Outcomes::default() }).await;
+    recorded.until("flota_messages_produced_total", ORDERS, 5_000).await;
+    for (histogram, labels) in [("send", ORDERS), ("handler", BILLING)] {
+        let samples = recorded.value(&format!("flota_{histogram}_duration_seconds_count"), labels).unwrap();
+        assert!((1.0..5_000.0).contains(&samples), "{histogram}: {samples}");
+    }
+}
+
+#[tokio::test]
 async fn close_flushes_and_prefetched_messages_are_not_consumed() {
     let Some(recorded) = Recorded::start() else { return };
     let servers = Redis::several(1, &[]);

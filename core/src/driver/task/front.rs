@@ -284,17 +284,17 @@ impl Front {
         self.timers.insert((at, ticket));
     }
 
-    /// Flushes the metrics if a flush is due.
-    pub(super) fn poll_metrics(&mut self, engine: &Engine, now: Mono) {
-        self.metrics.poll(engine, now);
+    /// Flushes the metrics if a flush is due. Returns the time of the next flush, if one is needed.
+    #[inline]
+    pub(super) fn poll_metrics(&mut self, engine: &Engine, now: Mono) -> Option<Mono> {
+        self.metrics.poll(engine, now)
     }
 
     /// When the next timer or deadline is due.
     pub(super) fn next_timer(&self) -> Option<Mono> {
         let (timer, grace) =
             (self.timers.first().map(|(at, _)| *at), self.closing.as_ref().and_then(Closing::deadline));
-        let next = [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min();
-        self.metrics.deadline().map_or(next, |flush| Some(next.map_or(flush, |next| next.min(flush))))
+        [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min()
     }
 
     /// Completes the timers that are due. Their results are sent by the next [`publish`](Self::publish).

@@ -224,6 +224,9 @@ impl<N: Net> Driver<N> {
             self.drain(now);
             moved = true;
         }
+        if let Some(flush) = self.front.poll_metrics(&self.engine, now.mono) {
+            self.deadline = Some(self.deadline.map_or(flush, |deadline| deadline.min(flush)));
+        }
         let completed = self.front.publish(&self.engine);
         self.yield_policy.completed(completed);
         if self.front.is_stopped() {
@@ -342,7 +345,6 @@ impl<N: Net> Driver<N> {
                 }
             }
             Output::Wait(deadline) => {
-                self.front.poll_metrics(&self.engine, now.mono);
                 self.deadline = deadline.into_iter().chain(self.front.next_timer()).min();
                 if let Some(resolver) = &self.resolver {
                     self.deadline = self.deadline.into_iter().chain(resolver.deadline()).min();

@@ -66,14 +66,11 @@ impl Metrics {
     /// Starts timing a send. Administrative commands are not counted.
     #[inline]
     pub(crate) fn start_send(&mut self, op: &Op, now: Mono) -> Started {
-        let Some(recording) = &mut self.0 else { return Started::UNCOUNTED };
-        let destination = match op {
-            Op::Send(send) if send.topic.keeps().is_some() => Destination::channel(send.topic.name()),
-            Op::Send(send) => Destination::topic(send.topic.name()),
-            Op::Push(push) => Destination::list(push.list.name()),
-            Op::Call(_) => return Started::UNCOUNTED,
-        };
-        recording.operations.start(destination, now)
+        match (&mut self.0, op) {
+            (None, _) | (_, Op::Call(_)) => Started::UNCOUNTED,
+            (Some(recording), Op::Send(send)) => recording.operations.start_send(&send.topic, now),
+            (Some(recording), Op::Push(push)) => recording.operations.start(Destination::list(push.list.name()), now),
+        }
     }
 
     pub(crate) fn start_call(&mut self, ask: &Ask, now: Mono) -> Started {
@@ -131,20 +128,16 @@ impl Metrics {
         }
     }
 
-    /// Flushes if a flush is due. Call it whenever the engine has no more output, and at the [deadline](Self::deadline).
+    /// Flushes if a flush is due, and returns the time of the next one that is needed. Call it after each round.
     #[inline]
-    pub(crate) fn poll(&mut self, engine: &Engine, now: Mono) {
-        let Some(recording) = &mut self.0 else { return };
+    pub(crate) fn poll(&mut self, engine: &Engine, now: Mono) -> Option<Mono> {
+        let recording = self.0.as_mut()?;
         let replies = engine.stats().replies;
         recording.needs_flush |= mem::replace(&mut recording.replies, replies) != replies;
         if recording.needs_flush && recording.next_flush <= now {
             recording.flush(engine, now);
         }
-    }
-
-    #[inline]
-    pub(crate) fn deadline(&self) -> Option<Mono> {
-        self.0.as_ref().filter(|recording| recording.needs_flush).map(|recording| recording.next_flush)
+        recording.needs_flush.then_some(recording.next_flush)
     }
 
     /// Flushes for the last time.
@@ -157,15 +150,16 @@ impl Recording {
     #[cold]
     fn flush(&mut self, engine: &Engine, now: Mono) {
         self.next_flush = now + FLUSH_PERIOD;
-        self.needs_flush = false;
         self.operations.flush();
+        // A series stops sampling only at a flush that finds it quiet.
+        self.needs_flush = self.operations.is_sampling();
         self.listeners.values_mut().for_each(ListenerSeries::flush);
         self.brokers.flush(engine);
         for (sub, series) in &mut self.subscriptions {
             let holdings = engine.holdings(*sub);
             series.flush(holdings);
             // The application takes messages in flight without waking the driver.
-            self.needs_flush |= holdings.in_flight > 0;
+            self.needs_flush |= holdings.in_flight > 0 || series.is_sampling();
         }
     }
 }

@@ -44,9 +44,7 @@ impl Metrics {
 
     pub(crate) fn fleet_changed(&mut self) {}
 
-    pub(crate) fn poll(&mut self, _: &Engine, _: Mono) {}
-
-    pub(crate) fn deadline(&self) -> Option<Mono> {
+    pub(crate) fn poll(&mut self, _: &Engine, _: Mono) -> Option<Mono> {
         None
     }
 

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::{mem, slice};
 
@@ -13,6 +14,7 @@ use super::sampler::Sampler;
 use super::series::{self, CALL_DURATION, CALLS_FAILED, CALLS_SUCCEEDED, PRODUCED, SEND_DURATION, SEND_FAILED};
 use crate::name::fnv1a;
 use crate::time::Mono;
+use crate::topic::TopicSpec;
 
 /// The cache is emptied at this size, because an application may use any number of names.
 const MAX_CACHED: usize = 4_096;
@@ -37,8 +39,8 @@ pub(super) struct Operations {
     cache: Vec<Cached>,
     /// Indexes into `cache`.
     by_name: HashTable<usize>,
-    /// The index in `cache` of the last destination, which most sends repeat.
-    last: usize,
+    /// The topic of the last send, which most sends repeat, and its series.
+    last_topic: Option<(Arc<TopicSpec>, usize)>,
 }
 
 struct Cached {
@@ -59,12 +61,16 @@ struct Series {
 
 impl Operations {
     #[inline]
-    pub(super) fn start(&mut self, destination: Destination<'_>, now: Mono) -> Started {
-        let series = match self.cache.get(self.last) {
-            Some(last) if last.destination() == destination => last.series,
-            _ => self.look_up(destination),
+    pub(super) fn start_send(&mut self, topic: &Arc<TopicSpec>, now: Mono) -> Started {
+        let series = match &self.last_topic {
+            Some((last, series)) if Arc::ptr_eq(last, topic) => *series,
+            _ => self.look_up_topic(topic),
         };
         Started { series, at: now }
+    }
+
+    pub(super) fn start(&mut self, destination: Destination<'_>, now: Mono) -> Started {
+        Started { series: self.look_up(destination), at: now }
     }
 
     #[inline]
@@ -80,10 +86,21 @@ impl Operations {
         self.series.iter_mut().for_each(Series::flush);
     }
 
+    pub(super) fn is_sampling(&self) -> bool {
+        self.series.iter().any(|series| series.sampler.is_sampling())
+    }
+
+    #[inline(never)]
+    fn look_up_topic(&mut self, topic: &Arc<TopicSpec>) -> usize {
+        let kind = if topic.keeps().is_some() { Kind::Channel } else { Kind::Topic };
+        let series = self.look_up(Destination { kind, name: topic.name() });
+        self.last_topic = Some((Arc::clone(topic), series));
+        series
+    }
+
     fn look_up(&mut self, destination: Destination<'_>) -> usize {
         let hash = fnv1a(destination.name.as_bytes());
         if let Some(found) = self.by_name.find(hash, |at| self.cache[*at].destination() == destination) {
-            self.last = *found;
             return self.cache[*found].series;
         }
         let series = *self.by_label.entry(destination.sender_label()).or_insert_with_key(|label| {
@@ -94,9 +111,8 @@ impl Operations {
             self.cache.clear();
             self.by_name.clear();
         }
-        self.last = self.cache.len();
         self.cache.push(Cached { kind: destination.kind, name: destination.name.into(), series });
-        self.by_name.insert_unique(hash, self.last, |at| fnv1a(self.cache[*at].name.as_bytes()));
+        self.by_name.insert_unique(hash, self.cache.len() - 1, |at| fnv1a(self.cache[*at].name.as_bytes()));
         series
     }
 }
@@ -125,7 +141,7 @@ impl Series {
     }
 
     fn flush(&mut self) {
-        if self.successes + self.failures > 0 {
+        if self.successes + self.failures > 0 || self.sampler.is_sampling() {
             self.sampler.take().for_each(|seconds| self.duration.record(seconds));
             series::add(&self.succeeded, mem::take(&mut self.successes));
             series::add(&self.failed, mem::take(&mut self.failures));

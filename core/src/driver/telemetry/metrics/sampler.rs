@@ -1,8 +1,8 @@
 //! Limits how many durations reach a histogram.
 //!
 //! The Prometheus exporter stores every sample until its next upkeep, and its `record_many` is a loop over `record`. So a
-//! series passes on at most [`MAX_SAMPLES`] per flush. If there are more, it keeps every second, fourth or eighth one,
-//! evenly over the whole period and regardless of the duration.
+//! busy series measures only one operation in two, four, eight and so on, regardless of its duration. The share is the same
+//! for the whole period between two flushes.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -10,12 +10,17 @@ use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+/// A period starts with the share that would have kept at most this many samples of the period before.
+const STEADY_SAMPLES: u64 = 128;
+/// The most samples of a period in which the load rises. At this limit, the share is halved and applied to earlier samples.
 const MAX_SAMPLES: usize = 1_024;
 
 /// The samples of one series since the last flush.
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
     draws: AtomicU64,
+    /// The value of `draws` when the period began.
+    earlier_draws: AtomicU64,
     /// Samples of a lower rank are dropped. It changes only under the lock.
     min_rank: AtomicU32,
     samples: Mutex<Vec<(Rank, Duration)>>,
@@ -51,8 +56,15 @@ impl Sampler {
     /// Returns the samples in seconds, and starts a new period.
     pub(super) fn take(&self) -> impl Iterator<Item = f64> + use<> {
         let mut samples = self.lock();
-        self.min_rank.store(0, Ordering::Relaxed);
+        let total = self.draws.load(Ordering::Relaxed);
+        let draws = total - self.earlier_draws.swap(total, Ordering::Relaxed);
+        self.min_rank.store(draws.div_ceil(STEADY_SAMPLES).next_power_of_two().ilog2(), Ordering::Relaxed);
         mem::take(&mut *samples).into_iter().map(|(_, duration)| duration.as_secs_f64())
+    }
+
+    /// Whether some operations are not measured.
+    pub(super) fn is_sampling(&self) -> bool {
+        self.min_rank.load(Ordering::Relaxed) > 0
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(Rank, Duration)>> {
@@ -82,6 +94,10 @@ mod tests {
             assert!((23..=26).contains(&percent(&|n| n / 10_000 == quarter)), "quarter {quarter} of the period");
             assert!((23..=26).contains(&percent(&|n| n % 4 == quarter)), "broker {quarter} of a rotation");
         }
+        let steady = sample(&sampler, 40_000).len() as u64;
+        assert!((STEADY_SAMPLES / 2..=STEADY_SAMPLES).contains(&steady), "{steady}");
+        assert!(sampler.is_sampling());
+        sample(&sampler, STEADY_SAMPLES);
         assert_eq!(sample(&sampler, MAX_SAMPLES as u64).len(), MAX_SAMPLES);
     }
 }

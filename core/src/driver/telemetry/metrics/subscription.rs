@@ -92,6 +92,10 @@ impl SubscriptionSeries {
         }
     }
 
+    pub(super) fn is_sampling(&self) -> bool {
+        self.handlers.sampler.is_sampling()
+    }
+
     pub(super) fn flush(&mut self, holdings: Holdings) {
         self.handlers.sampler.take().for_each(|seconds| self.duration.record(seconds));
         series::add(&self.consumed, self.handlers.consumed.swap(0, Ordering::Relaxed));

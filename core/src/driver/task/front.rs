@@ -3,6 +3,8 @@
 mod closing;
 mod failures;
 mod receipts;
+#[cfg(all(test, not(loom)))]
+mod tests;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -38,8 +40,7 @@ pub(super) struct Front {
     inbox: Arc<Mailbox>,
     fleet: Arc<FleetView>,
     taken: Vec<Message>,
-    ops: Routes<OpId, (Ticket, Started)>,
-    calls: Routes<CallId, (Ticket, Started)>,
+    pending: Pending,
     receipts: Receipts,
     failures: Failures,
     handlers: HandlerWatch,
@@ -60,6 +61,12 @@ pub(super) struct Front {
     stopped: bool,
     /// The number of times that the driver has been polled.
     turns: u64,
+}
+
+/// The operations and calls that the engine has accepted and not finished.
+struct Pending {
+    ops: Routes<OpId, (Ticket, Started)>,
+    calls: Routes<CallId, (Ticket, Started)>,
 }
 
 struct Subscriber {
@@ -86,8 +93,7 @@ impl Front {
             inbox: Arc::clone(client.inbox()),
             fleet: Arc::clone(client.view()),
             taken: Vec::new(),
-            ops: Routes::new(),
-            calls: Routes::new(),
+            pending: Pending { ops: Routes::new(), calls: Routes::new() },
             receipts: Receipts::new(),
             failures: Failures::default(),
             handlers,
@@ -212,7 +218,7 @@ impl Front {
     fn submit(&mut self, engine: &mut Engine, now: Now, op: Op, ticket: Ticket) {
         let started = self.metrics.start_send(&op, now.mono);
         match engine.submit(now, op) {
-            Ok(id) => self.ops.insert(id, (ticket, started)),
+            Ok(id) => self.pending.ops.insert(id, (ticket, started)),
             Err(rejected) => self.refuse(now, ticket, started, rejected.why),
         }
     }
@@ -222,7 +228,7 @@ impl Front {
         match engine.ask(now, ask) {
             Ok(id) => {
                 trace.into_iter().for_each(|trace| engine.set_call_trace(id, trace));
-                self.calls.insert(id, (ticket, started));
+                self.pending.calls.insert(id, (ticket, started));
             }
             Err(rejected) => self.refuse(now, ticket, started, rejected.why),
         }
@@ -397,7 +403,7 @@ impl Front {
                 if result.is_err() {
                     self.count_failed(1);
                 }
-                if let Some((ticket, started)) = self.ops.remove(op) {
+                if let Some((ticket, started)) = self.pending.ops.remove(op) {
                     self.metrics.finish(started, result.is_ok(), now.mono);
                     self.completions.push(ticket, Completion::Op(result));
                 }
@@ -406,7 +412,7 @@ impl Front {
                 if result.is_err() {
                     self.count_failed(1);
                 }
-                if let Some((ticket, started)) = self.calls.remove(call) {
+                if let Some((ticket, started)) = self.pending.calls.remove(call) {
                     self.metrics.finish(started, result.is_ok(), now.mono);
                     self.completions.push(ticket, Completion::Answered(result));
                 }
@@ -584,28 +590,4 @@ fn fleet_of<'a>(brokers: impl Iterator<Item = crate::engine::BrokerView<'a>>) ->
         is_static: broker.is_static,
     };
     brokers.map(info).collect()
-}
-
-#[cfg(all(test, not(loom)))]
-mod tests {
-    use super::*;
-    use crate::config::Config;
-    use crate::rng::Seed;
-
-    #[test]
-    fn timers_nobody_waits_for_do_not_pile_up() {
-        let options = Config::discover().into();
-        let client = Client::new(&options, Seed::from_u64(1));
-        let mut front = Front::new(&client, Reporter::new(false), HandlerWatch::new(&options));
-        for n in 0..100 {
-            let after = Duration::from_secs(1);
-            drop(client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));
-            front.take(Waker::noop());
-            for message in mem::take(&mut front.taken) {
-                let Message::WakeAt { ticket, .. } = message else { panic!("{message:?}") };
-                front.wake_at(Mono(n), ticket);
-            }
-            assert!(front.timers.len() < 3, "{}", front.timers.len());
-        }
-    }
 }

@@ -1,0 +1,20 @@
+use super::*;
+use crate::config::Config;
+use crate::rng::Seed;
+
+#[test]
+fn timers_nobody_waits_for_do_not_pile_up() {
+    let options = Config::discover().into();
+    let client = Client::new(&options, Seed::from_u64(1));
+    let mut front = Front::new(&client, Reporter::new(false), HandlerWatch::new(&options));
+    for n in 0..100 {
+        let after = Duration::from_secs(1);
+        drop(client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));
+        front.take(Waker::noop());
+        for message in mem::take(&mut front.taken) {
+            let Message::WakeAt { ticket, .. } = message else { panic!("{message:?}") };
+            front.wake_at(Mono(n), ticket);
+        }
+        assert!(front.timers.len() < 3, "{}", front.timers.len());
+    }
+}

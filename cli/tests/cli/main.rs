@@ -36,8 +36,12 @@ mod partitions;
 mod pid_one;
 mod pipelining;
 mod probes;
+#[cfg(feature = "monitoring")]
+mod prometheus;
 mod replicas;
 mod scheduled;
+#[cfg(feature = "monitoring")]
+mod scraped;
 mod signing;
 mod spread;
 mod tail;

@@ -1,5 +1,7 @@
 //! Flags of `doctor`.
 
+use std::num::NonZeroUsize;
+
 use clap::Args;
 
 use super::examples;
@@ -17,10 +19,16 @@ use super::fleet::FleetArgs;
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("Check the brokers that are announced on this network", "flota doctor"),
+    ("Also check that none of three is missing", "flota doctor --expect-brokers 3"),
     ("Check two servers", "flota doctor --broker 10.0.0.5,10.0.0.6"),
     ("List the codes of the findings", "flota doctor --json | jq -r .code"),
 ]))]
 pub(crate) struct DoctorArgs {
+    /// Report an error if fewer than N brokers are found [default: any number]
+    ///
+    /// An announcer withdraws a broker that is frozen or dead, so discovery alone cannot tell that it is missing.
+    #[arg(long, value_name = "N")]
+    pub(crate) expect_brokers: Option<NonZeroUsize>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Print one JSON object per finding

@@ -3,6 +3,7 @@
 mod report;
 
 use std::io::{self, IsTerminal};
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use flota_tokio::diagnostic::Level;
@@ -42,22 +43,43 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     let wait = args.fleet.wait.unwrap_or(WAIT);
     let mut options = args.fleet.options()?;
     options.config_mut().timing.send_init = wait;
+    let may_miss_brokers = options.config().discovery.is_some() && args.expect_brokers.is_none();
+    let expected = args.expect_brokers.map_or(1, NonZeroUsize::get);
     // The client's warnings would repeat the findings.
     let fleet = Fleet::connect_quietly(options).await?;
     // The snapshot waits for the other brokers.
-    drop(timeout(wait, fleet.client.until(|brokers| !brokers.is_empty())).await);
+    drop(timeout(wait, fleet.client.until(|brokers| brokers.len() >= expected)).await);
     let admin = fleet.client.admin();
     let snapshot = admin.snapshot().await.map_err(|error| Failure::new("internal", error.to_string()))?;
     let mut lines: Vec<Line> = admin.doctor().examine(&snapshot).await.iter().map(Line::from).collect();
     add_discovery(&fleet, &snapshot, &mut lines).await?;
+    lines.splice(..0, args.expect_brokers.and_then(|_| missing_brokers(&snapshot, expected)));
     let printed = if args.json {
         lines.iter().try_for_each(output::json)
     } else {
-        output::styled(&report::render(&snapshot, &lines, Style::for_stream(io::stdout().is_terminal())))
+        let style = Style::for_stream(io::stdout().is_terminal());
+        output::styled(&report::render(&snapshot, &lines, may_miss_brokers, style))
     };
     // The verdict stands even if the reader has left, as in `flota doctor | head`.
     printed.or_else(|failure| if failure.is_broken_pipe() { Ok(()) } else { Err(failure) })?;
     Ok(if lines.iter().any(|line| line.level >= Level::Error) { End::FoundErrors } else { End::Done })
+}
+
+fn missing_brokers(snapshot: &Snapshot, expected: usize) -> Option<Line> {
+    let found = snapshot.brokers.len();
+    (found < expected).then(|| Line {
+        level: Level::Error,
+        code: "brokers_missing",
+        broker: None,
+        topic: None,
+        group: None,
+        message: format!(
+            "found {found} of {}: a missing broker is frozen, stopped or not announced, and its messages cannot be \
+             consumed",
+            output::count(expected as u64, "expected broker")
+        ),
+        hint: "pass the missing broker with --broker to see its error, and check its announcer's log".into(),
+    })
 }
 
 /// Adds what this process has observed of the announcements.

@@ -74,6 +74,19 @@ fn a_frozen_broker_does_not_hide_the_others() {
 }
 
 #[test]
+fn a_broker_that_is_not_announced_is_missed_only_if_it_is_expected() {
+    let to = everybody(free_udp_port());
+    let dev = Running::start(&["dev", "--json", "--brokers=1", "--to", &to]);
+    dev.until(|line| line["event"] == "announced");
+    let doctor = |more: &[&str]| run(&[&["doctor", "--discover", &to], more].concat(), b"");
+    assert!(doctor(&["--wait=30"]).succeeded().text().contains("pass --expect-brokers N"));
+    assert!(!doctor(&["--wait=30", "--expect-brokers=1"]).succeeded().text().contains("--expect-brokers"));
+    let missing = doctor(&["--expect-brokers=2", "--json"]);
+    assert_eq!(missing.code(), 1, "{missing:?}");
+    assert!(find(&missing.json(), "brokers_missing")["message"].to_string().contains("of 2 expected brokers"));
+}
+
+#[test]
 fn no_broker_is_a_finding() {
     let port = free_udp_port();
     let unheard = run(&["doctor", "--json", "--discover", &everybody(port)], b"");

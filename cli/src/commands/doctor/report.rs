@@ -11,7 +11,10 @@ use crate::output::{Style, count, one_line};
 
 /// Each check with its codes.
 const CHECKS: [(&str, &[&str]); 12] = [
-    ("availability", &["no_broker", "broker_unavailable", "broker_vanished", "announcement_refused"]),
+    (
+        "availability",
+        &["no_broker", "brokers_missing", "broker_unavailable", "broker_vanished", "announcement_refused"],
+    ),
     ("eviction policy", &["eviction_policy"]),
     ("persistence", &["no_persistence", "persistence_failing"]),
     ("memory", &["memory_unlimited", "memory_nearly_full", "memory_full"]),
@@ -32,7 +35,8 @@ const NAMED: usize = 10;
 const WIDTH: usize = 100;
 const INDENT: &str = "       ";
 
-pub(super) fn render(snapshot: &Snapshot, lines: &[Line], style: Style) -> String {
+/// `may_miss_brokers`: the brokers were discovered, and their number was not checked.
+pub(super) fn render(snapshot: &Snapshot, lines: &[Line], may_miss_brokers: bool, style: Style) -> String {
     let mut text = String::new();
     let groups = group_equal(lines);
     for (line, brokers) in &groups {
@@ -46,6 +50,10 @@ pub(super) fn render(snapshot: &Snapshot, lines: &[Line], style: Style) -> Strin
         );
     }
     summarize(&mut text, snapshot, lines, style);
+    if may_miss_brokers && !snapshot.brokers.is_empty() {
+        let note = "discovery cannot see a frozen or dead broker; pass --expect-brokers N to notice one";
+        let _ = writeln!(text, "{}   {note}", style.dim("note"));
+    }
     let number = |level| groups.iter().filter(|(line, _)| line.level == level).count() as u64;
     let (errors, warnings) = (number(Level::Error), number(Level::Warn));
     let is_incomplete = lines.iter().any(|line| line.code == "check_skipped");

@@ -48,7 +48,10 @@ function groupProblem(group, withLink) {
       `finishes no messages, and its oldest has waited ${oldest}.`,
       'Its consumers are connected. Check their logs for a handler that hangs or waits for another system.',
     ],
-    behind: [`is ${oldest} behind, with ${waiting} waiting.`, 'If the lag keeps growing, add consumers or raise their concurrency.'],
+    behind: [
+      `is ${oldest} behind, with ${waiting} waiting.`,
+      'Check its logs for handlers that fail or time out. If there are none and the lag keeps growing, add consumers.',
+    ],
     paused: [`is paused, with ${waiting} waiting.`, 'When it may run again, resume it with `flota groups resume`'],
   };
   const text = texts[group.flow];

@@ -19,6 +19,9 @@ const LAST_LINE: Duration = Duration::from_secs(1);
 pub(crate) trait Source {
     type Message;
 
+    /// Waits for the rate limit, if there is one. Must be cancel safe.
+    async fn ready(&mut self) {}
+
     /// The next message; `None` if the client has stopped. Must be cancel safe.
     async fn next(&mut self) -> Option<Self::Message>;
 
@@ -62,9 +65,9 @@ pub(crate) async fn print_messages(
         let message = tokio::select! {
             biased;
             outcome = &mut stop => return outcome,
-            message = source.next() => message.ok_or(flota_tokio::Stopped)?,
-            result = idle::elapsed(fleet, idle) => return result.map(|()| End::Done),
+            message = next_unless_idle(source, fleet, idle) => message?,
         };
+        let Some(message) = message else { return Ok(End::Done) };
         let Some(line) = source.line(&message) else {
             source.settle(message, Printed::Undecodable);
             continue;
@@ -82,4 +85,18 @@ pub(crate) async fn print_messages(
         }
     }
     Ok(End::Done)
+}
+
+/// The next message, or `None` if none came for `idle`. Waiting for the rate limit is not idle time. Cancel safe.
+pub(crate) async fn next_unless_idle<S: Source>(
+    source: &mut S,
+    fleet: &Fleet,
+    idle: Option<Duration>,
+) -> Result<Option<S::Message>, Failure> {
+    source.ready().await;
+    tokio::select! {
+        biased;
+        message = source.next() => Ok(Some(message.ok_or(flota_tokio::Stopped)?)),
+        result = idle::elapsed(fleet, idle) => result.map(|()| None),
+    }
 }

@@ -9,7 +9,7 @@ use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
 use super::metrics::MetricsArgs;
-use super::values::{header, name, positive_seconds, seconds};
+use super::values::{header, name, positive_seconds, rate, seconds};
 
 /// Send messages to a topic
 ///
@@ -110,6 +110,7 @@ pub(crate) enum From {
     ("Print messages until you press Ctrl-C", "flota consume orders --group billing"),
     ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
     ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
+    ("Call an API at most ten times a second", "flota consume orders -g billing --exec ./bill.sh --concurrency 8 --rate 10"),
     ("Handle the messages of each key in order", "flota consume orders -g billing --order key --exec ./bill.sh"),
 ]))]
 pub(crate) struct ConsumeArgs {
@@ -145,6 +146,10 @@ pub(crate) struct ConsumeArgs {
     /// Skip messages whose id this group has handled in the last DURATION, such as 10m [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) dedupe: Option<Duration>,
+    /// Start at most N messages per second, evenly spaced, such as 10 or 0.5; the limit is for this process, not for
+    /// the group [default: no limit]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = rate)]
+    pub(crate) rate: Option<f64>,
     /// Exit after N messages [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,

@@ -21,6 +21,12 @@ pub(super) fn positive_seconds(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Messages per second, in the range that `Group::rate` accepts.
+pub(super) fn rate(text: &str) -> Result<f64, String> {
+    let rate = text.parse().ok().filter(|rate: &f64| rate.is_finite() && *rate >= 0.000_001);
+    rate.ok_or_else(|| "use a number of messages per second, such as 10 or 0.5, and at least 0.000001".to_string())
+}
+
 /// A group's read position, which cannot be in the future.
 pub(super) fn position(text: &str) -> Result<Position, String> {
     match parse::position(text).map_err(|error| error.to_string())? {

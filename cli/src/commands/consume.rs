@@ -69,6 +69,10 @@ async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Fa
         None => group,
     };
     let group = args.dedupe.map_or(group.clone(), |window| group.dedupe(window));
+    let group = match args.rate {
+        Some(rate) => group.rate(rate).map_err(|why| Failure::usage(why.to_string()))?,
+        None => group,
+    };
     let subscribed = group.subscribe().await;
     subscribed.map_err(|why| {
         Failure::new("subscribe", format!("cannot consume topic {} as group {}: {why}", args.topic, args.group))
@@ -93,6 +97,10 @@ struct Consumer {
 
 impl Source for Consumer {
     type Message = Job;
+
+    async fn ready(&mut self) {
+        self.jobs.ready().await;
+    }
 
     async fn next(&mut self) -> Option<Job> {
         self.jobs.next().await

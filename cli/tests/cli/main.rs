@@ -38,6 +38,7 @@ mod pipelining;
 mod probes;
 #[cfg(feature = "monitoring")]
 mod prometheus;
+mod rate;
 mod replicas;
 mod scheduled;
 #[cfg(feature = "monitoring")]

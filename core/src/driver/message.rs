@@ -20,6 +20,7 @@ use crate::list::ListSub;
 use crate::op::{Listen, Op, OpError, Outcome, Prefetch, Reject, Settled, Sub, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
 use crate::sync::{Arc, Mutex};
+use crate::time::Mono;
 use crate::topic::Trace;
 
 #[cfg(all(test, loom))]
@@ -63,6 +64,8 @@ pub(crate) enum Message {
     WakeAt { after: Duration, ticket: Ticket },
     /// Answered with `Now`.
     Now(Ticket),
+    /// Answered with `Timer` when `after` has elapsed from `since`, or from `catch_up` ago if that is later.
+    WakeAfter { since: Mono, catch_up: Duration, after: Duration, ticket: Ticket },
     /// Sends all future events to this watcher, until its stream is dropped.
     Watch(Watcher),
     /// Like `Watch`, for diagnostics.
@@ -139,8 +142,8 @@ pub(crate) enum Completion {
     Unsubscribed,
     /// Settlements that ended subscriptions left unconfirmed.
     Unconfirmed(u64),
-    /// The timer has fired.
-    Timer,
+    /// The timer with this deadline has fired.
+    Timer(Mono),
     /// A snapshot of the fleet and the counters.
     Inspected(Box<Inspection>),
     Now(crate::time::Now),
@@ -247,6 +250,18 @@ impl Queue {
         drop(state);
         drop(replaced);
         if over { Poll::Ready(false) } else { Poll::Pending }
+    }
+
+    /// Resolves once the subscription has ended and the queue is empty. Takes no delivery.
+    pub(crate) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if state.ended && state.deliveries.is_empty() {
+            return Poll::Ready(());
+        }
+        let replaced = refresh(&mut state.waker, cx.waker());
+        drop(state);
+        drop(replaced);
+        Poll::Pending
     }
 
     // The driver's side.

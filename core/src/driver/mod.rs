@@ -51,7 +51,7 @@ pub use client::job::{Job, Receipt};
 pub use client::json::{AnsweringJson, CallJsonError, Typed};
 #[cfg(feature = "lists")]
 pub use client::list::{List, Mail, Mails};
-pub use client::run::{Batch, Batches, Each, Run, Spawned, Stopper};
+pub use client::run::{Batch, Batches, Each, InvalidRate, Run, Spawned, Stopper};
 pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
 pub use client::topic::Topic;
@@ -85,9 +85,9 @@ pub mod app {
         ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
     };
     pub use super::{Doctor, Finding, Health, HealthStatus};
+    pub use super::{InvalidRate, ScheduledMessage, ScheduledSelection};
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
-    pub use super::{ScheduledMessage, ScheduledSelection};
     pub use crate::call::{Answer, CallError, Content};
     pub use crate::command::Command;
     pub use crate::config::{Config, Endpoint};

@@ -8,6 +8,10 @@ pub struct Prefetch {
     pub(crate) handlers: u32,
     pub(crate) adaptive: bool,
     pub(crate) bytes: u64,
+    /// With a rate limit, the messages whose handlers are running.
+    pub(crate) running: u32,
+    /// The most messages in flight or requested beyond `running`. `u32::MAX` without a rate limit.
+    pub(crate) ahead: u32,
 }
 
 impl Prefetch {
@@ -18,7 +22,7 @@ impl Prefetch {
 
     /// Fetches one message per handler, plus as many as the byte budget allows.
     pub fn eager(handlers: u32) -> Self {
-        Self { handlers: handlers.max(1), adaptive: false, bytes: 32 << 20 }
+        Self { handlers: handlers.max(1), adaptive: false, bytes: 32 << 20, running: 0, ahead: u32::MAX }
     }
 
     /// Stops prefetching when the messages in flight have this size. Default 32 MiB.
@@ -26,5 +30,11 @@ impl Prefetch {
     /// Reads are sized by the messages seen so far, so one read can exceed the budget when messages suddenly grow.
     pub fn bytes(self, bytes: u64) -> Self {
         Self { bytes, ..self }
+    }
+
+    /// Fetches at most `ahead` messages beyond the `running` ones, even if handlers are free.
+    #[cfg(any(test, feature = "std"))]
+    pub(crate) fn paced(self, running: u32, ahead: u32) -> Self {
+        Self { running, ahead, ..self }
     }
 }

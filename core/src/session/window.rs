@@ -109,7 +109,12 @@ impl Window {
 
     /// The most messages in flight or requested. `blocked` of those in flight cannot take a handler yet.
     pub(crate) fn limit(&self, blocked: u32) -> u32 {
-        self.by_rate.saturating_add(blocked).min(self.by_size).max(self.settings.handlers)
+        let limit = self.by_rate.saturating_add(blocked).min(self.by_size).max(self.settings.handlers);
+        if self.settings.ahead == u32::MAX {
+            return limit;
+        }
+        // `running` may still count messages that have been settled.
+        limit.min(self.settings.running.saturating_add(blocked).min(self.held).saturating_add(self.settings.ahead))
     }
 
     /// The limit at which every message finds a free handler, if the window is adaptive.
@@ -120,7 +125,7 @@ impl Window {
     /// The limit to plan reads with: unlike [`limit`](Self::limit), it disregards the slow start.
     pub(crate) fn expected_limit(&self) -> u32 {
         let by_size = if self.size.is_some() { self.by_size } else { u32::MAX };
-        self.by_rate.max(self.by_speed).min(by_size).max(self.settings.handlers)
+        self.by_rate.max(self.by_speed).min(by_size).max(self.settings.handlers).min(self.settings.ahead.max(1))
     }
 
     fn count_busy_time(&mut self, now: Mono) {
@@ -189,6 +194,14 @@ mod tests {
         assert!(worker.run(5_000, 10, 10) > 256);
         worker.window.update(Mono(worker.now.0 + 2 * MEMORY_US));
         assert_eq!(worker.window.limit(0), 1);
+    }
+
+    #[test]
+    fn a_rate_limit_leaves_free_handlers_without_messages() {
+        let mut worker = Worker::new(Prefetch::eager(8).paced(3, 2));
+        assert_eq!((worker.window.limit(0), worker.window.expected_limit()), (2, 2));
+        (0..5).for_each(|_| worker.window.on_fetched(10, worker.now));
+        assert_eq!((worker.window.limit(0), worker.window.limit(1)), (5, 6));
     }
 
     #[test]

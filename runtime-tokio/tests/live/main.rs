@@ -41,6 +41,7 @@ mod modules;
 mod names;
 mod oversized;
 mod pipelining;
+mod rate;
 mod replicated;
 mod retention;
 #[cfg(feature = "lists")]

@@ -12,10 +12,11 @@ use crate::args::ConsumeArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::exec::{Exec, Exit, output_failure};
 use crate::fleet::Fleet;
+use crate::print_loop::next_unless_idle;
 use crate::receipts::{Receipts, SETTLE};
 use crate::signal::Signals;
 use crate::sink::STDOUT;
-use crate::{idle, output, printer};
+use crate::{output, printer};
 
 /// The running commands of one consumer.
 pub(super) struct Worker<'a> {
@@ -43,14 +44,15 @@ impl<'a> Worker<'a> {
         tokio::pin!(closed);
         while wanted > 0 || !self.tasks.is_empty() {
             let room = wanted > 0 && self.tasks.len() < self.args.concurrency as usize;
+            let idle = self.args.idle.filter(|_| self.tasks.is_empty());
             tokio::select! {
                 biased;
                 end = signals.next() => return Ok(end),
                 Some(handled) = self.tasks.join_next() => record(handled, &mut consumer.receipts)?,
                 // A reader may leave once it has the output of the last message.
                 error = &mut closed => return if wanted > 0 { Err(output_failure(&error)) } else { Ok(End::Done) },
-                job = consumer.jobs.next(), if room => {
-                    let job = job.ok_or(flota_tokio::Stopped)?;
+                job = next_unless_idle(consumer, fleet, idle), if room => {
+                    let Some(job) = job? else { return Ok(End::Done) };
                     if STDOUT.is_closed() {
                         drop(job.release());
                         return Err(output_failure(&std::io::ErrorKind::BrokenPipe.into()));
@@ -59,7 +61,6 @@ impl<'a> Worker<'a> {
                     let broker = consumer.addresses.of_broker(job.broker());
                     self.tasks.spawn(Arc::clone(&self.handler).handle(job, broker));
                 }
-                result = idle::elapsed(fleet, self.args.idle), if self.tasks.is_empty() => return result.map(|()| End::Done),
             }
         }
         Ok(End::Done)

@@ -10,6 +10,7 @@ use futures_core::Stream;
 
 use super::job::{Job, Origin};
 use super::run::capacity::{Bounds, Capacity, Jobs};
+use super::run::rate::{InvalidRate, Rate};
 use super::topic::Topic;
 use super::{Error, Stopped};
 use crate::driver::message::Source;
@@ -119,6 +120,32 @@ impl Group {
     pub fn concurrency(mut self, handlers: u32) -> Self {
         self.capacity.concurrency = Some(handlers);
         self
+    }
+
+    /// Limits this consumer to `per_second` messages a second, evenly spaced. Fractions work: 0.5 is one message every
+    /// two seconds. Default: no limit.
+    ///
+    /// The limit applies to each runner or subscription separately, and retries count towards it. Idle time is not saved
+    /// up for a burst. The consumer fetches a message about 100 ms before it may start, and leaves the rest of the backlog
+    /// to other consumers, whatever its [`in_flight`](Self::in_flight) is.
+    ///
+    /// With [`run_batch`](Self::run_batch), a batch holds at most one second's messages, and counts as full.
+    ///
+    /// ```
+    /// # use flota_core::driver::{Client, HandlerResult, Job};
+    /// # async fn call_api(_: Job) -> HandlerResult { Ok(()) }
+    /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// client.topic("orders").group("billing").rate(10)?.run(call_api).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// If the rate is not finite or is below 0.000001, which includes zero and negative rates.
+    pub fn rate(mut self, per_second: impl Into<f64>) -> Result<Self, InvalidRate> {
+        self.capacity.rate = Some(Rate::new(per_second.into())?);
+        Ok(self)
     }
 
     /// Sets how long a consumer may be unresponsive before others claim its messages and its exclusive partitions. Use
@@ -274,6 +301,12 @@ impl Group {
         self.plan(self.capacity.for_run())
     }
 
+    /// The size of a full batch, given the application's maximum.
+    pub(super) fn batch_size(&self, max: usize) -> usize {
+        let max = max.max(1);
+        self.capacity.rate.map_or(max, |rate| rate.batch_size(u32::try_from(max).unwrap_or(u32::MAX)) as usize)
+    }
+
     pub(super) fn batch_plan(&self, max: usize) -> Plan {
         self.plan(self.capacity.for_batches(u32::try_from(max).unwrap_or(u32::MAX)))
     }
@@ -319,6 +352,12 @@ impl Subscription {
     /// Waits for the next job. Returns `None` when the client is closed.
     pub async fn next(&mut self) -> Option<Job> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
+    /// Waits until the [rate limit](Group::rate) allows the next job, or the client is closed. [`next`](Self::next) waits
+    /// for this too; call it first if a timeout on `next` should measure only the time without messages.
+    pub async fn ready(&mut self) {
+        poll_fn(|cx| self.jobs.poll_ready(cx)).await;
     }
 
     /// Leaves the group. Prefetched messages are released immediately, and you have `grace` to settle the jobs that you

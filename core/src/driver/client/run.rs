@@ -6,6 +6,7 @@
 mod batch;
 pub(crate) mod capacity;
 mod handlers;
+pub(crate) mod rate;
 mod spawned;
 mod stop;
 #[cfg(all(test, not(loom)))]
@@ -35,8 +36,10 @@ use crate::op::{Prefetch, Verdict};
 use crate::output::Delivery;
 use crate::sync::Arc;
 use handlers::{Handlers, Ids};
+use rate::{Pacer, update_prefetch};
 
 pub use batch::{Batch, Batches};
+pub use rate::InvalidRate;
 pub use spawned::Spawned;
 pub use stop::Stopper;
 
@@ -140,7 +143,7 @@ impl Group {
         H: FnMut(Batch) -> F,
         F: Future<Output: IntoVerdict>,
     {
-        let max = max.max(1);
+        let max = self.batch_size(max);
         Run::new(self.batch_plan(max), Batches::new(max, wait, handler))
     }
 }
@@ -246,6 +249,7 @@ pub struct Run<W, F> {
     outbox: Vec<Message>,
     concurrency: usize,
     prefetch: Prefetch,
+    pacer: Option<Pacer>,
     handler_timeout: Duration,
     grace: Duration,
     origin: Arc<Origin>,
@@ -286,6 +290,7 @@ impl<W, F> Run<W, F> {
             outbox: Vec::new(),
             concurrency: plan.bounds.concurrency as usize,
             prefetch: plan.bounds.prefetch,
+            pacer: plan.bounds.pace.map(|pace| Pacer::new(pace, &plan.origin.inbox)),
             handler_timeout,
             grace: plan.grace,
             origin: plan.origin,
@@ -441,8 +446,20 @@ impl<W, F> Run<W, F> {
         if more_woken || budget == 0 {
             cx.waker().wake_by_ref();
         }
+        self.pace_prefetch(cx);
         self.flush();
         queue
+    }
+
+    /// Adjusts prefetch to the rate limit. It must reach the driver before the verdicts that free credit.
+    fn pace_prefetch(&mut self, cx: &mut Context<'_>) {
+        let (Some(pacer), Some(feed)) = (&mut self.pacer, &self.feed) else { return };
+        // The timer also resumes fetching, so it is polled when no message waits.
+        if pacer.is_waiting() && pacer.poll_permit(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+        let prefetch = pacer.limit(self.prefetch, self.handlers.running() as u32);
+        update_prefetch(&mut self.prefetch, prefetch, feed.queue(), &self.origin.inbox);
     }
 
     /// Polls woken handlers during shutdown, and starts no new ones.
@@ -493,8 +510,10 @@ impl<W, F> Run<W, F> {
         while *budget > 0
             && self.dispatch.is_due(cx, &self.origin.inbox, self.waiting.len())
             && self.handlers.running() < self.concurrency
+            && self.pacer.as_mut().is_none_or(|pacer| pacer.poll_permit(cx).is_ready())
             && let Some((ids, input)) = self.dispatch.take(&mut self.waiting)
         {
+            self.pacer.iter_mut().for_each(Pacer::on_start);
             *budget -= 1;
             let handling = self.feed.as_ref().map(|feed| feed.start_handling(W::deliveries(&input)));
             let call = || self.dispatch.call(input, &self.origin);

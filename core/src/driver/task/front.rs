@@ -184,6 +184,9 @@ impl Front {
             Message::Taken { listener, messages } => engine.taken(now, listener, messages),
             Message::WakeAt { after, ticket } => self.wake_at(now.mono + after, ticket),
             Message::Now(ticket) => self.completions.push(ticket, Completion::Now(now)),
+            Message::WakeAfter { since, catch_up, after, ticket } => {
+                self.wake_at(since.max(now.mono - catch_up) + after, ticket)
+            }
             Message::Watch(watcher) => {
                 self.prune_watchers();
                 self.watchers.push(watcher);
@@ -307,7 +310,7 @@ impl Front {
     pub(crate) fn fire_timers(&mut self, now: Mono) {
         while let Some(due) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.timers.remove(&due);
-            self.completions.push(due.1, Completion::Timer);
+            self.completions.push(due.1, Completion::Timer(due.0));
         }
     }
 

@@ -1,11 +1,12 @@
 //! Derives a subscription's limits from the application's settings, in the same way for topics, lists and services.
 
 use core::slice;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, ready};
 
+use super::rate::{Pace, Pacer, Rate, update_prefetch};
 use crate::driver::client::job::{Job, Origin};
 use crate::driver::client::{Client, Error, Feed};
-use crate::driver::message::{Message, Source};
+use crate::driver::message::Source;
 use crate::op::Prefetch;
 use crate::sync::Arc;
 
@@ -20,6 +21,7 @@ pub(in crate::driver) struct Capacity {
     pub(in crate::driver) in_flight: Option<u32>,
     pub(in crate::driver) concurrency: Option<u32>,
     pub(in crate::driver) bytes: Option<u64>,
+    pub(in crate::driver) rate: Option<Rate>,
 }
 
 /// The settings with defaults filled in.
@@ -28,6 +30,7 @@ pub(in crate::driver) struct Bounds {
     pub(in crate::driver) in_flight: u32,
     pub(in crate::driver) concurrency: u32,
     pub(in crate::driver) prefetch: Prefetch,
+    pub(in crate::driver) pace: Option<Pace>,
 }
 
 impl Capacity {
@@ -36,11 +39,7 @@ impl Capacity {
         match self.concurrency.or(self.in_flight) {
             Some(handlers) => self.bounds(handlers, 1, RUN_IN_FLIGHT),
             // The application did not ask for this many handlers, so the byte budget limits them too.
-            None => Bounds {
-                in_flight: RUN_IN_FLIGHT,
-                concurrency: RUN_IN_FLIGHT,
-                prefetch: self.with_bytes(Prefetch::eager(1)),
-            },
+            None => self.complete(RUN_IN_FLIGHT, RUN_IN_FLIGHT, Prefetch::eager(1), 1),
         }
     }
 
@@ -62,11 +61,14 @@ impl Capacity {
             Some(in_flight) => (in_flight, Prefetch::eager(running)),
             None => (running.saturating_mul(2).max(min_in_flight), Prefetch::adaptive(running)),
         };
-        Bounds { in_flight, concurrency, prefetch: self.with_bytes(prefetch) }
+        self.complete(in_flight, concurrency, prefetch, per_handler)
     }
 
-    fn with_bytes(self, prefetch: Prefetch) -> Prefetch {
-        self.bytes.map_or(prefetch, |bytes| prefetch.bytes(bytes))
+    /// Applies the byte budget and the rate limit.
+    fn complete(self, in_flight: u32, concurrency: u32, prefetch: Prefetch, per_handler: u32) -> Bounds {
+        let prefetch = self.bytes.map_or(prefetch, |bytes| prefetch.bytes(bytes));
+        let pace = self.rate.map(|rate| rate.pace(per_handler));
+        Bounds { in_flight, concurrency, prefetch: pace.map_or(prefetch, |pace| pace.limit(prefetch)), pace }
     }
 }
 
@@ -75,6 +77,7 @@ pub(in crate::driver) struct Jobs {
     pub(in crate::driver) feed: Feed,
     pub(in crate::driver) origin: Arc<Origin>,
     prefetch: Prefetch,
+    pacer: Option<Pacer>,
 }
 
 impl Jobs {
@@ -84,30 +87,45 @@ impl Jobs {
         bounds: Bounds,
         origin: Arc<Origin>,
     ) -> Result<Self, Error> {
-        Ok(Self { feed: client.feed(source, bounds.prefetch).await?, origin, prefetch: bounds.prefetch })
+        let pacer = bounds.pace.map(|pace| Pacer::new(pace, &origin.inbox));
+        Ok(Self { feed: client.feed(source, bounds.prefetch).await?, origin, prefetch: bounds.prefetch, pacer })
     }
 
     pub(in crate::driver) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Job>> {
-        let next = self.feed.queue().poll_next(cx);
-        if next.is_pending() {
-            self.observe_concurrency();
+        if self.pacer.is_some() {
+            ready!(self.poll_ready(cx));
         }
-        let job = |delivery| {
+        let Poll::Ready(next) = self.feed.queue().poll_next(cx) else {
+            self.observe_concurrency();
+            return Poll::Pending;
+        };
+        let job = next.map(|delivery| {
             let handling = self.feed.start_handling(slice::from_ref(&delivery));
             Job::new(delivery, &self.origin, handling)
-        };
-        next.map(|next| next.map(job))
+        });
+        if let (Some(pacer), Some(_)) = (&mut self.pacer, &job) {
+            pacer.on_start();
+            // A pause in fetching must reach the driver before this job's verdict frees its credit.
+            let prefetch = pacer.limit(self.prefetch, self.prefetch.running);
+            update_prefetch(&mut self.prefetch, prefetch, self.feed.queue(), &self.origin.inbox);
+        }
+        Poll::Ready(job)
+    }
+
+    /// Resolves when the rate limit allows the next job, or the subscription has ended.
+    pub(in crate::driver) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.pacer.as_mut().is_none_or(|pacer| pacer.poll_permit(cx).is_ready()) {
+            return Poll::Ready(());
+        }
+        self.observe_concurrency();
+        self.feed.queue().poll_ended(cx)
     }
 
     fn observe_concurrency(&mut self) {
         // One reference for each unsettled job, and this stream's own.
         let handlers = u32::try_from(Arc::strong_count(&self.origin)).unwrap_or(u32::MAX);
-        if handlers > self.prefetch.handlers
-            && let Some(sub) = self.feed.queue().sub()
-        {
-            self.prefetch.handlers = handlers;
-            // If the driver is gone, the queue ends.
-            let _ = self.origin.inbox.push(Message::Prefetch { sub, prefetch: self.prefetch });
-        }
+        let prefetch = Prefetch { handlers: handlers.max(self.prefetch.handlers), ..self.prefetch };
+        let prefetch = self.pacer.as_ref().map_or(prefetch, |pacer| pacer.limit(prefetch, handlers - 1));
+        update_prefetch(&mut self.prefetch, prefetch, self.feed.queue(), &self.origin.inbox);
     }
 }

@@ -441,7 +441,7 @@ fn a_batch_is_delivered_when_it_is_full_or_its_wait_ends() {
     assert!(script.poll(&mut run).is_pending());
     assert_eq!(script.timers.len(), 1);
     assert_eq!(seen.borrow().len(), 1);
-    script.complete(script.timers[0].1, Completion::Timer);
+    script.complete(script.timers[0].1, Completion::Timer(crate::time::Mono(0)));
     assert_eq!(script.wakes.take(), 1);
     assert!(script.poll(&mut run).is_pending());
     assert_eq!(*seen.borrow(), [vec![0, 1, 2], vec![3, 4]]);
@@ -465,7 +465,7 @@ fn a_message_fenced_while_its_batch_fills_up_does_not_begin() {
     assert_eq!(script.take_settled(), [["0 release false"]]);
     script.deliver(1);
     assert!(script.poll(&mut run).is_pending());
-    script.complete(script.timers[0].1, Completion::Timer);
+    script.complete(script.timers[0].1, Completion::Timer(crate::time::Mono(0)));
     assert!(script.poll(&mut run).is_pending());
     assert_eq!(*seen.borrow(), [vec![1, 2]]);
 }

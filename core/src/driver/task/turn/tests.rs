@@ -532,11 +532,11 @@ fn a_timer_is_answered_when_its_time_is_over() {
     assert!(poll(&mut soon).is_pending());
     bench.world.advance_to_alarm();
     bench.settle();
-    assert!(matches!(poll(&mut soon), Poll::Ready(Ok(Completion::Timer))));
+    assert!(matches!(poll(&mut soon), Poll::Ready(Ok(Completion::Timer(_)))));
     assert!(poll(&mut late).is_pending());
     bench.world.advance_to_alarm();
     bench.settle();
-    assert!(matches!(poll(&mut late), Poll::Ready(Ok(Completion::Timer))));
+    assert!(matches!(poll(&mut late), Poll::Ready(Ok(Completion::Timer(_)))));
 }
 
 #[test]

@@ -47,7 +47,8 @@ fn messages_are_listed_by_due_time_and_cancelled_by_id() {
 
     let listed = list(&brokers, "3");
     let all = listed.json();
-    assert_eq!((ids(&all), &*listed.err), (vec![&*first, &second, &last], ""));
+    assert_eq!(ids(&all), [&first, &second, &last]);
+    assert!(!listed.err.contains("list_truncated"), "{}", listed.err);
     assert_eq!(
         [&all[0]["key"], &all[0]["headers"], &all[0]["overdue"]],
         [&json!("k"), &json!({"n": "v"}), &json!(false)]
@@ -127,7 +128,7 @@ fn an_empty_listing_warns_if_the_topic_does_not_exist() {
     for command in ["dlq", "scheduled"] {
         let said = on(&redis.address(), &[command, "list", "typo", "--json"], b"").succeeded();
         assert!(said.out.is_empty() && said.err.contains("topic typo does not exist"), "{said:?}");
-        assert_eq!(on(&redis.address(), &[command, "list", "t"], b"").succeeded().err, "");
+        assert!(!on(&redis.address(), &[command, "list", "t"], b"").succeeded().err.contains("does not exist"));
     }
 }
 

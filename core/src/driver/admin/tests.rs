@@ -93,7 +93,7 @@ fn a_dead_letter_is_read_from_its_entry() {
         build.array(2).bulk(b"91-0").array(2).bulk(b"x").bulk(b"y")
     });
     let page = parse::range(&page).unwrap();
-    let broker: Endpoint = "10.0.0.1:6379".parse().unwrap();
+    let broker: crate::config::Endpoint = "10.0.0.1:6379".parse().unwrap();
     let expected = DeadLetter {
         id: "0190".into(),
         entry: StreamId { ms: 90, seq: 0 },

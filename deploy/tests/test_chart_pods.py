@@ -47,11 +47,11 @@ class LocalPod:
         names = ("startupProbe", "readinessProbe", "livenessProbe")
         return [name for name in names if name in self.container and self._passes(self.container[name])]
 
-    def get(self, path):
+    def get(self, path, **headers):
         """Returns the status and body from the port `metrics`, or (None, "") if it does not answer."""
         connection = http.client.HTTPConnection(self.ip, self._test.metrics_port, timeout=5)
         try:
-            connection.request("GET", path)
+            connection.request("GET", path, headers=headers)
             response = connection.getresponse()
             return response.status, response.read().decode()
         except OSError:
@@ -82,14 +82,14 @@ class LocalPod:
             value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             for name, earlier in env.items():
                 value = value.replace(f"$({name})", earlier)
-            env[variable["name"]] = self._local_path(value) if value[0] == "/" else value.replace("0.0.0.0", self.ip)
+            env[variable["name"]] = self.local_path(value) if value[0] == "/" else value.replace("0.0.0.0", self.ip)
         if self._spec.get("automountServiceAccountToken"):
             env["KUBECONFIG"] = self._test.cluster.kubeconfig(self._test.namespace, self._spec["serviceAccountName"])
         if "/tmp" in self._mounts:
             env["TMPDIR"] = self._mounts["/tmp"]
         return env | {"PATH": f"{self._test.folder / 'bin'}:{environment()['PATH']}"}
 
-    def _local_path(self, path):
+    def local_path(self, path):
         (mount,) = (mount for mount in self._mounts if f"{path}/".startswith(f"{mount}/"))
         return f"{self._mounts[mount]}{path.removeprefix(mount)}"
 
@@ -124,6 +124,19 @@ class PodTest(ChartTestCase):
         done = pod.run(*command, stdin=stdin)
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
+
+    def test_the_dashboard_example_exports_the_fleets_metrics(self):
+        self.install({})
+        token = "0123456789abcdef" * 4
+        self.kubectl("create", "secret", "generic", "flota-dash", f"--from-literal=token={token}")
+        manifest = (ROOT / "deploy/monitoring/dash.yaml").read_text()
+        pod = LocalPod(self, one(self.dry_run(manifest), "Deployment")["spec"]["template"])
+        broker, _ = self.start_broker()
+        command = [word.replace(":8630", f":{self.metrics_port}") for word in pod.container["command"]]
+        dash = pod.start(*(pod.local_path(word) if word[0] == "/" else word for word in command))
+        ready = f'flota_broker_state{{broker="{broker.ip}:{self.port}",state="ready"}} 1'
+        wait_for(lambda: ready in pod.get("/metrics", Authorization=f"Bearer {token}")[1], dash.stderr)
+        self.assertEqual((pod.probes(), pod.get("/metrics")[0]), (["readinessProbe", "livenessProbe"], 401))
 
     def test_the_example_consumes_from_a_broker_with_the_list_only_role(self):
         notes = self.install({"rbac": {"watch": False}, "serverConfig": "appendfsync always"})

@@ -34,6 +34,9 @@ mod user_guide {
     #[doc = include_str!("../../docs/configuration.md")]
     struct Configuration;
 
+    #[doc = include_str!("../../docs/monitoring.md")]
+    struct Monitoring;
+
     #[doc = include_str!("../../docs/connecting.md")]
     struct Connecting;
 

@@ -1,0 +1,206 @@
+# Unit tests of alerts.yaml: `promtool test rules alerts.test.yaml`. Each test also has series that must not fire.
+rule_files: [alerts.yaml]
+tests:
+  - name: the dashboard stops reading, then stops
+    interval: 1m
+    input_series:
+      - {series: 'flota_snapshot_timestamp_seconds', values: 0+60x10 600x9 stale}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: FlotaSnapshotStale, exp_alerts: []}
+      - eval_time: 18m
+        alertname: FlotaSnapshotStale
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The fleet metrics are more than 5 minutes old"
+              action: "Read the log of `flota dash`, and check its host's clock"
+      - {eval_time: 22m, alertname: FlotaMetricsMissing, exp_alerts: []}
+      - eval_time: 28m
+        alertname: FlotaMetricsMissing
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "No fleet metrics are being scraped, so the other fleet alerts cannot fire"
+              action: "Check that `flota dash` runs and that Prometheus sends its token"
+
+  - name: the last broker fails
+    interval: 1m
+    input_series:
+      - {series: 'flota_fleet_brokers{state="ready"}', values: 1x4 0x9}
+      - {series: 'flota_fleet_brokers{state="full"}', values: 0x14}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: FlotaNoReadyBroker, exp_alerts: []}
+      - eval_time: 7m
+        alertname: FlotaNoReadyBroker
+        exp_alerts:
+          - exp_labels: {severity: critical, state: ready}
+            exp_annotations:
+              summary: "No broker accepts messages"
+              action: "Run `flota doctor`"
+
+  - name: one broker freezes and another restarts
+    interval: 1m
+    input_series:
+      - {series: 'flota_broker_state{broker="a:1", state="unavailable"}', values: 1x10}
+      - {series: 'flota_broker_stranded{broker="a:1"}', values: 42x10}
+      - {series: 'flota_broker_state{broker="b:1", state="unavailable"}', values: 0 0 1 0x7}
+      - {series: 'flota_broker_stranded{broker="b:1"}', values: 0x5 7 0x4}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: FlotaBrokerUnavailable
+        exp_alerts:
+          - exp_labels: {severity: warning, broker: "a:1", state: unavailable}
+            exp_annotations:
+              summary: "Broker a:1 does not respond"
+              action: "Run `flota doctor` for the cause. The broker's messages wait until it returns"
+      - eval_time: 6m
+        alertname: FlotaMessagesStranded
+        exp_alerts:
+          - exp_labels: {severity: critical, broker: "a:1"}
+            exp_annotations:
+              summary: "42 unprocessed messages were last seen on a:1, which cannot be read"
+              action: "Restart the broker with its data. If the data is lost, dismiss the broker on the dashboard"
+
+  - name: memory fills up
+    interval: 1m
+    input_series:
+      - {series: 'flota_broker_memory_used_bytes{broker="a:1"}', values: 90x6 100x4}
+      - {series: 'flota_broker_memory_limit_bytes{broker="a:1"}', values: 100x11}
+      - {series: 'flota_broker_state{broker="a:1", state="full"}', values: 0x6 1x4}
+      - {series: 'flota_broker_memory_used_bytes{broker="half:1"}', values: 50x11}
+      - {series: 'flota_broker_memory_limit_bytes{broker="half:1"}', values: 100x11}
+      - {series: 'flota_broker_memory_used_bytes{broker="unlimited:1"}', values: 500x11}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: FlotaBrokerMemoryHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, broker: "a:1"}
+            exp_annotations:
+              summary: "Broker a:1 uses 90% of its memory"
+              action: "Run `flota doctor` to find the backlog, or add a broker"
+      - {eval_time: 6m, alertname: FlotaBrokerFull, exp_alerts: []}
+      - eval_time: 9m
+        alertname: FlotaBrokerFull
+        exp_alerts:
+          - exp_labels: {severity: critical, broker: "a:1", state: full}
+            exp_annotations:
+              summary: "Broker a:1 is full and refuses new messages"
+              action: "Let consumers catch up, delete abandoned groups, raise maxmemory, or add a broker"
+
+  - name: each kind of stuck group has one alert
+    interval: 1m
+    input_series:
+      - {series: 'flota_group_backlog{topic="orders", group="slow"}', values: 900x70}
+      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="slow"}', values: 700x70}
+      - {series: 'flota_group_consumers{topic="orders", group="slow"}', values: 2x70}
+      - {series: 'flota_group_paused{topic="orders", group="slow"}', values: 0x70}
+      - {series: 'flota_group_backlog{topic="orders", group="abandoned"}', values: 500x70}
+      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="abandoned"}', values: 9000x70}
+      - {series: 'flota_group_consumers{topic="orders", group="abandoned"}', values: 0x70}
+      - {series: 'flota_group_paused{topic="orders", group="abandoned"}', values: 0x70}
+      - {series: 'flota_group_backlog{topic="orders", group="paused"}', values: 300x70}
+      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="paused"}', values: 9000x70}
+      - {series: 'flota_group_consumers{topic="orders", group="paused"}', values: 0x70}
+      - {series: 'flota_group_paused{topic="orders", group="paused"}', values: 1x70}
+      - {series: 'flota_group_backlog{topic="orders", group="scaled-to-zero"}', values: 0x70}
+      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="scaled-to-zero"}', values: 0x70}
+      - {series: 'flota_group_consumers{topic="orders", group="scaled-to-zero"}', values: 0x70}
+      - {series: 'flota_group_paused{topic="orders", group="scaled-to-zero"}', values: 0x70}
+      - {series: 'flota_group_backlog{topic="orders", group="starting"}', values: 5x70}
+      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="starting"}', values: 30x70}
+      - {series: 'flota_group_consumers{topic="orders", group="starting"}', values: 0x8 1x61}
+      - {series: 'flota_group_paused{topic="orders", group="starting"}', values: 0x70}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: FlotaBacklogOld
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: orders, group: slow}
+            exp_annotations:
+              summary: "The oldest message of orders/slow has waited 11m 40s"
+              action: "Add consumers, or look for a stuck handler with `flota groups`"
+      - eval_time: 11m
+        alertname: FlotaBacklogWithoutConsumers
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: orders, group: abandoned}
+            exp_annotations:
+              summary: "orders/abandoned has 500 messages to handle and no consumer"
+              action: "Start a consumer. If the group is abandoned, run `flota groups delete`, because it blocks trimming"
+      - {eval_time: 30m, alertname: FlotaGroupPausedForLong, exp_alerts: []}
+      - eval_time: 61m
+        alertname: FlotaGroupPausedForLong
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: orders, group: paused}
+            exp_annotations:
+              summary: "orders/paused is paused with 300 messages to handle"
+              action: "Run `flota groups resume`"
+
+  - name: a poison message is dead-lettered and later dropped
+    interval: 1m
+    input_series:
+      - {series: 'flota_topic_dead_letters{topic="orders"}', values: 0 3x7 0x2}
+      - {series: 'flota_topic_dead_letters{topic="mail"}', values: 0x11}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: FlotaDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: orders}
+            exp_annotations:
+              summary: "orders has 3 dead letters"
+              action: "Read the reasons with `flota dlq list`, then replay or drop them"
+      - {eval_time: 10m, alertname: FlotaDeadLetters, exp_alerts: []}
+
+  - name: the doctor finds an evicting policy
+    interval: 1m
+    input_series:
+      - {series: 'flota_doctor_findings{code="eviction_policy", level="error", broker="a:1"}', values: 1x6}
+      - {series: 'flota_doctor_findings{code="memory_full", level="error", broker="a:1"}', values: 1x6}
+      - {series: 'flota_doctor_findings{code="dead_letters", level="warn", topic="orders"}', values: 1x6}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: FlotaDoctorError
+        exp_alerts:
+          - exp_labels: {severity: critical, code: eviction_policy, level: error, broker: "a:1"}
+            exp_annotations:
+              summary: "The doctor reports eviction_policy"
+              action: "Run `flota doctor` for the details and the fix"
+
+  - name: a service loses its brokers
+    interval: 1m
+    input_series:
+      - {series: 'flota_client_brokers{instance="api", state="ready"}', values: 0x16}
+      - {series: 'flota_client_brokers{instance="web", state="ready"}', values: 3x16}
+      - {series: 'flota_messages_send_failed_total{instance="api", topic="orders"}', values: 0+5x16}
+      - {series: 'flota_messages_send_failed_total{instance="web", topic="orders"}', values: 0 1x15}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: FlotaClientWithoutBroker
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: api, state: ready}
+            exp_annotations:
+              summary: "api has no ready broker"
+              action: "Read its log. Check its credentials, and that announcements reach it"
+      - eval_time: 15m
+        alertname: FlotaSendsFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: api, topic: orders}
+            exp_annotations:
+              summary: "Sends of api to orders keep failing"
+              action: "Read its log, and run `flota doctor`"
+
+  - name: half of a group's attempts fail
+    interval: 1m
+    input_series:
+      - {series: 'flota_messages_consumed_total{instance="a", topic="orders", group="billing"}', values: 0+60x16}
+      - {series: 'flota_messages_retried_total{instance="a", topic="orders", group="billing"}', values: 0+60x16}
+      - {series: 'flota_messages_consumed_total{instance="b", topic="orders", group="billing"}', values: 0+60x16}
+      - {series: 'flota_messages_retried_total{instance="b", topic="orders", group="billing"}', values: 0+0x16}
+      - {series: 'flota_messages_consumed_total{instance="c", topic="orders", group="audit"}', values: 0+60x16}
+      - {series: 'flota_messages_retried_total{instance="c", topic="orders", group="audit"}', values: 0+6x16}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: FlotaHandlersFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: orders, group: billing}
+            exp_annotations:
+              summary: "50% of the attempts of orders/billing are retried"
+              action: "Read the `handler_failed` warnings in the consumers' logs"

@@ -1,0 +1,28 @@
+# Scales the Deployment of deploy/examples/service.yaml between 0 and 20 workers with KEDA. Prometheus must scrape
+# `flota dash`. See docs/monitoring.md.
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: billing
+spec:
+  scaleTargetRef:
+    name: billing
+  minReplicaCount: 0
+  maxReplicaCount: 20
+  pollingInterval: 15
+  # Seconds without work before the last worker stops.
+  cooldownPeriod: 300
+  triggers:
+    - type: prometheus
+      metadata:
+        serverAddress: http://prometheus-operated.monitoring:9090
+        # Messages per worker.
+        threshold: "100"
+        # A missing value is an error, which leaves the number of workers unchanged.
+        ignoreNullValues: "false"
+        # Line 1 is the group's backlog, unless it is paused. Line 2 applies until the first worker has created the group.
+        # Line 3 gives 0 for a topic that does not exist, but only if all brokers were read.
+        query: >-
+          max(flota_group_backlog{topic="orders", group="billing"} * (1 - flota_group_paused))
+          or max(flota_topic_length{topic="orders"} + flota_topic_overdue)
+          or max(flota_snapshot_partial == 0)

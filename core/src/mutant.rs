@@ -135,6 +135,7 @@ mutants! {
     AttemptForgotten, "attempt-forgotten", [27, 28], "a retry does not record its attempt number";
     ScheduledAtOnce, "scheduled-at-once", [53], "a scheduled message is stored without its delay";
     ScheduledUnmoved, "scheduled-unmoved", [53, 19], "due scheduled messages are never moved to their partition";
+    IdlePollSkipped, "idle-poll-skipped", [73], "an idle consumer looks for scheduled messages only with each claim scan";
     RetryForAll, "retry-for-all", [52], "due retries are moved to the partition, where every group reads them";
     RetryAsRelease, "retry-as-release", [28, 27], "a retry is released immediately and not counted as an attempt";
     CapOnAll, "cap-on-all", [1, 19], "a topic without a cap keeps only the newest ten messages of each partition";

@@ -312,6 +312,7 @@ pub struct Sub {
     /// raised to 10 ms. Default 30 s.
     pub claim_idle: Duration,
     /// The interval between scans for messages to claim. Values below 10 ms are raised to 10 ms. Default 5 s.
+    /// Polls for scheduled messages are at most 1.5 s apart, or 30% of this interval if that is longer.
     pub claim_period: Duration,
     /// How many times a message is delivered to the group, including retries, before it is dead-lettered. This is the
     /// highest [`attempt`](crate::output::Delivery::attempt). 0 is treated as 1. Default 5.

@@ -154,6 +154,7 @@ pub const ALL: &[(u8, &str, &str)] = &[
         "replicated sends",
         "a failover loses no confirmed message, and no connection stores a replicated message twice",
     ),
+    (73, "short delays", "without faults, a scheduled message is moved at most 1.5 s late, also on a quiet topic"),
 ];
 
 /// Returns an invariant's short name, or `unnamed` for an unknown number.

@@ -15,6 +15,7 @@ mod operator;
 mod permanent;
 mod replicated;
 mod scale_in;
+mod short_delays;
 mod signed;
 mod sometimes;
 mod unequal;

@@ -243,7 +243,7 @@ conversations! {
     round_robin
     scarce
     scheduled
-    scheduled_elsewhere
+    scheduled_elsewhere scheduled_idle
     serve
     serve_answer_too_large
     serve_given_back

@@ -24,6 +24,7 @@ mod fleet;
 mod hands;
 mod hygiene;
 mod keeping;
+mod lateness;
 mod ledger;
 mod leftovers;
 mod lists;
@@ -255,6 +256,11 @@ impl Judge {
     /// Turns on the time limit for requeueing the messages of dead list consumers.
     pub(crate) fn expect_prompt_recovery(&mut self) {
         self.oracles.push(Box::new(recovery::Recovering::default()));
+    }
+
+    /// Turns on the limit for the lateness of scheduled messages.
+    pub(crate) fn expect_lateness(&mut self, limit_ms: u64) {
+        self.oracles.push(Box::new(lateness::Lateness::new(limit_ms)));
     }
 
     /// Turns on the oracle for signed announcements.

@@ -67,6 +67,10 @@ pub struct Extensions {
     /// If set, each broker has one replica, sends to topic 0 wait for it, and invariant 72 applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication: Option<Replication>,
+    /// If set and the plan has no faults, invariant 73 limits how late a scheduled message is moved, in milliseconds. Every
+    /// topic needs a consumer that runs from before its first message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_lateness_ms: Option<u64>,
 }
 
 /// The replicas of a run. If the machine of a broker with [`Persistence::EverySecond`](super::Persistence::EverySecond)

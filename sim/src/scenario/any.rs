@@ -1,6 +1,8 @@
 //! The extensible list of scenarios. [`Scenario`] is a closed enum and cannot gain variants.
 
-use super::{Scenario, Seldom, large_keyspace, permanent, replicated, scale_in, signed, sometimes, unequal};
+use super::{
+    Scenario, Seldom, large_keyspace, permanent, replicated, scale_in, short_delays, signed, sometimes, unequal,
+};
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
 
@@ -68,6 +70,9 @@ pub enum AnyScenario {
     /// [`Scenario::Lists`] on brokers with a million unrelated keys. Invariant 30 then also requires that a dead
     /// consumer's messages are requeued within 130 s.
     LargeKeyspace,
+    /// A few messages with delays of 0.2 to 2.5 s on quiet topics, with the default settings and without faults.
+    /// Invariant 73 applies in addition to the usual ones.
+    ShortDelays,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -86,6 +91,7 @@ impl AnyScenario {
             Self::Unequal,
             Self::Replicated,
             Self::LargeKeyspace,
+            Self::ShortDelays,
         ])
     }
 
@@ -106,6 +112,7 @@ impl AnyScenario {
             Self::Unequal => unequal::NAME,
             Self::Replicated => replicated::NAME,
             Self::LargeKeyspace => large_keyspace::NAME,
+            Self::ShortDelays => short_delays::NAME,
         }
     }
 
@@ -120,6 +127,7 @@ impl AnyScenario {
             Self::Unequal => "some brokers answer late or have less capacity, and then recover",
             Self::Replicated => "replicated sends while replicas freeze and primaries fail over",
             Self::LargeKeyspace => "list consumers crash on brokers with a million unrelated keys",
+            Self::ShortDelays => "messages with short delays on quiet topics",
         }
     }
 
@@ -134,6 +142,7 @@ impl AnyScenario {
             Self::Unequal => 21_000,
             Self::Replicated => 30_000,
             Self::LargeKeyspace => Scenario::Lists.usual_ms(),
+            Self::ShortDelays => 15_000,
         }
     }
 
@@ -148,6 +157,7 @@ impl AnyScenario {
             Self::Unequal => unequal::draw(seed, for_ms),
             Self::Replicated => replicated::draw(seed, for_ms),
             Self::LargeKeyspace => large_keyspace::draw(seed, for_ms),
+            Self::ShortDelays => short_delays::draw(seed, for_ms),
         }
     }
 
@@ -162,6 +172,7 @@ impl AnyScenario {
             Self::Unequal => sometimes::seldom(unequal::COVERAGE, runs, marks),
             Self::Replicated => sometimes::seldom(replicated::COVERAGE, runs, marks),
             Self::LargeKeyspace => sometimes::seldom(large_keyspace::COVERAGE, runs, marks),
+            Self::ShortDelays => sometimes::seldom(short_delays::COVERAGE, runs, marks),
         }
     }
 }

@@ -37,11 +37,13 @@ impl World {
         if extensions.replication.is_some() {
             self.judge.expect_replication(&self.k.plan);
         }
-        if let Some(unequal) = &extensions.unequal
-            && self.k.plan.faults.is_empty()
-            && extensions.permanent_faults.is_empty()
-        {
-            self.judge.expect_unequal(unequal, &self.k.plan);
+        if self.k.plan.faults.is_empty() && extensions.permanent_faults.is_empty() {
+            if let Some(unequal) = &extensions.unequal {
+                self.judge.expect_unequal(unequal, &self.k.plan);
+            }
+            if let Some(limit_ms) = extensions.max_lateness_ms {
+                self.judge.expect_lateness(limit_ms);
+            }
         }
         self.k.extensions = extensions;
     }

@@ -158,6 +158,8 @@ impl Group {
     }
 
     /// Sets how often this consumer looks for messages to [claim](Self::claim_after). Default: 5 s.
+    ///
+    /// An idle consumer also polls for scheduled messages every 1.5 s, or every 30% of this period if that is longer.
     pub fn claim_period(mut self, period: Duration) -> Self {
         self.claim_period = Some(period);
         self

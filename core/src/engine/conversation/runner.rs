@@ -63,7 +63,11 @@ impl Runner {
         }
         let mut lines = self.begin();
         let mut outputs = self.input(verb, rest.trim(), &mut lines);
+        let only_polled = !outputs.is_empty() && outputs.iter().all(is_idle_poll);
         self.answer_routine(&mut outputs);
+        if verb == "wait" && only_polled && outputs.is_empty() {
+            return self.say(line);
+        }
         for output in outputs {
             let shown = self.show(&output);
             lines.push(shown);
@@ -521,6 +525,11 @@ fn note_stale(result: Result<(), crate::op::Stale>, lines: &mut Vec<String>) {
 
 fn is_due(command: &Command) -> bool {
     matches!(command, Command::Eval(eval, _) if eval.script == Script::Due)
+}
+
+/// A poll for due messages between two claim scans, which checks no retry streams. If it is hidden, `wait` continues.
+fn is_idle_poll(output: &Output) -> bool {
+    matches!(output, Output::Send { command: command @ Command::Eval(eval, _), .. } if is_due(command) && eval.keys.len() == 3)
 }
 
 fn is_list_leave(command: &Command) -> bool {

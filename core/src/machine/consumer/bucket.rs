@@ -1,15 +1,13 @@
 //! Moves due messages from their buckets to the streams that consumers read. A broker has one bucket per partition for
 //! a topic's scheduled messages, and one per partition and group for retries.
 //!
-//! A consumer moves its own retries when they are due. It finds those of other consumers by polling for the earliest
-//! due time of all buckets, with every claim scan. If that time comes before the next scan, it polls once more about a
-//! second after it, by when the other consumer should have moved the retry. An idle consumer thus costs one script per
-//! `claim_period`, and the retries of a dead consumer are late by at most that period and a second.
+//! Producers store scheduled messages and may then exit, and no notification reaches consumers. So a consumer polls for
+//! the earliest due time of all buckets, with every claim scan and at least every 1.5 s ([`idle_poll`]). A message that
+//! is scheduled further ahead than that is late by a few milliseconds. It polls every second while a message is due
+//! within a minute, and for a minute afterwards.
 //!
-//! Producers store scheduled messages and may then exit, so consumers must poll for them. They poll every second while
-//! a message is due within a minute, and for a minute afterwards. A message scheduled more than a `claim_period` ahead
-//! is late by a few milliseconds. Of the others, the first can be late by up to that period, and later ones by up to a
-//! second.
+//! A consumer moves its own retries when they are due. The polls find those of other consumers. If one is due before the
+//! next scan, the consumer polls about a second after its due time at the latest, by when its owner should have moved it.
 //!
 //! A retry stream is created by the first retry that is moved to it, and is read once a move or a poll has shown that
 //! it exists.
@@ -42,6 +40,8 @@ const OWNER_GRACE: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_secs(60);
 /// The period of frequent polling.
 const BUSY_POLL: Duration = Duration::from_secs(1);
+/// The shortest period of polls while nothing is due. A delay of one second is then at most half a second late.
+const IDLE_POLL: Duration = Duration::from_millis(1_500);
 /// How long a move waits after a transient error.
 const MOVE_BACKOFF: Duration = Duration::from_secs(1);
 /// The most entries and bytes in one move.
@@ -56,7 +56,7 @@ pub(super) struct Buckets {
     all: Vec<Bucket>,
     /// For each outstanding poll, the absent retry streams that it checks.
     polls: VecDeque<Vec<u16>>,
-    /// The time of an extra poll before the next claim scan.
+    /// The time of the next poll, unless a claim scan comes first.
     next_poll: Option<Mono>,
     /// Until this time, the reader polls for scheduled messages every second.
     busy_until: Mono,
@@ -94,6 +94,12 @@ impl Buckets {
     }
 }
 
+/// The longest time between two polls. It grows with a `claim_period` above the default of 5 s, which thus remains the
+/// setting for the load of an idle consumer.
+fn idle_poll(claim_period: Duration) -> Duration {
+    IDLE_POLL.max(claim_period / 10 * 3)
+}
+
 impl Consumer {
     /// Polls for due messages, and checks whether absent retry streams exist now.
     pub(super) fn poll_due(&mut self, at: u32, cx: &mut Cx<'_>) {
@@ -103,7 +109,10 @@ impl Consumer {
     fn send_due_poll(&mut self, at: u32, streams_too: bool, cx: &mut Cx<'_>) {
         let (topic, group) = (self.spec.topic.clone(), self.spec.group.clone());
         let Some(reader) = self.readers.get_mut(at) else { return };
-        if !reader.is_live() || !reader.buckets.polls.is_empty() || self.stop.is_some() {
+        let polls = &reader.buckets.polls;
+        // A poll between two scans checks no streams, so it does not replace the poll of a scan.
+        let checks_more = streams_too && polls.iter().all(Vec::is_empty) && reader.streams.absent().next().is_some();
+        if !reader.is_live() || !(polls.is_empty() || checks_more) || self.stop.is_some() {
             return;
         }
         if let Some(next_poll) = reader.buckets.next_poll.take() {
@@ -123,11 +132,21 @@ impl Consumer {
         for eval in evals {
             self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Due, cx);
         }
+        // Planned here, so that the polls of all brokers keep sharing one wake-up.
+        self.plan_idle_poll(at, cx);
+    }
+
+    fn plan_idle_poll(&mut self, at: u32, cx: &mut Cx<'_>) {
+        if !cx.mutant(Mutant::IdlePollSkipped) {
+            self.plan_due(at, cx.now.mono + idle_poll(self.spec.claim_period), cx);
+        }
     }
 
     /// Handles the reply `{{ms to the next retry, {due partitions…}}, {the same for scheduled messages}, {indices of
     /// the retry streams that exist…}, the group's registry entry, the server's time, 1 if its memory is full}`.
     pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        // The planned poll was skipped if its time passed while this one was outstanding.
+        self.plan_idle_poll(at, cx);
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(polls) = reader.buckets.polls.pop_front() else { return };
         if let Reply::Error(error) = reply {

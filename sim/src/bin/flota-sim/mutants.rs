@@ -197,6 +197,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
         Some(69) => vec![AnyScenario::Signed],
         Some(70 | 71) => vec![AnyScenario::Unequal],
         Some(72) => vec![AnyScenario::Replicated],
+        Some(73) => vec![AnyScenario::ShortDelays],
         _ => basic_scenarios(mutant).into_iter().map(AnyScenario::from).collect(),
     }
 }

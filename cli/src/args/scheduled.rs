@@ -14,8 +14,7 @@ use super::values::name;
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
     ("List the next messages of a topic", "flota scheduled list reminders"),
-    ("Schedule a message and keep its id", r#"id=$(flota send reminders "call back" --delay 1h --print-ids)"#),
-    ("Cancel it", r#"flota scheduled cancel reminders "$id""#),
+    ("Cancel one; `flota send --print-ids` prints the id", r#"flota scheduled cancel reminders "$id""#),
 ]))]
 pub(crate) struct ScheduledArgs {
     #[command(subcommand)]

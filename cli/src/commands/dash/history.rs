@@ -102,7 +102,7 @@ impl TopicHistory {
         let mut known = std::mem::take(&mut self.groups);
         for group in &topic.groups {
             let mut history = known.remove(&group.name).unwrap_or_default();
-            let is_working = group.state != GroupState::Paused && group.consumers.iter().any(is_running);
+            let is_working = group.state != GroupState::Paused && group.consumers.iter().any(ConsumerStatus::is_active);
             let is_quiet = is_working && group.backlog > 0 && group.consume_rate == Some(0.0);
             history.quiet_ms = if is_quiet { history.quiet_ms + elapsed_ms } else { 0 };
             let points = &mut history.recent.0;
@@ -113,11 +113,6 @@ impl TopicHistory {
             self.groups.insert(group.name.clone(), history);
         }
     }
-}
-
-/// A consumer that was active within five seconds counts too, because the brokers may deny `CLIENT LIST`.
-pub(super) fn is_running(consumer: &ConsumerStatus) -> bool {
-    consumer.connected > 0 || consumer.idle_ms.is_some_and(|idle| idle < 5_000)
 }
 
 /// Points in time order.

@@ -64,7 +64,7 @@ const GROUP_GAUGES: &[Gauge<GroupSnapshot>] = &[
         has_details(it).then(|| it.oldest_ms.unwrap_or(0) as f64 / 1e3)
     }),
     ("flota_group_consumers", "Consumers that are connected or were just active.", |it| {
-        has_details(it).then(|| it.active_consumers().count() as f64)
+        has_details(it).then(|| it.consumers.iter().filter(|consumer| consumer.is_active()).count() as f64)
     }),
     ("flota_group_paused", "1 if the group is paused.", |it| flag(it.state == GroupState::Paused)),
     ("flota_group_consume_rate", "Messages settled per second.", |it| it.consume_rate),

@@ -10,7 +10,7 @@ use flota_tokio::ConsumerStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::history::{History, POINTS, is_running};
+use super::history::{History, POINTS};
 use super::refusal::{Refusal, Reply};
 use super::verdict::Flow;
 use super::views::{SPARKLINE, counts, findings, with_status};
@@ -176,7 +176,7 @@ pub(super) fn group_row(topic: &TopicSnapshot, group: &GroupSnapshot, history: &
         "backlog": group.backlog,
         "oldest_ms": group.oldest_ms,
         "consume_rate": progress.rate,
-        "consumers_running": group.consumers.iter().filter(|consumer| is_running(consumer)).count(),
+        "consumers_running": group.consumers.iter().filter(|consumer| consumer.is_active()).count(),
         "consumers_total": group.consumers.len(),
     })
 }
@@ -184,7 +184,7 @@ pub(super) fn group_row(topic: &TopicSnapshot, group: &GroupSnapshot, history: &
 fn consumer_row(consumer: &ConsumerStatus) -> Value {
     json!({
         "name": text::name(&consumer.name),
-        "is_running": is_running(consumer),
+        "is_running": consumer.is_active(),
         "connected": consumer.connected,
         "pending": consumer.pending,
         "idle_ms": consumer.idle_ms,

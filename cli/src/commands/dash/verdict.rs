@@ -4,7 +4,7 @@ use flota_core::diagnostic::Level;
 use flota_core::driver::{BrokerState, GroupSnapshot, GroupState, TopicKind, TopicSnapshot};
 use serde::Serialize;
 
-use super::history::{History, Progress, Series, is_running};
+use super::history::{History, Progress, Series};
 use super::poll::Reading;
 use crate::output::{count, total};
 
@@ -39,7 +39,7 @@ impl Flow {
         let is_settling = group.consume_rate.is_some_and(|rate| rate > 0.0);
         let is_late = group.oldest_ms.is_some_and(|age| age >= LATE_MS);
         // The snapshot lists no consumers for the unnamed group of a list queue.
-        let is_unattended = !group.name.is_empty() && !group.consumers.iter().any(is_running);
+        let is_unattended = !group.name.is_empty() && !group.consumers.iter().any(|it| it.is_active());
         match group.state {
             GroupState::Paused => Self::Paused,
             _ if group.backlog > 0 && is_unattended && !is_settling => Self::NoConsumers,

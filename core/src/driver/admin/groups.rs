@@ -19,7 +19,7 @@ use crate::key::{self, Key};
 use crate::name::{is_name, parse_reader_name};
 use crate::position::Position;
 use crate::reply::{Reply, StreamId};
-use crate::script::Script;
+use crate::script::{FREE, Script};
 use crate::topic::BadName;
 use crate::topic::partitions::{Count, registrations};
 use crate::topic::registry::Registry;
@@ -71,6 +71,15 @@ pub struct ConsumerStatus {
     pub pending: u64,
     /// Milliseconds since the consumer last read or renewed a message. `None` if it never has.
     pub idle_ms: Option<u64>,
+}
+
+impl ConsumerStatus {
+    /// Whether the consumer is connected, or read a message in the last 5 s. The second test covers brokers that deny
+    /// `CLIENT LIST`. The pseudo-consumer that holds released messages is never active.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.name != FREE && (self.connected > 0 || self.idle_ms.is_some_and(|idle_ms| idle_ms < 5_000))
+    }
 }
 
 /// The effect of resetting or deleting a group on one broker.

@@ -225,15 +225,6 @@ pub struct GroupSnapshot {
     pub consumers: Vec<ConsumerStatus>,
 }
 
-impl GroupSnapshot {
-    /// The consumers that are connected, or that read a message in the last 5 s. The second test covers brokers that
-    /// deny `CLIENT LIST`.
-    pub fn active_consumers(&self) -> impl Iterator<Item = &ConsumerStatus> {
-        let is_active = |it: &&ConsumerStatus| it.connected > 0 || it.idle_ms.is_some_and(|idle_ms| idle_ms < 5_000);
-        self.consumers.iter().filter(|consumer| consumer.name != crate::script::FREE).filter(is_active)
-    }
-}
-
 /// The part of a topic that one broker holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -92,10 +92,23 @@ impl Rates {
 
 /// The messages that a group settled between two readings, during which `added` messages were stored.
 fn settled(before: &GroupCounters, now: &GroupCounters, added: u64) -> Option<u64> {
-    // `added` and the lag are read milliseconds apart, so their difference would give a stalled group a small rate.
+    let by_balance = before.unsettled.saturating_add(added).saturating_sub(now.unsettled);
+    // `added` and the lag are read milliseconds apart, so the balance alone would give a stalled group a small rate.
     if now.position == before.position {
-        return Some(before.pending.saturating_sub(now.pending));
+        return Some(by_balance.min(before.pending.saturating_sub(now.pending)));
     }
-    let is_exact = !before.is_capped && !now.is_capped;
-    is_exact.then(|| before.unsettled.saturating_add(added).saturating_sub(now.unsettled))
+    (!before.is_capped && !now.is_capped).then_some(by_balance)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_has_not_read_settles_only_messages_that_it_finished() {
+        let group = |pending, unsettled| GroupCounters { position: 7, pending, unsettled, is_capped: false };
+        assert_eq!(settled(&group(4, 100), &group(1, 97), 0), Some(3), "acknowledged");
+        assert_eq!(settled(&group(4, 100), &group(1, 100), 0), Some(0), "waiting for a retry");
+        assert_eq!(settled(&group(4, 100), &group(4, 148), 50), Some(0), "two sends are not yet in the lag");
+    }
 }

@@ -13,7 +13,7 @@ use flota_core::diagnostic::SignatureRefusals;
 use flota_core::id::BrokerId;
 use flota_core::output::UnreadyReason;
 use flota_core::stats::Stats;
-use flota_tokio::{BrokerInfo, Client, Inspection, Options};
+use flota_tokio::{BrokerInfo, Client, Inspection, Monitor, Options};
 use tokio::time::{Instant, timeout_at};
 
 use crate::args::FleetArgs;
@@ -141,6 +141,11 @@ impl Fleet {
         let inspection = self.client.inspect().await?;
         let failure = Failure::new("no_broker", format!("no broker was ready after {}", rounded(waited)));
         Ok(explain(failure, &self.config, &inspection, &self.client.signature_refusals().await?))
+    }
+
+    /// Returns a monitor that reads the list queues under `--prefix`.
+    pub(crate) fn monitor(&self, prefix: &str) -> Result<Monitor, Failure> {
+        self.client.admin().monitor().queue_prefix(prefix).map_err(|why| Failure::usage(format!("--prefix: {why}")))
     }
 
     /// How long to wait for a broker.

@@ -44,6 +44,9 @@ pub(crate) struct DashArgs {
     /// Read the brokers this often, from 100ms to 1h; slow readings lengthen the interval
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = interval)]
     pub(crate) interval: Duration,
+    /// The prefix of the Redis keys of list queues
+    #[arg(long, value_name = "NAME", default_value = flota_core::list::PREFIX)]
+    pub(crate) prefix: String,
     /// Print the address as a JSON object, and write logs and errors as JSON
     #[arg(long)]
     pub(crate) json: bool,

@@ -29,6 +29,9 @@ pub(crate) struct DoctorArgs {
     /// An announcer withdraws a broker that is frozen or dead, so discovery alone cannot tell that it is missing.
     #[arg(long, value_name = "N")]
     pub(crate) expect_brokers: Option<NonZeroUsize>,
+    /// The prefix of the Redis keys of list queues
+    #[arg(long, value_name = "NAME", default_value = flota_core::list::PREFIX)]
+    pub(crate) prefix: String,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Print one JSON object per finding

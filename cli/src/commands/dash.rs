@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::ListenerExt;
-use flota_tokio::Client;
+use flota_tokio::{Client, Monitor};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -60,7 +60,8 @@ pub(crate) async fn run(args: &DashArgs) -> Outcome {
     let fleet = Fleet::connect(&args.fleet).await?;
     let access =
         Access { hosts: Hosts::new(&args.allow_host, auth.is_some()), auth, allow_changes: args.allow_changes };
-    let mut dashboard = Dashboard::start(listener, &fleet.client, access, args.interval)?;
+    let monitor = fleet.monitor(&args.prefix)?;
+    let mut dashboard = Dashboard::start(listener, &fleet.client, monitor, access, args.interval)?;
     if args.json {
         output::json(&json!({ "event": "listening", "url": dashboard.url(), "address": dashboard.address }))?;
     } else {
@@ -94,10 +95,22 @@ impl Dashboard {
     /// Starts a read-only dashboard on a free loopback port.
     pub(crate) async fn for_demo(client: &Client) -> Result<Self, Failure> {
         let access = Access { hosts: Hosts::new(&[], false), auth: None, allow_changes: false };
-        Self::start(bind((Ipv4Addr::LOCALHOST, 0).into()).await?, client, access, DEMO_INTERVAL)
+        Self::start(
+            bind((Ipv4Addr::LOCALHOST, 0).into()).await?,
+            client,
+            client.admin().monitor(),
+            access,
+            DEMO_INTERVAL,
+        )
     }
 
-    fn start(listener: TcpListener, client: &Client, access: Access, interval: Duration) -> Result<Self, Failure> {
+    fn start(
+        listener: TcpListener,
+        client: &Client,
+        monitor: Monitor,
+        access: Access,
+        interval: Duration,
+    ) -> Result<Self, Failure> {
         let address =
             listener.local_addr().map_err(|error| Failure::io("cannot read the listening address", &error))?;
         let (readings, poller) = Readings::new(client, interval);
@@ -107,7 +120,7 @@ impl Dashboard {
         // axum passes the peer address of a custom listener only through `tap_io`.
         let listener = LimitedListener::new(listener, MAX_CONNECTIONS).tap_io(|_| ());
         let mut tasks = JoinSet::new();
-        tasks.spawn(poller.run());
+        tasks.spawn(poller.run(monitor));
         tasks.spawn(async move {
             let cause = axum::serve(listener, service).await.err().map(|error| format!(": {error}"));
             Failure::new("io", format!("the dashboard's HTTP server stopped{}", cause.unwrap_or_default()))

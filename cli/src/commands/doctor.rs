@@ -47,10 +47,11 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     let expected = args.expect_brokers.map_or(1, NonZeroUsize::get);
     // The client's warnings would repeat the findings.
     let fleet = Fleet::connect_quietly(options).await?;
+    let mut monitor = fleet.monitor(&args.prefix)?;
     // The snapshot waits for the other brokers.
     drop(timeout(wait, fleet.client.until(|brokers| brokers.len() >= expected)).await);
     let admin = fleet.client.admin();
-    let snapshot = admin.snapshot().await.map_err(|error| Failure::new("internal", error.to_string()))?;
+    let snapshot = monitor.refresh().await.map_err(|error| Failure::new("internal", error.to_string()))?;
     let mut lines: Vec<Line> = admin.doctor().examine(&snapshot).await.iter().map(Line::from).collect();
     add_discovery(&fleet, &snapshot, &mut lines).await?;
     lines.splice(..0, args.expect_brokers.and_then(|_| missing_brokers(&snapshot, expected)));

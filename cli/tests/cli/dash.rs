@@ -6,7 +6,7 @@ mod guards;
 pub(crate) mod http;
 
 use self::http::Dash;
-use crate::support::{Redis, Running, run};
+use crate::support::{Redis, Running, redis_is_there, run};
 
 /// Sends one message for each line.
 fn send(redis: &Redis, topic: &str, lines: &str, flags: &[&str]) {
@@ -25,6 +25,21 @@ fn add_dead_letters(redis: &Redis, topic: &str, count: usize) {
                   'dead-group', 'g', 'dead-partition', 0, 'dead-reason', 'Timeout') end";
     let key = format!("stream:topic:{topic}:dlq");
     assert_eq!(redis.ask(&["EVAL", script, "1", &key, &count.to_string()]), "");
+}
+
+#[test]
+fn the_dashboard_and_the_doctor_read_list_queues_under_another_prefix() {
+    if !redis_is_there() {
+        return;
+    }
+    let redis = Redis::start();
+    redis.ask(&["LPUSH", "jobs:mail", "a", "b"]);
+    let metrics = Dash::start(&redis.address(), &["--prefix", "jobs"]).get("/metrics").body;
+    assert!(metrics.contains(r#"flota_group_lag{topic="list:mail",group=""} 2"#), "{metrics}");
+    let doctor = |prefix| run(&["doctor", "--json", "--prefix", prefix, "--broker", &redis.address()], b"");
+    assert!(doctor("jobs").json().iter().any(|finding| finding["code"] == "no_consumers"));
+    assert!(doctor("imq").json().iter().all(|finding| finding["code"] != "no_consumers"));
+    assert_eq!(doctor("").code(), 2);
 }
 
 #[test]

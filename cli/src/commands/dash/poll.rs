@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flota_core::driver::{Finding, Snapshot};
-use flota_tokio::{BrokerId, BrokerInfo, Client, Endpoint, Stopped};
+use flota_tokio::{BrokerId, BrokerInfo, Client, Endpoint, Monitor, Stopped};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -115,9 +115,8 @@ pub(super) struct Poller {
 
 impl Poller {
     /// Reads the fleet until the client stops.
-    pub(super) async fn run(mut self) -> Failure {
-        let admin = self.client.admin();
-        let (mut monitor, mut doctor) = (admin.monitor(), admin.doctor());
+    pub(super) async fn run(mut self, mut monitor: Monitor) -> Failure {
+        let mut doctor = self.client.admin().doctor();
         loop {
             let (started, members) = (Instant::now(), membership(&self.client.fleet()));
             let Ok(snapshot) = monitor.refresh().await else { return Stopped.into() };

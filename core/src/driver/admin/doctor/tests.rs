@@ -20,7 +20,7 @@ const HOUR_MS: u64 = 3_600_000;
 fn fleet(offsets_ms: &[i64]) -> Snapshot {
     let broker = |(offset_ms, n): (&i64, u32)| BrokerSnapshot {
         id: BrokerId::from_parts(n, 0),
-        address: format!("10.0.0.{n}:6379").parse().unwrap(),
+        address: format!("10.0.0.{n}:6379").parse().expect("an address"),
         state: BrokerState::Ready,
         cause: None,
         read_ms: Some(0),

@@ -105,6 +105,27 @@ async fn a_snapshot_sums_the_brokers_counts() {
 }
 
 #[tokio::test]
+async fn messages_on_a_broker_that_lacks_a_registered_group_are_its_lag() {
+    if !redis_is_there() {
+        return;
+    }
+    let servers = Redis::several(2, &[]);
+    for (group, start) in [("from-start", "0"), ("from-earlier", "5-0"), ("from-later", "9000000000000-0")] {
+        add_group(&servers[0], "t", 0, group);
+        servers[0].ask(&["HSET", "streaming:mq:topic:t:groups", group, &format!("1 live {start}")]);
+    }
+    append(&servers[1], &stream("t", 0), 10);
+    let topic = within(client_of(&servers).await.admin().snapshot()).await.unwrap().topics.remove(0);
+    let figures =
+        topic.groups.iter().map(|it| (it.name.as_str(), it.backlog, it.lag_is_lower_bound, it.oldest_ms.is_some()));
+    assert_eq!(
+        figures.collect::<Vec<_>>(),
+        [("from-earlier", 10, false, true), ("from-later", 0, true, false), ("from-start", 10, false, true)]
+    );
+    assert_eq!([topic.counts.lag, topic.shards[1].counts.lag], [20, 20]);
+}
+
+#[tokio::test]
 async fn rates_follow_sends_and_settlements_even_if_the_stream_is_trimmed() {
     if !redis_is_there() {
         return;

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::model::{Counts, GroupSnapshot, PartitionGroupSnapshot, TopicKind, TopicSnapshot};
 use super::shard::Shard;
 use crate::driver::admin::{ConsumerStatus, GroupState};
+use crate::reply::StreamId;
 use crate::topic::registry::Registry;
 
 /// Returns the topics sorted by kind and name. `is_partial` tells that a broker was not read.
@@ -19,12 +20,15 @@ pub(super) fn topics(shards: impl Iterator<Item = Shard>, is_partial: bool) -> V
     merged.filter(|topic| !topic.shards.is_empty() || !topic.groups.is_empty()).collect()
 }
 
-fn topic(kind: TopicKind, name: String, shards: Vec<Shard>, is_partial: bool) -> TopicSnapshot {
+fn topic(kind: TopicKind, name: String, mut shards: Vec<Shard>, is_partial: bool) -> TopicSnapshot {
     let mut topic = TopicSnapshot::new(kind, name);
-    shards.iter().for_each(|shard| topic.counts.add(&shard.counts()));
     let rulings = shards.iter().filter_map(|shard| shard.retention);
     topic.retention = rulings.max_by_key(|ruling| ruling.version).map(|ruling| ruling.retention);
     topic.groups = groups(&topic.name, &shards);
+    for group in topic.groups.iter_mut().filter(|group| group.state != GroupState::Unregistered) {
+        shards.iter_mut().for_each(|shard| group.add_missing(shard));
+    }
+    shards.iter().for_each(|shard| topic.counts.add(&shard.counts()));
     for group in &mut topic.groups {
         let parts = [group.lag, group.pending, group.overdue_retries, topic.counts.overdue];
         group.backlog = parts.into_iter().fold(0, u64::saturating_add);
@@ -89,6 +93,26 @@ impl GroupSnapshot {
             oldest_ms: None,
             consume_rate: None,
             consumers: Vec::new(),
+        }
+    }
+
+    /// Counts the lag in partitions that lack this registered group, as on a broker that was added while no consumer
+    /// ran. The next consumer creates the group there, at its registered start.
+    fn add_missing(&mut self, shard: &mut Shard) {
+        let Some(data) = &mut shard.data else { return };
+        let start = StreamId::parse(self.start.as_bytes()).unwrap_or(StreamId::MIN);
+        for partition in data.partitions.iter().filter(|partition| partition.length > 0) {
+            let first = shard.first_entries.get(&partition.partition);
+            if partition.groups.iter().any(|part| part.group == self.name) {
+                continue;
+            }
+            if start == StreamId::MIN || first.is_some_and(|(id, _)| *id > start) {
+                self.lag = self.lag.saturating_add(partition.length);
+                self.oldest_ms = self.oldest_ms.max(first.map(|(_, age_ms)| *age_ms));
+                data.counts.lag = data.counts.lag.saturating_add(partition.length);
+            } else {
+                self.lag_is_lower_bound = true;
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::model::{Counts, PartitionGroupSnapshot, PartitionSnapshot, ShardSnapshot, TopicKind};
 use crate::config::Endpoint;
 use crate::driver::admin::ConsumerStatus;
-use crate::reply::Reply;
+use crate::reply::{Reply, StreamId};
 use crate::topic::retention::Ruling;
 
 #[derive(Debug)]
@@ -25,6 +25,8 @@ pub(super) struct Shard {
     pub(super) added: Option<u64>,
     /// A checksum of each group's read positions, which changes when the group reads.
     pub(super) positions: BTreeMap<String, u64>,
+    /// The first entry and its age in milliseconds, for each partition that has messages but no group.
+    pub(super) first_entries: BTreeMap<u32, (StreamId, u64)>,
 }
 
 /// The members of a sorted set whose scores are due times.
@@ -36,8 +38,17 @@ pub(super) struct Waiting {
 
 impl Shard {
     pub(super) fn new(kind: TopicKind, name: &str, data: Option<ShardSnapshot>) -> Self {
-        let (consumers, positions) = (Vec::new(), BTreeMap::new());
-        Self { kind, name: name.into(), data, registry: None, retention: None, consumers, added: None, positions }
+        Self {
+            kind,
+            name: name.into(),
+            data,
+            registry: None,
+            retention: None,
+            consumers: Vec::new(),
+            added: None,
+            positions: BTreeMap::new(),
+            first_entries: BTreeMap::new(),
+        }
     }
 
     pub(super) fn set_draining(&mut self, draining: bool) {

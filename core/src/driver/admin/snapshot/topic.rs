@@ -16,7 +16,7 @@ use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::op::OpError;
-use crate::reply::{ErrorClass, Reply};
+use crate::reply::{ErrorClass, Reply, StreamId};
 use crate::topic::MAX_PARTITIONS;
 use crate::topic::retention::Ruling;
 
@@ -72,6 +72,9 @@ impl<'a> TopicReader<'a> {
         if partitions.is_empty() && dead == 0 && scheduled.all == 0 {
             return Ok(shard);
         }
+        let ungrouped = partitions.iter().filter(|partition| partition.groups.is_empty() && partition.length > 0);
+        let reads = ungrouped.map(|partition| self.first_entry(partition)).collect();
+        shard.first_entries = try_all(reads, IN_FLIGHT).await?.into_iter().flatten().collect();
         for partition in 0..declared {
             if let Err(at) = partitions.binary_search_by_key(&partition, |found| found.partition) {
                 partitions.insert(at, PartitionSnapshot { partition, length: 0, groups: Vec::new() });
@@ -85,6 +88,13 @@ impl<'a> TopicReader<'a> {
     /// because a drain loses what it does not count.
     pub(super) async fn counts(self) -> Result<Vec<PartitionSnapshot>, Error> {
         Self { counts_only: true, ..self }.read_partitions(&mut Shard::new(TopicKind::Topic, self.topic, None)).await
+    }
+
+    async fn first_entry(self, partition: &PartitionSnapshot) -> Result<Option<(u32, (StreamId, u64))>, Error> {
+        let from_start = Group { name: String::new(), consumers: 0, pending: 0, last: StreamId::MIN, lag: None };
+        let lag =
+            self.broker.lag(&key::partition(self.topic, partition.partition), partition.length, &from_start).await?;
+        Ok(lag.first.map(|id| (partition.partition, (id, self.reader.now_ms().saturating_sub(id.ms)))))
     }
 
     /// The partition count of the Java layout, whose streams may not exist yet, and the retention.

@@ -28,6 +28,7 @@ spec:
       containers:
         - name: dash
           image: flota-broker:0.1.0
+          # Add `--expect-brokers, "N"` with the fleet's smallest size, to be alerted when an empty broker is lost.
           command: [flota, dash, --listen, "0.0.0.0:8630", --token-file, /etc/flota/token]
           env:
             - name: FLOTA_PASSWORD_FILE

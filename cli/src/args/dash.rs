@@ -44,6 +44,12 @@ pub(crate) struct DashArgs {
     /// Read the brokers this often, from 100ms to 1h; slow readings lengthen the interval
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = interval)]
     pub(crate) interval: Duration,
+    /// Report an error while the fleet has fewer than N brokers [default: any number]
+    ///
+    /// An announcer withdraws a broker that is frozen or dead. Without this flag, such a broker stays on the page only if
+    /// it held unprocessed messages.
+    #[arg(long, value_name = "N")]
+    pub(crate) expect_brokers: Option<usize>,
     /// The prefix of the Redis keys of list queues
     #[arg(long, value_name = "NAME", default_value = flota_core::list::PREFIX)]
     pub(crate) prefix: String,

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::serve::ListenerExt;
-use flota_tokio::{Client, Monitor};
+use flota_tokio::Client;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 use self::auth::Auth;
 use self::guard::Hosts;
 use self::listings::Listings;
-use self::poll::Readings;
+use self::poll::{Readings, Sources};
 use crate::args::DashArgs;
 use crate::error::{Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
@@ -60,8 +60,9 @@ pub(crate) async fn run(args: &DashArgs) -> Outcome {
     let fleet = Fleet::connect(&args.fleet).await?;
     let access =
         Access { hosts: Hosts::new(&args.allow_host, auth.is_some()), auth, allow_changes: args.allow_changes };
-    let monitor = fleet.monitor(&args.prefix)?;
-    let mut dashboard = Dashboard::start(listener, &fleet.client, monitor, access, args.interval)?;
+    let doctor = fleet.client.admin().doctor().expect_brokers(args.expect_brokers.unwrap_or(0));
+    let sources = Sources { monitor: fleet.monitor(&args.prefix)?, doctor };
+    let mut dashboard = Dashboard::start(listener, &fleet.client, sources, access, args.interval)?;
     if args.json {
         output::json(&json!({ "event": "listening", "url": dashboard.url(), "address": dashboard.address }))?;
     } else {
@@ -95,19 +96,14 @@ impl Dashboard {
     /// Starts a read-only dashboard on a free loopback port.
     pub(crate) async fn for_demo(client: &Client) -> Result<Self, Failure> {
         let access = Access { hosts: Hosts::new(&[], false), auth: None, allow_changes: false };
-        Self::start(
-            bind((Ipv4Addr::LOCALHOST, 0).into()).await?,
-            client,
-            client.admin().monitor(),
-            access,
-            DEMO_INTERVAL,
-        )
+        let sources = Sources { monitor: client.admin().monitor(), doctor: client.admin().doctor() };
+        Self::start(bind((Ipv4Addr::LOCALHOST, 0).into()).await?, client, sources, access, DEMO_INTERVAL)
     }
 
     fn start(
         listener: TcpListener,
         client: &Client,
-        monitor: Monitor,
+        sources: Sources,
         access: Access,
         interval: Duration,
     ) -> Result<Self, Failure> {
@@ -120,7 +116,7 @@ impl Dashboard {
         // axum passes the peer address of a custom listener only through `tap_io`.
         let listener = LimitedListener::new(listener, MAX_CONNECTIONS).tap_io(|_| ());
         let mut tasks = JoinSet::new();
-        tasks.spawn(poller.run(monitor));
+        tasks.spawn(poller.run(sources));
         tasks.spawn(async move {
             let cause = axum::serve(listener, service).await.err().map(|error| format!(": {error}"));
             Failure::new("io", format!("the dashboard's HTTP server stopped{}", cause.unwrap_or_default()))

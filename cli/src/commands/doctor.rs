@@ -44,17 +44,17 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     let mut options = args.fleet.options()?;
     options.config_mut().timing.send_init = wait;
     let may_miss_brokers = options.config().discovery.is_some() && args.expect_brokers.is_none();
-    let expected = args.expect_brokers.map_or(1, NonZeroUsize::get);
+    let expected = args.expect_brokers.map_or(0, NonZeroUsize::get);
     // The client's warnings would repeat the findings.
     let fleet = Fleet::connect_quietly(options).await?;
     let mut monitor = fleet.monitor(&args.prefix)?;
     // The snapshot waits for the other brokers.
-    drop(timeout(wait, fleet.client.until(|brokers| brokers.len() >= expected)).await);
+    drop(timeout(wait, fleet.client.until(|brokers| brokers.len() >= expected.max(1))).await);
     let admin = fleet.client.admin();
     let snapshot = monitor.refresh().await.map_err(|error| Failure::new("internal", error.to_string()))?;
-    let mut lines: Vec<Line> = admin.doctor().examine(&snapshot).await.iter().map(Line::from).collect();
+    let mut lines: Vec<Line> =
+        admin.doctor().expect_brokers(expected).examine(&snapshot).await.iter().map(Line::from).collect();
     add_discovery(&fleet, &snapshot, &mut lines).await?;
-    lines.splice(..0, args.expect_brokers.and_then(|_| missing_brokers(&snapshot, expected)));
     let printed = if args.json {
         lines.iter().try_for_each(output::json)
     } else {
@@ -64,23 +64,6 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     // The verdict stands even if the reader has left, as in `flota doctor | head`.
     printed.or_else(|failure| if failure.is_broken_pipe() { Ok(()) } else { Err(failure) })?;
     Ok(if lines.iter().any(|line| line.level >= Level::Error) { End::FoundErrors } else { End::Done })
-}
-
-fn missing_brokers(snapshot: &Snapshot, expected: usize) -> Option<Line> {
-    let found = snapshot.brokers.len();
-    (found < expected).then(|| Line {
-        level: Level::Error,
-        code: "brokers_missing",
-        broker: None,
-        topic: None,
-        group: None,
-        message: format!(
-            "found {found} of {}: a missing broker is frozen, stopped or not announced, and its messages cannot be \
-             consumed",
-            output::count(expected as u64, "expected broker")
-        ),
-        hint: "pass the missing broker with --broker to see its error, and check its announcer's log".into(),
-    })
 }
 
 /// Adds what this process has observed of the announcements.

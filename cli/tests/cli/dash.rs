@@ -43,6 +43,19 @@ fn the_dashboard_and_the_doctor_read_list_queues_under_another_prefix() {
 }
 
 #[test]
+fn fewer_brokers_than_expected_are_an_error() {
+    if !redis_is_there() {
+        return;
+    }
+    let redis = Redis::start();
+    let has_error = |expected| {
+        let metrics = Dash::start(&redis.address(), &["--expect-brokers", expected]).get("/metrics").body;
+        metrics.contains(r#"flota_doctor_findings{code="brokers_missing",level="error"} 1"#)
+    };
+    assert_eq!(["1", "2"].map(has_error), [false, true]);
+}
+
+#[test]
 fn the_demo_starts_when_its_page_is_opened_and_keeps_the_page_up() {
     let process = Running::start(&["demo", "--dash", "--calm", "--embedded", "--messages", "200", "--json"]);
     let invitation = process.until_said("to start the demo");

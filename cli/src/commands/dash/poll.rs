@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use flota_core::driver::{Finding, Snapshot};
+use flota_core::driver::{Doctor, Finding, Snapshot};
 use flota_tokio::{BrokerId, BrokerInfo, Client, Endpoint, Monitor, Stopped};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -105,6 +105,12 @@ impl Readings {
     }
 }
 
+/// The producers of a [`Reading`].
+pub(super) struct Sources {
+    pub(super) monitor: Monitor,
+    pub(super) doctor: Doctor,
+}
+
 pub(super) struct Poller {
     client: Client,
     interval: Duration,
@@ -115,8 +121,7 @@ pub(super) struct Poller {
 
 impl Poller {
     /// Reads the fleet until the client stops.
-    pub(super) async fn run(mut self, mut monitor: Monitor) -> Failure {
-        let mut doctor = self.client.admin().doctor();
+    pub(super) async fn run(mut self, Sources { mut monitor, mut doctor }: Sources) -> Failure {
         loop {
             let (started, members) = (Instant::now(), membership(&self.client.fleet()));
             let Ok(snapshot) = monitor.refresh().await else { return Stopped.into() };

@@ -42,17 +42,25 @@ pub struct Doctor {
     admin: Admin,
     probes: Probes,
     activity: Activity,
+    expected_brokers: usize,
 }
 
 impl Admin {
     /// Returns a [`Doctor`] for this fleet.
     #[must_use]
     pub fn doctor(&self) -> Doctor {
-        Doctor { admin: self.clone(), probes: Probes::default(), activity: Activity::default() }
+        Doctor { admin: self.clone(), probes: Probes::default(), activity: Activity::default(), expected_brokers: 0 }
     }
 }
 
 impl Doctor {
+    /// Reports `brokers_missing` if the fleet has fewer than `count` members. An announcer withdraws a frozen or dead
+    /// broker, so a discovered fleet cannot tell that it is incomplete.
+    #[must_use]
+    pub fn expect_brokers(self, count: usize) -> Self {
+        Self { expected_brokers: count, ..self }
+    }
+
     /// Returns the findings for a snapshot of this fleet, most severe first. A healthy fleet has none above
     /// [`Level::Info`](crate::diagnostic::Level::Info).
     ///
@@ -67,6 +75,7 @@ impl Doctor {
         self.probes.refresh(&self.admin, snapshot).await;
         self.activity.update(snapshot);
         let mut findings = brokers::check(snapshot, &client.fleet(), &commands);
+        findings.extend(brokers::missing(snapshot, self.expected_brokers));
         for broker in snapshot.brokers.iter().filter(|broker| brokers::answers(broker)) {
             let probe = self.probes.broker(broker.id);
             let settings = settings::check(snapshot, broker, probe.map(|probe| &probe.settings), &commands);

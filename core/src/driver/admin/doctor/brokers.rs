@@ -112,3 +112,15 @@ fn draining(broker: &BrokerSnapshot, commands: &Commands) -> Finding {
     let hint = format!("stop it once {finish} has finished, or return it to service with {cancel}");
     Finding::new(Level::Info, "broker_draining", message, hint)
 }
+
+pub(super) fn missing(snapshot: &Snapshot, expected: usize) -> Option<Finding> {
+    let found = snapshot.brokers.iter().filter(|broker| broker.state != BrokerState::Vanished).count();
+    let plural = if expected == 1 { "" } else { "s" };
+    let message = format!(
+        "found {found} of {expected} expected broker{plural}: a missing broker is frozen, stopped or not announced, and \
+         its messages cannot be consumed"
+    );
+    let hint =
+        "run `flota doctor --broker ADDRESS` on the missing broker to see its error, and check its announcer's log";
+    (found < expected).then(|| Finding::new(Level::Error, "brokers_missing", message, hint))
+}

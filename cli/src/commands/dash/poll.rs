@@ -16,7 +16,7 @@ use crate::error::Failure;
 
 /// The interval is at least this many times the duration of a reading, which limits the share of time spent reading.
 const STRETCH: u32 = 4;
-/// A reading can be slow because one broker timed out. The next must still come soon.
+/// The longest pause after a slow reading.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 /// The interval after a broker has joined, left, failed or recovered.
 const AFTER_FLEET_CHANGE: Duration = Duration::from_secs(1);
@@ -126,8 +126,12 @@ impl Poller {
             let (started, members) = (Instant::now(), membership(&self.client.fleet()));
             let Ok(snapshot) = monitor.refresh().await else { return Stopped.into() };
             let findings = doctor.examine(&snapshot).await;
-            let interval = stretched(self.interval, started.elapsed());
-            let earliest = started + stretched(AFTER_FLEET_CHANGE, started.elapsed());
+            // The timeout of a broker that failed during the reading is no load, and its outage needs fresh figures.
+            let has_changed = membership(&self.client.fleet()) != members;
+            let (started, took) =
+                if has_changed { (Instant::now(), Duration::ZERO) } else { (started, started.elapsed()) };
+            let interval = stretched(self.interval, took);
+            let earliest = started + stretched(AFTER_FLEET_CHANGE, took);
             lock(&self.history).record(&snapshot);
             let reading = Reading { snapshot, findings, interval, finished: Instant::now(), metrics: OnceLock::new() };
             self.publish.send_replace(Some(Arc::new(reading)));

@@ -71,7 +71,11 @@ async fn add_discovery(fleet: &Fleet, snapshot: &Snapshot, lines: &mut Vec<Line>
     if let Some(line) = lines.iter_mut().find(|line| line.code == "no_broker" && snapshot.brokers.is_empty()) {
         let failure = fleet.no_broker_error(fleet.wait()).await?;
         line.message = failure.in_one_line();
-        failure.remedy().into_iter().for_each(|remedy| line.hint = remedy.into());
+        if let Some(remedy) = failure.remedy() {
+            line.hint = format!(
+                "check that the servers answer, because a frozen or dead one is not announced; otherwise {remedy}"
+            );
+        }
         return Ok(());
     }
     for refused in fleet.client.signature_refusals().await? {

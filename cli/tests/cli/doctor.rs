@@ -56,6 +56,10 @@ fn development_brokers_are_healthy_and_show_a_poison_message() {
     let dead = find(&lines, "dead_letters");
     assert_eq!((lines.len(), &dead["topic"], &dead["group"]), (1, &json!("orders"), &json!("billing")));
     assert!(dead["message"].as_str().unwrap().contains("no such price"), "{dead}");
+    for command in dead["hint"].as_str().unwrap().split('`').skip(1).step_by(2) {
+        run(&command.split(' ').skip(1).chain([&*broker]).collect::<Vec<_>>(), b"").succeeded();
+    }
+    assert!(!run(&["doctor", &broker], b"").text().contains("persistence"));
 }
 
 #[test]

@@ -30,6 +30,8 @@ const CHECKS: [(&str, &[&str]); 12] = [
     ),
     ("dead letters", &["dead_letters"]),
 ];
+/// The checks that are not made on the brokers of `flota dev`.
+const SERVER_CHECKS: [&str; 5] = ["eviction policy", "persistence", "memory", "connections", "permissions"];
 /// The most brokers that the summary names.
 const NAMED: usize = 10;
 const WIDTH: usize = 100;
@@ -85,6 +87,7 @@ fn group_equal(lines: &[Line]) -> Vec<(&Line, Vec<String>)> {
 fn summarize(text: &mut String, snapshot: &Snapshot, lines: &[Line], style: Style) {
     let read = snapshot.brokers.iter().filter(|broker| broker.state.was_read());
     let mut brokers: Vec<String> = read.map(|broker| broker.address.to_string()).collect();
+    brokers.sort();
     let read = brokers.len();
     if read == 0 {
         let _ = writeln!(text, "No broker could be read, so its settings and topics were not checked.");
@@ -103,7 +106,9 @@ fn summarize(text: &mut String, snapshot: &Snapshot, lines: &[Line], style: Styl
             |line: &Line| line.code == "check_skipped" && line.message.contains(check.trim_end_matches('s'));
         !lines.iter().any(|line| (codes.contains(&line.code) && line.level > Level::Info) || is_skipped(line))
     };
-    let passed: Vec<&str> = CHECKS.iter().filter(has_passed).map(|(check, _)| *check).collect();
+    let is_embedded = snapshot.brokers.iter().all(|broker| broker.info.contains_key("flota_embedded"));
+    let checks = CHECKS.iter().filter(|(check, _)| !is_embedded || !SERVER_CHECKS.contains(check));
+    let passed: Vec<&str> = checks.filter(has_passed).map(|(check, _)| *check).collect();
     let _ = writeln!(text, "{} {}", style.dim("passed"), wrap(&passed.join(", ")));
 }
 

@@ -78,9 +78,9 @@ pub(super) fn check(
         let (age, group, reason) = (duration(age_ms), text::name(&sample.group), text::quoted(&sample.reason));
         message = format!("{message}, the newest from {age} ago; group {group} gave the reason {reason}{share}");
     }
-    let [show, replay, drop] = [("dlq show", &[][..]), ("dlq replay", &["--all"]), ("dlq drop", &["--all"])]
+    let [list, replay, drop] = [("dlq list", &[][..]), ("dlq replay", &["--all"]), ("dlq drop", &["--all"])]
         .map(|(subcommand, flags)| commands.flota(subcommand, &[&topic.name], flags));
-    let hint = format!("inspect them with {show}; fix the handler and run {replay}, or discard them with {drop}");
+    let hint = format!("inspect them with {list}; fix the handler and run {replay}, or discard them with {drop}");
     let level = if age_ms.is_some_and(|age_ms| age_ms > RECENT_MS) { Level::Info } else { Level::Warn };
     let group = common.and_then(|(sample, _)| topic.groups.iter().find(|group| group.name == sample.group));
     Some(Finding::new(level, "dead_letters", message, hint).of(topic, group, dead))

@@ -78,7 +78,7 @@ function consumers(data) {
   const columns = [
     { label: 'Consumer', style: 'name.wide', cell: (consumer) => h('span.mono', null, consumer.name) },
     { label: 'Group', style: 'name', cell: (consumer) => consumer.group },
-    { label: 'State', cell: (consumer) => (consumer.is_running ? badge('ok', 'Running') : badge('warn', 'Disconnected')) },
+    { label: 'State', cell: (consumer) => consumerState(consumer) },
     { label: 'Brokers', style: 'num', cell: (consumer) => figure(consumer.connected) },
     { label: 'Pending', style: 'num', cell: (consumer) => figure(consumer.pending) },
     { label: 'Idle', style: 'num', cell: (consumer) => duration(consumer.idle_ms) },
@@ -120,4 +120,13 @@ function partitions(data) {
  */
 function firstOf(shown, total) {
   return shown < total && h('span.muted', null, `First ${number(shown)} of ${number(total)}`);
+}
+
+/**
+ * `@free` is not a process: it holds the messages that consumers returned unprocessed.
+ * @param {Consumer} consumer
+ */
+function consumerState(consumer) {
+  if (consumer.name === '@free') return badge('info', 'Released messages');
+  return consumer.is_running ? badge('ok', 'Running') : badge('warn', 'Disconnected');
 }

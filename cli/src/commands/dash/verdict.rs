@@ -54,7 +54,9 @@ impl Flow {
     pub(super) fn of_topic(topic: &TopicSnapshot, history: &History) -> Self {
         let own = match topic.kind {
             _ if topic.stranded > 0 => Self::Stranded,
-            TopicKind::Topic if topic.groups.is_empty() && topic.counts.length > 0 => Self::NoGroups,
+            TopicKind::Topic if topic.groups.is_empty() && (topic.counts.length > 0 || topic.counts.overdue > 0) => {
+                Self::NoGroups
+            }
             _ if is_moving(history.topic(topic)) => Self::Flowing,
             _ => Self::Idle,
         };
@@ -119,7 +121,7 @@ impl Verdict {
         } else if !snapshot.brokers.iter().any(|broker| broker.state.was_read()) {
             ("error", "No broker is reachable".into())
         } else if brokers(BrokerState::Ready) == 0 {
-            ("error", "No broker accepts new messages".into())
+            ("error", "Every broker is full or draining".into())
         } else if stranded > 0 {
             ("error", format!("{} on unreachable brokers", count(stranded, "unprocessed message")))
         } else if stuck > 0 {

@@ -25,7 +25,7 @@ use super::{FleetArgs, examples};
 ]))]
 pub(crate) struct DashArgs {
     /// Listen on this address; port 0 picks a free port, and any address but loopback requires --token-file
-    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8630")]
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8630", value_parser = address)]
     pub(crate) listen: SocketAddr,
     /// Let viewers replay and drop dead letters, pause and resume groups, cancel scheduled messages and dismiss vanished
     /// brokers; each change is logged
@@ -58,6 +58,10 @@ pub(crate) struct DashArgs {
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
+}
+
+fn address(text: &str) -> Result<SocketAddr, &'static str> {
+    text.parse().map_err(|_| "expected IP:PORT, such as 127.0.0.1:8630")
 }
 
 fn host(text: &str) -> Result<String, &'static str> {

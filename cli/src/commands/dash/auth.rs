@@ -35,10 +35,14 @@ impl Auth {
             Failure::usage(format!("cannot use the token file {}: {why}", path.display()))
                 .hint("create a token with `openssl rand -hex 32 > FILE`")
         };
-        let mut text = String::new();
-        let read = File::open(path).and_then(|file| file.take(4 * LONGEST_TOKEN as u64).read_to_string(&mut text));
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(4 * LONGEST_TOKEN as u64).read_to_end(&mut bytes));
         read.map_err(|error| invalid(&error.to_string()))?;
-        let token = text.trim();
+        if bytes.contains(&0) {
+            return Err(invalid("it is UTF-16 or binary").hint("save the file as UTF-8"));
+        }
+        let text = String::from_utf8_lossy(&bytes);
+        let token = text.trim_start_matches('\u{feff}').trim();
         if !(SHORTEST_TOKEN..=LONGEST_TOKEN).contains(&token.len()) {
             return Err(invalid(&format!("the token must have {SHORTEST_TOKEN} to {LONGEST_TOKEN} characters")));
         }

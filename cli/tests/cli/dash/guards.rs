@@ -49,7 +49,7 @@ fn a_public_address_without_a_token_and_a_weak_token_are_refused() {
     let (folder, broker) = (Folder::new(), absent_broker());
     let said = run(&["dash", "--listen", "0.0.0.0:0", "--broker", &broker], b"");
     assert!(said.code() == 2 && said.err.contains("requires --token-file"), "{said:?}");
-    for token in ["", "\n", "short\n", "two lines of a\ntoken file"] {
+    for token in ["", "\n", "short\n", "two lines of a\ntoken file", &"U\0".repeat(16)] {
         let file = token_file(&folder, token);
         let said = run(&["dash", "--listen", "127.0.0.1:0", "--broker", &broker, "--token-file", &file], b"");
         assert!(said.code() == 2 && said.err.contains("cannot use the token file"), "{said:?}");
@@ -66,7 +66,7 @@ fn a_port_in_use_is_reported() {
 #[test]
 fn data_and_changes_need_the_token_or_a_session() {
     let folder = Folder::new();
-    let dash = start(&["--token-file", &token_file(&folder, &format!("{TOKEN}\n")), "--allow-changes"]);
+    let dash = start(&["--token-file", &token_file(&folder, &format!("\u{feff}{TOKEN}\r\n")), "--allow-changes"]);
     for path in READS.map(|name| format!("/api/{name}")).iter().map(String::as_str).chain(["/metrics"]) {
         assert_eq!(dash.get(path).refusal(), "401 unauthorized", "{path}");
     }

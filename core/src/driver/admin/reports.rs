@@ -17,7 +17,7 @@ pub struct TopicReport {
     pub length: u64,
     /// The number of messages delivered but not yet settled, summed over the groups.
     pub pending: u64,
-    /// The number of messages not yet delivered, summed over the groups. See [`Coverage::lag_is_lower_bound`].
+    /// The number of messages not yet delivered, summed over the groups. See [`Coverage::lag_is_lower_bound`](super::Coverage::lag_is_lower_bound).
     pub lag: u64,
     /// The number of dead letters.
     pub dead: u64,
@@ -62,7 +62,7 @@ pub struct GroupReport {
     pub pending: u64,
     /// The number of retries that are not yet due.
     pub retrying: u64,
-    /// The number of messages not yet delivered, including due retries. A lower bound if [`Coverage::lag_is_capped`].
+    /// The number of messages not yet delivered, including due retries. A lower bound if [`Coverage::lag_is_capped`](super::Coverage::lag_is_capped).
     pub lag: u64,
     /// The consumer that holds the partition's lease, if the group uses leases.
     pub owner: Option<String>,

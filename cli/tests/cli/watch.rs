@@ -1,8 +1,6 @@
 //! `flota watch` and `flota announce` with a real server.
 
-use std::time::Duration;
-
-use crate::support::{Redis, Running, everybody, free_tcp_port, free_udp_port, redis_is_there, shout, up};
+use crate::support::{Redis, Running, eventually, everybody, free_tcp_port, free_udp_port, redis_is_there, shout, up};
 
 fn announcer(redis: &Redis, port: u16) -> Running {
     let address = redis.address();
@@ -102,12 +100,17 @@ fn who_is_there_already_is_said_first() {
 fn people_get_lines() {
     let port = free_udp_port();
     let watch = Running::start(&["watch", "--discover", &everybody(port)]);
-    let closed = ([127, 0, 0, 1], free_tcp_port()).into();
-    while watch.lines().len() < 2 {
-        shout(port, &up(closed, 1));
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    let lines = watch.lines();
+    let lines_about = |server: std::net::SocketAddr, wanted: usize| {
+        let look = || {
+            shout(port, &up(server, 1));
+            watch.lines().into_iter().filter(|line| line.starts_with(&format!("{server} "))).collect::<Vec<_>>()
+        };
+        eventually(look, |lines| lines.len() >= wanted)
+    };
+    // A broker that joins while the command starts gets one line with its state, so the test uses a second one.
+    let [early, closed] = [(); 2].map(|()| ([127, 0, 0, 1], free_tcp_port()).into());
+    lines_about(early, 1);
+    let lines = lines_about(closed, 2);
     assert_eq!(lines[0], format!("{closed} announced"));
     assert!(lines[1].starts_with(&format!("{closed} unready: refused")), "{lines:?}");
 }

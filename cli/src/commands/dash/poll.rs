@@ -128,6 +128,8 @@ impl Poller {
             let findings = doctor.examine(&snapshot).await;
             // The timeout of a broker that failed during the reading is no load, and its outage needs fresh figures.
             let has_changed = membership(&self.client.fleet()) != members;
+            // The first reading waits for the first connections, so it already covers them.
+            let members = if self.publish.borrow().is_none() { membership(&self.client.fleet()) } else { members };
             let (started, took) =
                 if has_changed { (Instant::now(), Duration::ZERO) } else { (started, started.elapsed()) };
             let interval = stretched(self.interval, took);

@@ -13,6 +13,7 @@ mod subscription;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::mem;
+use core::panic::{RefUnwindSafe, UnwindSafe};
 use core::time::Duration;
 
 use self::brokers::Brokers;
@@ -33,6 +34,10 @@ const FLUSH_PERIOD: Duration = Duration::from_millis(500);
 
 /// The metrics of one driver. It is empty if no recorder was installed when the driver was created.
 pub(crate) struct Metrics(Option<Box<Recording>>);
+
+// The recorder's handles are trait objects, which would take these traits away from `Driver`. A panic can only lose counts.
+impl UnwindSafe for Metrics {}
+impl RefUnwindSafe for Metrics {}
 
 /// Dropping it flushes the counts, and withdraws this client's share of every gauge.
 struct Recording {

@@ -259,7 +259,10 @@ async fn a_slow_scan_is_reused_and_a_topic_deleted_meanwhile_disappears() {
     }
     let servers = Redis::several(1, &[]);
     let server = &servers[0];
-    server.ask(&["EVAL", "for i = 1, 600000 do redis.call('SET', i, '') end return 0", "0"]);
+    for batch in 0..30 {
+        let fill = "for i = 1, 20000 do redis.call('SET', ARGV[1] .. ':' .. i, '') end return 0";
+        server.ask(&["EVAL", fill, "0", &batch.to_string()]);
+    }
     append(server, &stream("deleted", 0), 1);
     append(server, &stream("kept", 0), 1);
     let mut monitor = client_of(&servers).await.admin().monitor();

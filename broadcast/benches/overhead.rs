@@ -1,0 +1,209 @@
+//! Compares the throughput of this crate with the bare clients, on a NATS server and a RabbitMQ node that it starts.
+//!
+//! `cargo bench --features nats,rabbitmq [-- ROUNDS [TEXT]]`, where TEXT selects rows. Each round runs both sides back to
+//! back, in alternating order. The result is the median of the rounds' ratios.
+
+#![allow(clippy::unwrap_used, reason = "a benchmark")]
+
+#[path = "../tests/servers/mod.rs"]
+mod servers;
+
+use std::hint::black_box;
+use std::time::Instant;
+
+use async_nats::jetstream::{self, consumer, stream};
+use flota_broadcast::{Bytes, Message, Outcome};
+use futures_util::StreamExt;
+use lapin::options::{
+    BasicAckOptions, BasicConsumeOptions, ExchangeDeclareOptions, ExchangeDeleteOptions, QueueDeclareOptions,
+};
+use lapin::types::AMQPValue;
+use lapin::{Connection, ConnectionProperties, ExchangeKind};
+use tokio::sync::oneshot;
+
+const BODY: Bytes = Bytes::from_static(&[b'x'; 64]);
+
+#[derive(Clone, Copy)]
+struct Workload {
+    name: &'static str,
+    messages: u64,
+    /// Publishes in flight.
+    concurrency: usize,
+    /// Whether the subscriber waits until everything is published. Only its work is then timed.
+    backlog: bool,
+}
+
+const WORKLOADS: [Workload; 3] = [
+    Workload { name: "publish and receive, 1 in flight", messages: 3_000, concurrency: 1, backlog: false },
+    Workload { name: "publish and receive, 64 in flight", messages: 30_000, concurrency: 64, backlog: false },
+    Workload { name: "receive a backlog", messages: 50_000, concurrency: 64, backlog: true },
+];
+
+fn main() {
+    let rounds = argument(0).map_or(21, |rounds| rounds.parse::<usize>().expect("a number of rounds")).max(1);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    println!("| Broker | Workload | This crate | Bare client | Ratio | Range |\n| --- | --- | --: | --: | --: | --: |");
+
+    let port = servers::free_port();
+    let server = servers::nats(port, servers::JETSTREAM);
+    runtime.block_on(compare("NATS", format!("nats://127.0.0.1:{port}"), rounds, bare_nats));
+    drop(server);
+
+    let port = servers::free_port();
+    let _node = servers::RabbitMq::start(port, None);
+    runtime.block_on(compare("RabbitMQ", format!("amqp://{}@127.0.0.1:{port}", servers::LOGIN), rounds, bare_rabbitmq));
+}
+
+/// Skips the flags that cargo adds.
+fn argument(index: usize) -> Option<String> {
+    std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).nth(index)
+}
+
+async fn compare(broker: &str, url: String, rounds: usize, bare: impl AsyncFn(&str, &str, Workload) -> f64) {
+    let selected = argument(1).unwrap_or_default();
+    for workload in WORKLOADS.into_iter().filter(|workload| format!("{broker} {}", workload.name).contains(&selected)) {
+        let (mut ours, mut theirs, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+        // Round 0 warms up.
+        for round in 0..=rounds {
+            let name = || format!("bench-{:x}", fastrand::u64(..));
+            let (our_rate, bare_rate) = if round % 2 == 0 {
+                (wrapped(&url, &name(), workload).await, bare(&url, &name(), workload).await)
+            } else {
+                let bare_rate = bare(&url, &name(), workload).await;
+                (wrapped(&url, &name(), workload).await, bare_rate)
+            };
+            if round > 0 {
+                ours.push(our_rate);
+                theirs.push(bare_rate);
+                ratios.push(our_rate / bare_rate);
+            }
+        }
+        let [ours, theirs, ratio] = [&mut ours, &mut theirs, &mut ratios].map(|values| median(values));
+        let (name, low, high) = (workload.name, ratios[0], ratios[rounds - 1]);
+        println!("| {broker} | {name} | {ours:.0}/s | {theirs:.0}/s | {ratio:.2} | {low:.2}–{high:.2} |");
+    }
+}
+
+/// Sorts `values`.
+fn median(values: &mut [f64]) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+/// Returns messages per second. `start` releases the subscriber, and `received` ends with its last message.
+async fn measure(
+    workload: Workload,
+    publish: impl AsyncFn(),
+    start: oneshot::Sender<()>,
+    received: impl Future,
+) -> f64 {
+    let publishes =
+        futures_util::stream::iter(0..workload.messages).for_each_concurrent(workload.concurrency, |_| publish());
+    let began;
+    if workload.backlog {
+        publishes.await;
+        began = Instant::now();
+        start.send(()).unwrap();
+    } else {
+        began = Instant::now();
+        start.send(()).unwrap();
+        publishes.await;
+    }
+    received.await;
+    workload.messages as f64 / began.elapsed().as_secs_f64()
+}
+
+async fn wrapped(url: &str, name: &str, workload: Workload) -> f64 {
+    let channel = flota_broadcast::connect(url).await.unwrap().channel(name).await.unwrap();
+    let ((start, started), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+    let (mut started, mut finish, mut count) = (Some(started), Some(finish), 0);
+    let handler = move |message: Message| {
+        black_box(message.body());
+        count += 1;
+        if count == workload.messages {
+            finish.take().unwrap().send(()).unwrap();
+        }
+        let started = started.take();
+        async move {
+            if let Some(started) = started {
+                started.await?;
+            }
+            Ok(Outcome::Done)
+        }
+    };
+    let subscription = channel.subscribe(handler).await.unwrap();
+    let rate = measure(workload, async || channel.publish(BODY).await.unwrap(), start, finished).await;
+    let stats = subscription.stop().await;
+    assert_eq!((stats.handled, stats.gaps), (workload.messages, 0));
+    rate
+}
+
+/// Confirmed publishes, and a pull consumer with the same stream and pull size as the backend's.
+async fn bare_nats(url: &str, name: &str, workload: Workload) -> f64 {
+    let jetstream = jetstream::new(async_nats::connect(url).await.unwrap());
+    let retention = stream::RetentionPolicy::Interest;
+    let config = stream::Config { name: name.into(), retention, max_messages: 100_000, ..Default::default() };
+    let stream = jetstream.create_stream(config).await.unwrap();
+    let config = consumer::pull::Config {
+        deliver_policy: consumer::DeliverPolicy::New,
+        ack_policy: consumer::AckPolicy::None,
+        inactive_threshold: std::time::Duration::from_secs(30),
+        memory_storage: true,
+        ..Default::default()
+    };
+    let consumer = stream.create_consumer(config).await.unwrap();
+    let mut messages = consumer.stream().max_messages_per_batch(1_024).messages().await.unwrap();
+    let (start, started) = oneshot::channel();
+    let subscriber = tokio::spawn(async move {
+        // Like the handler, this waits on its first message.
+        let mut started = Some(started);
+        for _ in 0..workload.messages {
+            black_box(&messages.next().await.unwrap().unwrap().payload);
+            if let Some(started) = started.take() {
+                started.await.unwrap();
+            }
+        }
+    });
+    let subject = async_nats::Subject::from(name);
+    let publish = async || drop(jetstream.publish(subject.clone(), BODY).await.unwrap().await.unwrap());
+    let rate = measure(workload, publish, start, async { subscriber.await.unwrap() }).await;
+    stream.delete_consumer(&consumer.cached_info().name).await.unwrap();
+    rate
+}
+
+/// Confirmed publishes, and a consumer with the same queue, prefetch and batched acknowledgements as the backend's.
+async fn bare_rabbitmq(url: &str, name: &str, workload: Workload) -> f64 {
+    let open = async || {
+        Connection::connect(url, ConnectionProperties::default()).await.unwrap().create_channel().await.unwrap()
+    };
+    let (publisher, channel) = (open().await, open().await);
+    let durable = ExchangeDeclareOptions { durable: true, ..Default::default() };
+    publisher.exchange_declare(name.into(), ExchangeKind::Fanout, durable, Default::default()).await.unwrap();
+    publisher.confirm_select(Default::default()).await.unwrap();
+    let options = QueueDeclareOptions { exclusive: true, auto_delete: true, ..Default::default() };
+    let mut arguments = lapin::types::FieldTable::default();
+    arguments.insert("x-max-length".into(), AMQPValue::LongLongInt(110_000));
+    let queue = channel.queue_declare("".into(), options, arguments).await.unwrap().name().clone();
+    channel.queue_bind(queue.clone(), name.into(), "".into(), Default::default(), Default::default()).await.unwrap();
+    channel.basic_qos(512, Default::default()).await.unwrap();
+    let mut consumer =
+        channel.basic_consume(queue, "".into(), BasicConsumeOptions::default(), Default::default()).await.unwrap();
+    let (start, started) = oneshot::channel();
+    let subscriber = tokio::spawn(async move {
+        started.await.unwrap();
+        for count in 1..=workload.messages {
+            let delivery = consumer.next().await.unwrap().unwrap();
+            black_box(&delivery.data);
+            if count % 128 == 0 {
+                delivery.ack(BasicAckOptions { multiple: true }).await.unwrap();
+            }
+        }
+    });
+    let publish = async || {
+        let sent = publisher.basic_publish(name.into(), "".into(), Default::default(), &[b'x'; 64], Default::default());
+        assert!(sent.await.unwrap().await.unwrap().is_ack());
+    };
+    let rate = measure(workload, publish, start, async { subscriber.await.unwrap() }).await;
+    publisher.exchange_delete(name.into(), ExchangeDeleteOptions::default()).await.unwrap();
+    rate
+}

@@ -1,0 +1,19 @@
+#![doc = include_str!("../README.md")]
+
+pub mod backend;
+mod broker;
+mod delivery;
+mod error;
+mod handler;
+mod options;
+mod retry;
+mod subscription;
+mod url;
+
+pub use bytes::Bytes;
+
+pub use self::broker::{Broker, Channel, connect, connect_with};
+pub use self::error::{Error, ErrorKind};
+pub use self::handler::{Gap, Handler, HandlerResult, Message, Outcome};
+pub use self::options::Options;
+pub use self::subscription::{Stats, Subscription};

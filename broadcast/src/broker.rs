@@ -67,7 +67,7 @@ impl fmt::Debug for Broker {
     }
 }
 
-/// Applies the strictest rule of any backend, so that a name that works in tests works everywhere.
+/// Allows only the characters that every backend accepts, so that a test in memory finds a bad name.
 fn check_name(name: &str) -> Result<(), Error> {
     let is_word =
         |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));

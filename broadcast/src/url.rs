@@ -36,7 +36,7 @@ impl Url {
         if text.is_empty() {
             return Err(Error::invalid_url("it is empty"));
         }
-        let is_scheme = |scheme: &str| scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-".contains(&b));
+        let is_scheme = |scheme: &str| scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-_".contains(&b));
         let Some((scheme, rest)) = text.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) else {
             return Err(Error::invalid_url(
                 "it must start with a scheme, such as redis://, nats://, amqp:// or kafka://",
@@ -57,7 +57,7 @@ impl Url {
             }
             parameters.push((name.into(), value.into()));
         }
-        Ok(Self { scheme: scheme.to_ascii_lowercase(), address: address.into(), parameters })
+        Ok(Self { scheme: scheme.to_ascii_lowercase(), address: address.trim_end_matches(',').into(), parameters })
     }
 
     pub(crate) fn scheme(&self) -> &str {
@@ -80,18 +80,43 @@ impl Url {
         Err(Error::invalid_url(format_args!("unknown parameter {name:?}; {}:// accepts {known}", self.scheme)))
     }
 
-    /// Returns the URL without the parameters that were taken, for a client with its own parser.
-    pub(crate) fn remainder(&self) -> String {
-        let query: Vec<String> = self.parameters.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        format!("{}://{}{}{}", self.scheme, self.address, if query.is_empty() { "" } else { "?" }, query.join("&"))
+    /// Returns a list with a complete URL per server, for a client with its own parser. Servers without a scheme share the
+    /// credentials before them and the path after them. `query` is appended to the last group of servers.
+    pub(crate) fn expand(&self, query: &str) -> String {
+        let scheme = &self.scheme;
+        let mut urls = Vec::new();
+        let mut groups = self.groups().into_iter().peekable();
+        while let Some(group) = groups.next() {
+            let query = if groups.peek().is_none() { query } else { "" };
+            let (login, hosts) = group.split_at(group.rfind('@').map_or(0, |at| at + 1));
+            let last = hosts.rsplit(',').next().unwrap_or(hosts);
+            let path = last.find(['/', '?']).map_or("", |at| &last[at..]);
+            if group.contains("://") {
+                urls.push(format!("{scheme}://{group}{query}"));
+                continue;
+            }
+            for host in hosts.split(',').map(str::trim) {
+                urls.push(format!(
+                    "{scheme}://{login}{host}{}{query}",
+                    if host.contains(['/', '?']) { "" } else { path }
+                ));
+            }
+        }
+        urls.join(",")
+    }
+
+    /// Splits the address wherever the scheme is repeated.
+    fn groups(&self) -> Vec<String> {
+        let (plain, spaced) = (format!(",{}://", self.scheme), format!(", {}://", self.scheme));
+        self.address.replace(&spaced, &plain).split(&plain).map(Into::into).collect()
     }
 
     /// Parses the address as a comma-separated list of servers. Later servers may repeat the scheme and the credentials.
     pub(crate) fn servers(&self, default_port: u16) -> Result<Servers, Error> {
         let mut servers = Servers::default();
         let mut login = None;
-        for part in self.address.replace(", ", ",").split(&format!(",{}://", self.scheme)) {
-            let (authority, path) = part.split_once('/').unwrap_or((part, ""));
+        for part in self.groups() {
+            let (authority, path) = part.split_once('/').unwrap_or((&part, ""));
             if path.starts_with('/') && authority.ends_with(':') {
                 return Err(Error::invalid_url("all servers must have the same scheme"));
             }
@@ -103,7 +128,7 @@ impl Url {
                 return Err(Error::invalid_url("all servers must have the same credentials"));
             }
             for host in hosts.split(',') {
-                servers.hosts.push(parse_host(host, default_port)?);
+                servers.hosts.push(parse_host(host.trim(), default_port)?);
             }
             servers.path += &decode(path)?;
         }
@@ -175,9 +200,21 @@ mod tests {
     }
 
     #[test]
-    fn taken_parameters_are_not_passed_on() {
-        let mut url = Url::parse("rediss://:p?w@a,b?tls_ca=%2Fca%20file&db=2").unwrap();
+    fn parameters_are_decoded_and_taken_once() {
+        let mut url = Url::parse("rediss://:p?w@a?tls_ca=%2Fca%20file").unwrap();
         assert_eq!(url.take("tls_ca").unwrap().as_deref(), Some("/ca file"));
-        assert_eq!(url.remainder(), "rediss://:p?w@a,b?db=2");
+        assert_eq!((url.take("tls_ca").unwrap(), url.address()), (None, ":p?w@a"));
+    }
+
+    #[test]
+    fn expanding_shares_the_scheme_login_and_database() {
+        for (url, query, expected) in [
+            ("rediss://:p,w@a, b:2,", "?db=1", "rediss://:p,w@a?db=1,rediss://:p,w@b:2?db=1"),
+            ("redis://a,b/3,c/2", "", "redis://a/2,redis://b/3,redis://c/2"),
+            ("redis://:x@a,b, redis://:y@c", "", "redis://:x@a,redis://:x@b,redis://:y@c"),
+            ("redis://:x@a,valkey://:y@b", "", "redis://:x@a,valkey://:y@b"),
+        ] {
+            assert_eq!(Url::parse(url).unwrap().expand(query), expected);
+        }
     }
 }

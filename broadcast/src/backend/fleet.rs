@@ -55,7 +55,11 @@ impl Fleet {
         };
         // The check below reports the state in which this wait ended.
         let _ = timeout(limit, client.until(is_settled)).await;
-        check_available(&client.fleet()).map_err(|error| error.context("cannot connect to the fleet"))?;
+        let fleet = client.fleet();
+        // A listed broker that rejects this client will not recover by itself, and its messages would never arrive.
+        let rejecting: Vec<_> = fleet.iter().filter(|broker| !discovers && rejects_client(broker)).cloned().collect();
+        let checked = check_available(if rejecting.is_empty() { &fleet } else { &rejecting });
+        checked.map_err(|error| error.context("cannot connect to the fleet"))?;
         if discovers {
             sleep(DISCOVERY).await;
         }
@@ -72,7 +76,10 @@ fn client_options(mut url: Url) -> Result<flota_tokio::Options, Error> {
         return flota_tokio::Options::from_env().map_err(Error::invalid_url);
     }
     let files = TlsFiles::take(&mut url, &["rediss", "valkeys"])?;
-    let options = flota_tokio::Options::from_url(&url.remainder()).map_err(Error::invalid_url)?;
+    let database = url.take("db")?.map(|number| format!("?db={number}")).unwrap_or_default();
+    url.reject_others("db, tls_ca, tls_cert and tls_key")?;
+    let options =
+        flota_tokio::Options::from_url(&url.expand(&database)).map_err(|error| Error::invalid_url(error.must))?;
     let Some(files) = files else { return Ok(options) };
     let mut tls = Tls::new();
     if let Some(ca) = files.ca {
@@ -116,7 +123,7 @@ impl Fanout for FleetChannel {
         let listener = self.channel.subscribe().await.map_err(convert)?;
         let mut ticks = interval(CHECK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Ok(Box::new(Subscriber { client: self.client.clone(), listener, gaps: 0, brokers, ticks }))
+        Ok(Box::new(Subscriber { client: self.client.clone(), listener, gaps: 0, next: None, brokers, ticks }))
     }
 }
 
@@ -125,6 +132,8 @@ struct Subscriber {
     listener: Listener,
     /// The listener's gaps that have been reported.
     gaps: u64,
+    /// A message that waits until any gap before it is reported.
+    next: Option<Bytes>,
     brokers: Brokers,
     ticks: Interval,
 }
@@ -137,6 +146,9 @@ impl Source for Subscriber {
             if std::mem::replace(&mut self.gaps, gaps) != gaps {
                 return Ok(Event::Gap("a broker trimmed or lost messages that may not have been read".into()));
             }
+            if let Some(body) = self.next.take() {
+                return Ok(Event::Message(body));
+            }
             tokio::select! {
                 biased;
                 _ = self.ticks.tick() => if let Some(event) = self.brokers.check(&self.client.fleet()) {
@@ -144,7 +156,7 @@ impl Source for Subscriber {
                 },
                 message = self.listener.next() => {
                     let message = message.ok_or_else(|| convert(flota_tokio::Error::Stopped))?;
-                    return Ok(Event::Message(message.body_bytes()));
+                    self.next = Some(message.body_bytes());
                 }
             }
         }
@@ -202,6 +214,10 @@ fn is_readable(broker: &BrokerInfo) -> bool {
     broker.ready || matches!(reason(broker), Some(UnreadyReason::Oom | UnreadyReason::Draining))
 }
 
+fn rejects_client(broker: &BrokerInfo) -> bool {
+    matches!(reason(broker), Some(UnreadyReason::Auth | UnreadyReason::Tls))
+}
+
 /// Fails with each broker's problem if none is readable.
 fn check_available(fleet: &[BrokerInfo]) -> Result<(), Error> {
     if fleet.iter().any(is_readable) {
@@ -213,8 +229,7 @@ fn check_available(fleet: &[BrokerInfo]) -> Result<(), Error> {
     let describe = |broker: &BrokerInfo| {
         format!("{}: {}", broker.address, broker.unready.as_ref().map_or("no answer", |unready| &unready.detail))
     };
-    let refused = fleet.iter().all(|broker| matches!(reason(broker), Some(UnreadyReason::Auth | UnreadyReason::Tls)));
-    let kind = if refused { ErrorKind::Refused } else { ErrorKind::Unavailable };
+    let kind = if fleet.iter().all(rejects_client) { ErrorKind::Refused } else { ErrorKind::Unavailable };
     Err(Error::new(kind, fleet.iter().map(describe).collect::<Vec<_>>().join("; ")))
 }
 

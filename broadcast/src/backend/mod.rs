@@ -106,11 +106,11 @@ pub(crate) async fn open(url: Url, timeout: Duration) -> Result<Arc<dyn Broadcas
         #[cfg(feature = "fleet")]
         "redis" | "rediss" | "valkey" | "valkeys" | "flota" => Arc::new(Fleet::open(url, timeout).await?),
         #[cfg(feature = "nats")]
-        "nats" | "tls" => Arc::new(nats::Nats::open(url, timeout).await?),
+        "nats" | "tls" => Arc::new(nats::Nats::open(url, timeout).await.map_err(suggest_scheme)?),
         #[cfg(feature = "rabbitmq")]
-        "amqp" | "amqps" => Arc::new(rabbitmq::RabbitMq::open(url, timeout).await?),
+        "amqp" | "amqps" => Arc::new(rabbitmq::RabbitMq::open(url, timeout).await.map_err(suggest_scheme)?),
         #[cfg(feature = "kafka")]
-        "kafka" | "kafkas" => Arc::new(kafka::Kafka::open(url, timeout).await?),
+        "kafka" | "kafkas" => Arc::new(kafka::Kafka::open(url, timeout).await.map_err(suggest_scheme)?),
         "redis" | "rediss" | "valkey" | "valkeys" | "flota" => return Err(disabled("fleet")),
         "nats" | "tls" => return Err(disabled("nats")),
         "amqp" | "amqps" => return Err(disabled("rabbitmq")),
@@ -123,4 +123,15 @@ pub(crate) async fn open(url: Url, timeout: Duration) -> Result<Arc<dyn Broadcas
             return Err(Error::invalid_url(format_args!("unknown scheme {other:?}; use {known}")));
         }
     })
+}
+
+/// Adds a hint to a failed handshake. The clients' errors are cryptic when the server speaks another protocol.
+#[cfg(any(feature = "kafka", feature = "nats", feature = "rabbitmq"))]
+fn suggest_scheme(error: Error) -> Error {
+    let text = error.to_string();
+    let is_unreachable = ["refused", "lookup", "unreachable", "No route"].iter().any(|cause| text.contains(cause));
+    if error.kind() != crate::ErrorKind::Unavailable || is_unreachable {
+        return error;
+    }
+    Error::unavailable(format_args!("{text}; check that the URL's scheme matches this port's protocol and use of TLS"))
 }

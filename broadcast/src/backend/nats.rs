@@ -14,6 +14,7 @@ use async_nats::{Client, ConnectErrorKind, ConnectOptions, Request, Subject};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::tls::{self, TlsFiles};
@@ -39,14 +40,20 @@ pub(super) struct Nats {
     /// Changes whenever the connection is lost.
     disconnects: watch::Receiver<()>,
     /// The latest error on this connection. NATS reports a denied request there, and never answers the request.
-    last_error: watch::Receiver<Option<String>>,
+    last_error: watch::Receiver<Option<(Instant, String)>>,
+    timeout: Duration,
+    /// The replicas of a new stream.
+    replicas: usize,
 }
 
 impl Nats {
     pub(super) async fn open(mut url: Url, timeout: Duration) -> Result<Self, Error> {
         let files = TlsFiles::take(&mut url, &["tls"])?;
         let creds = url.take("creds")?;
-        url.reject_others("creds, tls_ca, tls_cert and tls_key")?;
+        let replicas =
+            url.take("replicas")?.map_or(Some(1), |count| count.parse().ok()).filter(|count| (1..=5).contains(count));
+        let replicas = replicas.ok_or_else(|| Error::invalid_url("replicas must be a number from 1 to 5"))?;
+        url.reject_others("creds, replicas, tls_ca, tls_cert and tls_key")?;
         let servers = url.servers(4222)?;
         servers.reject_path()?;
         let addresses = servers.addresses();
@@ -74,19 +81,28 @@ impl Nats {
                 options = options.add_client_certificate(cert, key);
             }
         }
-        let connected = within(timeout, Self::connect(options, &addresses, timeout)).await;
+        let connected = within(timeout, Self::connect(options, &addresses, timeout, replicas)).await;
         connected.map_err(|error| error.context(format_args!("cannot connect to NATS at {}", addresses.join(", "))))
     }
 
-    async fn connect(options: ConnectOptions, addresses: &[String], timeout: Duration) -> Result<Self, Error> {
+    async fn connect(
+        options: ConnectOptions,
+        addresses: &[String],
+        timeout: Duration,
+        replicas: usize,
+    ) -> Result<Self, Error> {
         let (disconnected, disconnects) = watch::channel(());
         let (failed, last_error) = watch::channel(None);
         let options = options.event_callback(move |event| {
             match event {
                 async_nats::Event::Disconnected => disconnected.send_replace(()),
                 async_nats::Event::Connected => drop(failed.send_replace(None)),
-                async_nats::Event::ServerError(error) => drop(failed.send_replace(Some(error.to_string()))),
-                async_nats::Event::ClientError(error) => drop(failed.send_replace(Some(error.to_string()))),
+                async_nats::Event::ServerError(error) => {
+                    drop(failed.send_replace(Some((Instant::now(), error.to_string()))))
+                }
+                async_nats::Event::ClientError(error) => {
+                    drop(failed.send_replace(Some((Instant::now(), error.to_string()))))
+                }
                 _ => {}
             }
             async {}
@@ -104,20 +120,22 @@ impl Nats {
                 }
             })?;
         let jetstream = jetstream::ContextBuilder::new().timeout(reply_timeout).build(client.clone());
-        Ok(Self { client, jetstream, disconnects, last_error })
+        Ok(Self { client, jetstream, disconnects, last_error, timeout, replicas })
     }
 
     /// Fails during an outage. The client would queue the request, and send it long after its caller has given up.
     fn check_connected(&self) -> Result<(), Error> {
         match self.client.connection_state() {
             State::Connected => Ok(()),
-            _ => Err(self.unavailable("not connected to NATS")),
+            _ => Err(self.failure("not connected to NATS")),
         }
     }
 
-    fn unavailable(&self, problem: impl Display) -> Error {
-        match &*self.last_error.borrow() {
-            Some(last) => Error::unavailable(format_args!("{problem} (latest error on the connection: {last})")),
+    /// Explains a request without an answer by a recent error on the connection, if there is one.
+    fn failure(&self, problem: impl Display) -> Error {
+        match self.last_error.borrow().as_ref().filter(|(when, _)| when.elapsed() <= self.timeout) {
+            Some((_, cause)) if cause.contains("Permissions Violation") => Error::new(ErrorKind::Refused, cause),
+            Some((_, cause)) => Error::unavailable(format_args!("{problem} ({cause})")),
             None => Error::unavailable(problem),
         }
     }
@@ -149,6 +167,7 @@ impl NatsChannel {
             name: self.stream.clone(),
             subjects: vec![self.subject.to_string()],
             retention: RetentionPolicy::Interest,
+            num_replicas: self.nats.replicas,
             max_messages: self.limits.backlog.into(),
             ..Default::default()
         };
@@ -159,9 +178,9 @@ impl NatsChannel {
             }
             CreateStreamErrorKind::JetStream(error) => convert(&error),
             CreateStreamErrorKind::JetStreamUnavailable => {
-                self.nats.unavailable("JetStream does not answer; is it enabled (nats-server -js)?")
+                self.nats.failure("JetStream does not answer; is it enabled (nats-server -js)?")
             }
-            _ => self.nats.unavailable(error),
+            _ => self.nats.failure(error),
         })?;
         let config = &stream.cached_info().config;
         let conflict = if config.retention == RetentionPolicy::WorkQueue {
@@ -172,8 +191,10 @@ impl NatsChannel {
         } else {
             return Ok(stream);
         };
-        let remedy = "use another channel name, or delete the stream";
-        Err(Error::new(ErrorKind::Conflict, format_args!("NATS stream {:?} {conflict}; {remedy}", self.stream)))
+        Err(Error::new(
+            ErrorKind::Conflict,
+            format_args!("NATS stream {:?} {conflict}; use another channel name", self.stream),
+        ))
     }
 }
 
@@ -190,10 +211,10 @@ impl Fanout for NatsChannel {
             }
             (PublishErrorKind::StreamNotFound, _) => {
                 Box::pin(self.declare_stream()).await?;
-                self.nats.unavailable(error)
+                self.nats.failure(error)
             }
             (_, Some(error)) => convert(error),
-            _ => self.nats.unavailable(error),
+            _ => self.nats.failure(error),
         })
     }
 
@@ -211,13 +232,13 @@ impl Fanout for NatsChannel {
         };
         let consumer = stream.create_consumer(config).await.map_err(|error| match error.kind() {
             ConsumerErrorKind::JetStream(error) => convert(&error),
-            _ => self.nats.unavailable(error),
+            _ => self.nats.failure(error),
         })?;
         let (name, sequence) = (consumer.cached_info().name.clone(), consumer.cached_info().delivered.stream_sequence);
         // A message that is larger than a pull would never be delivered.
         let bytes = PULL_BYTES.max(self.nats.client.max_payload().saturating_mul(2));
         let pulls = consumer.stream().max_messages_per_batch(PULL_MESSAGES).max_bytes_per_batch(bytes);
-        let messages = pulls.expires(PULL_EXPIRY).messages().await.map_err(|error| self.nats.unavailable(error))?;
+        let messages = pulls.expires(PULL_EXPIRY).messages().await.map_err(|error| self.nats.failure(error))?;
         let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{name}", self.stream);
         let probe = AbortOnDropHandle::new(tokio::spawn(probe(self.nats.clone(), subject, self.limits.timeout)));
         Ok(Box::new(Subscriber { stream, name, messages, sequence, after_gap: None, disconnects, probe }))
@@ -232,10 +253,15 @@ async fn probe(nats: Nats, subject: String, timeout: Duration) -> Error {
     // Expires after 50 ms. With `no_wait`, the pull would stay unanswered if another pull took the last message first.
     const PULL: &str = r#"{"batch":1,"max_bytes":1,"expires":50000000}"#;
     loop {
+        let began = Instant::now();
         tokio::time::sleep(PROBE).await;
+        // The server does not answer for a deleted consumer, so waiting would only delay the new subscription.
+        if began.elapsed() >= INACTIVITY {
+            return Error::unavailable("the process was paused for so long that the NATS consumer expired");
+        }
         let pull = Request::new().payload(PULL.into()).timeout(Some(timeout));
         if let Err(error) = nats.client.send_request(subject.clone(), pull).await {
-            return nats.unavailable(format_args!("the NATS consumer does not answer: {error}"));
+            return nats.failure(format_args!("the NATS consumer does not answer: {error}"));
         }
     }
 }
@@ -288,6 +314,7 @@ fn convert(error: &jetstream::Error) -> Error {
         ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM => ErrorKind::TooLarge,
         // Another service has just created or deleted the stream.
         ErrorCode::STREAM_NAME_EXIST | ErrorCode::STREAM_NOT_FOUND => ErrorKind::Unavailable,
+        ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED => ErrorKind::Refused,
         _ if error.code() >= 500 => ErrorKind::Unavailable,
         _ => ErrorKind::Refused,
     };

@@ -16,6 +16,7 @@ use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, Consumer, ExchangeKind};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::slot::Slot;
 use super::tls::{self, TlsFiles};
@@ -33,6 +34,8 @@ const ACK_BATCH: u32 = PREFETCH as u32 / 4;
 /// The time between checks of a subscriber's queue and binding.
 const CHECK: Duration = Duration::from_secs(5);
 
+const BLOCKED: &str = "RabbitMQ blocks publishers because of a memory or disk alarm";
+
 #[derive(Clone)]
 pub(super) struct RabbitMq(Arc<Cluster>);
 
@@ -41,7 +44,12 @@ struct Cluster {
     tls: Option<TlsFiles>,
     timeout: Duration,
     /// Shared by all publishers.
-    connection: Slot<Connection>,
+    connection: Slot<SharedConnection>,
+}
+
+struct SharedConnection {
+    amqp: Connection,
+    _alarms: AbortOnDropHandle<()>,
 }
 
 impl RabbitMq {
@@ -81,8 +89,18 @@ fn parse_nodes(mut url: Url, scheme: AMQPScheme) -> Result<Vec<AMQPUri>, Error> 
 }
 
 impl Cluster {
-    async fn shared_connection(&self) -> Result<Arc<Connection>, Error> {
-        self.connection.get(|connection| connection.status().connected(), || self.connect().boxed()).await
+    async fn shared_connection(&self) -> Result<Arc<SharedConnection>, Error> {
+        let open = || async {
+            let amqp = self.connect().await?;
+            // The publish that triggers the block only times out, so the cause is logged.
+            let alarms = amqp.events_listener().for_each(|event| async {
+                if let lapin::Event::ConnectionBlocked(reason) = event {
+                    tracing::warn!(?reason, "{BLOCKED}");
+                }
+            });
+            Ok(SharedConnection { amqp, _alarms: AbortOnDropHandle::new(tokio::spawn(alarms)) })
+        };
+        self.connection.get(|connection| connection.amqp.status().connected(), || open().boxed()).await
     }
 
     /// Tries each node once, starting at a random one.
@@ -139,7 +157,7 @@ struct Exchange {
 }
 
 struct Publisher {
-    connection: Arc<Connection>,
+    connection: Arc<SharedConnection>,
     channel: Channel,
 }
 
@@ -147,7 +165,7 @@ impl Exchange {
     async fn publisher(&self) -> Result<Arc<Publisher>, Error> {
         let open = || async {
             let connection = self.cluster.shared_connection().await?;
-            let channel = self.declare_on(&connection).await?;
+            let channel = self.declare_on(&connection.amqp).await?;
             channel.confirm_select(ConfirmSelectOptions::default()).await.map_err(convert)?;
             Ok(Publisher { connection, channel })
         };
@@ -179,8 +197,8 @@ impl Exchange {
 impl Fanout for Exchange {
     async fn publish(&self, body: Bytes) -> Result<(), Error> {
         let publisher = self.publisher().await?;
-        if publisher.connection.status().blocked() {
-            return Err(Error::unavailable("RabbitMQ blocks publishers because of a memory or disk alarm"));
+        if publisher.connection.amqp.status().blocked() {
+            return Err(Error::unavailable(BLOCKED));
         }
         let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
         let sent =

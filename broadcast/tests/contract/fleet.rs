@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use flota_broadcast::backend::Fleet;
-use flota_broadcast::{Broker, Options};
+use flota_broadcast::{Broker, ErrorKind, Options};
 use tokio::net::UdpSocket;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::proxy::{Link, Proxy};
 use crate::recorder::{Recorder, Seen};
-use crate::rig::{Rig, blocking, check_tls_and_login, open, open_with, soon};
+use crate::rig::{PATIENCE, Rig, assert_error, blocking, check_tls_and_login, open, open_with, soon};
 use crate::servers::{self, Certificates, Server, free_port};
 use crate::suite::run_example;
 
@@ -77,6 +77,42 @@ async fn tls_and_login_come_from_the_url() {
     let (port, certificates) = (free_port(), Certificates::new());
     let _server = blocking(|| servers::redis(port, Some(&certificates)));
     check_tls_and_login("rediss", port, &certificates).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_applies_to_every_listed_broker() {
+    let rig = Redis::start().await;
+    let [a, b] = rig.ports;
+    for port in [a, b] {
+        let command = ["-p", &port.to_string(), "CONFIG", "SET", "requirepass", "pw"];
+        assert_eq!(std::process::Command::new("redis-cli").args(command).output().unwrap().stdout, b"OK\n");
+    }
+    let mut recorder =
+        Recorder::subscribe(&open(&format!("redis://:pw@127.0.0.1:{a},127.0.0.1:{b}"), "prices").await).await;
+    open(&format!("redis://:pw@127.0.0.1:{b}"), "prices").await.publish("on the second broker").await.unwrap();
+    recorder.expect(["on the second broker"]).await;
+
+    let error =
+        flota_broadcast::connect(&format!("redis://:pw@127.0.0.1:{a},redis://127.0.0.1:{b}")).await.unwrap_err();
+    assert_error(&error, ErrorKind::Refused, &[&b.to_string()]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_is_reported_before_the_messages_that_follow_it() {
+    let rig = Redis::start().await;
+    let options = Options::new().backlog(100).timeout(PATIENCE);
+    let publisher = open_with(&format!("redis://127.0.0.1:{}", rig.ports[0]), "prices", options.clone()).await;
+    let mut recorder = Recorder::subscribe(&open_with(&rig.url(), "prices", options).await).await;
+    for _ in 0..3 {
+        rig.set_link(Link::Cut);
+        recorder.until_connected(false).await;
+        futures_util::future::try_join_all((0..500).map(|_| publisher.publish("x"))).await.unwrap();
+        publisher.publish("last").await.unwrap();
+        rig.set_link(Link::Up);
+        assert_eq!(recorder.next().await, Seen::Gap);
+        while recorder.next().await != Seen::Message("last".into()) {}
+        recorder.until_connected(true).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

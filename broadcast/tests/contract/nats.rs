@@ -137,6 +137,22 @@ async fn a_conflicting_stream_is_refused_at_declaration() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_scheme_gets_a_hint() {
+    let rig = Nats::start().await;
+    for scheme in ["tls", "amqp", "amqps", "kafka", "kafkas"] {
+        let error = flota_broadcast::connect(&format!("{scheme}://127.0.0.1:{}", rig.port)).await.unwrap_err();
+        assert_error(&error, ErrorKind::Unavailable, &["scheme matches"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_need_a_cluster() {
+    let rig = Nats::start().await;
+    let error = try_open(&format!("{}?replicas=3", rig.url()), "prices", Options::new()).await.unwrap_err();
+    assert_error(&error, ErrorKind::Refused, &["replicas", "non-clustered"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_stream_is_created_again() {
     let rig = Nats::start().await;
     let channel = open(&rig.url(), "prices").await;
@@ -168,11 +184,13 @@ async fn probes_do_not_disturb_a_busy_subscription() {
 async fn a_server_that_ignores_the_declaration_is_explained() {
     let denied =
         format!("{JETSTREAM}\nauthorization {{ users = [{{ user: u, password: p, permissions: {{ publish: x }} }}] }}");
-    for (settings, cause) in [("", "nats-server -js"), (&denied, "Permissions Violation")] {
+    for (settings, kind, cause) in
+        [("", ErrorKind::Unavailable, "nats-server -js"), (&denied, ErrorKind::Refused, "Permissions Violation")]
+    {
         let port = free_port();
         let _server = blocking(|| servers::nats(port, settings));
         let options = Options::new().timeout(Duration::from_secs(4));
         let error = try_open(&format!("nats://u:p@127.0.0.1:{port}"), "prices", options).await.unwrap_err();
-        assert_error(&error, ErrorKind::Unavailable, &[cause]);
+        assert_error(&error, kind, &[cause]);
     }
 }

@@ -268,7 +268,8 @@ pub(crate) async fn a_broker_that_restarts_empty_is_a_gap<R: Rig>() {
     recorder.expect_after_gaps("after").await;
 }
 
-/// Outlasts every heartbeat, and the 30 s after which NATS deletes a consumer that does not pull.
+/// Outlasts every heartbeat and the expiry of a NATS consumer: the client repeats its pull twice in 30 s, and the server then
+/// waits another 30 s.
 pub(crate) async fn a_long_stall_loses_nothing<R: Rig>() {
     let rig = R::start().await;
     let channel = open_with(&rig.url(), &unique_name(), Options::new().handler_timeout(Duration::MAX)).await;
@@ -277,7 +278,7 @@ pub(crate) async fn a_long_stall_loses_nothing<R: Rig>() {
         channel.publish(body).await.unwrap();
     }
     other.expect(numbers(5_000)).await;
-    tokio::time::sleep(Duration::from_secs(40)).await;
+    tokio::time::sleep(Duration::from_secs(70)).await;
     channel.publish("last").await.unwrap();
     stalled.expect(numbers(5_000).chain(["last".into()])).await;
     other.expect(["last"]).await;

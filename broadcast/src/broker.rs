@@ -104,8 +104,10 @@ impl Channel {
     /// Publishes a message to the current subscribers, and waits until the broker confirms it. Having no subscriber is not
     /// an error. For a borrowed `&str`, use [`publish_text`](Self::publish_text).
     ///
-    /// Messages that a handle and its clones publish one after another arrive in that order, except across an outage. For
-    /// throughput, run many calls concurrently. A message whose confirmation is lost is sent again, and can arrive twice.
+    /// Messages that a handle and its clones publish one after another arrive in that order, except across an outage
+    /// or a change of the fleet's brokers. For throughput, run many calls concurrently.
+    ///
+    /// A message whose confirmation is lost is sent again, and can arrive twice.
     ///
     /// # Errors
     ///

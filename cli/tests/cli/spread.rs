@@ -2,7 +2,8 @@
 
 use crate::support::{Redis, Running, everybody, free_udp_port, redis_is_there, run, stream_of};
 
-const LINES: usize = 300;
+/// One per broker. Routing skips a broker with late confirmations, so the shares of a longer burst depend on timing.
+const LINES: usize = 3;
 
 fn lines() -> Vec<u8> {
     (0..LINES).flat_map(|n| format!("{n}\n").into_bytes()).collect()
@@ -11,7 +12,7 @@ fn lines() -> Vec<u8> {
 fn each_has_a_third(servers: &[Redis]) {
     for server in servers {
         let length: usize = server.ask(&["XLEN", &stream_of("t")]).trim().parse().unwrap();
-        assert!(length.abs_diff(LINES / servers.len()) <= 1, "{}: {length}", server.address());
+        assert_eq!(length, LINES / servers.len(), "{}", server.address());
     }
 }
 

@@ -58,10 +58,5 @@ fn fleet_prints_a_ratio_and_a_verdict_for_each_row() {
 }
 
 fn has_redis() -> bool {
-    let is_installed = Command::new("redis-server").arg("--version").output().is_ok();
-    if !is_installed {
-        assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "redis-server is not installed");
-        flota_test_support::report_skip("redis-server is not installed");
-    }
-    is_installed
+    flota_test_support::has_program("redis-server", "FLOTA_REQUIRE_REDIS")
 }

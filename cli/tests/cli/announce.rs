@@ -9,7 +9,7 @@ use std::net::UdpSocket;
 use std::process::Command;
 
 use crate::isolation::in_namespace;
-use crate::support::{Folder, PATIENCE, Redis, Running, eventually, flota, redis_is_there, run};
+use crate::support::{Folder, PATIENCE, Redis, Running, eventually, flota, require_redis, run};
 
 const LOOPBACK: &str = "ip link set lo up";
 /// This host is 10.77.0.1 on `eth0`. A veth pair joins it to 10.77.0.2 in the namespace `services`. There is no default
@@ -20,9 +20,8 @@ const TWO_HOSTS: &str = "ip link set lo up && mount -t tmpfs none /var/run && ip
     && nsenter --net=/var/run/netns/services sh -c 'ip address add 10.77.0.2/24 dev eth0 && ip link set eth0 up'";
 
 fn on_network(setup: &str, body: impl FnOnce()) {
-    if redis_is_there() {
-        in_namespace(setup, body);
-    }
+    require_redis!();
+    in_namespace(setup, body);
 }
 
 fn shell(script: &str) -> String {
@@ -44,7 +43,7 @@ fn add_interface(name: &str, address: &str) {
 }
 
 fn open_server() -> Redis {
-    Redis::with(6379, &["--bind", "0.0.0.0", "--protected-mode", "no"])
+    Redis::on_port(6379, &["--bind", "0.0.0.0", "--protected-mode", "no"])
 }
 
 fn watch_from_other_host() -> Running {
@@ -150,7 +149,7 @@ fn an_advertised_address_of_another_host_is_broadcast_by_the_default_route() {
 fn a_server_that_does_not_listen_on_the_chosen_address_is_reported() {
     on_network(TWO_HOSTS, || {
         wait_until_running("eth0");
-        let (_server, announcer) = (Redis::with(6379, &[]), Running::start(&["announce"]));
+        let (_server, announcer) = (Redis::on_port(6379, &[]), Running::start(&["announce"]));
         assert!(announcer.until_said("cannot use the advertised address 10.77.0.1:6379").contains("`bind`"));
     });
 }
@@ -159,7 +158,7 @@ fn a_server_that_does_not_listen_on_the_chosen_address_is_reported() {
 fn a_server_in_protected_mode_is_reported() {
     on_network(TWO_HOSTS, || {
         let server = open_server();
-        server.ask(&["CONFIG", "SET", "protected-mode", "yes"]);
+        server.text(&["CONFIG", "SET", "protected-mode", "yes"]);
         Running::start(&["announce", "--advertise", "10.77.0.1"]).until_said("protected mode; set a password");
     });
 }
@@ -167,7 +166,7 @@ fn a_server_in_protected_mode_is_reported() {
 #[test]
 fn loopback_is_advertised_only_to_this_host() {
     on_network(LOOPBACK, || {
-        let _server = Redis::with(6379, &[]);
+        let _server = Redis::on_port(6379, &[]);
         Running::start(&["announce", "--to", "127.255.255.255:63000"]).until_said("announcing 127.0.0.1:6379");
         let broadcast = run(&["announce"], b"");
         assert!(broadcast.code() == 2 && broadcast.err.contains("127.0.0.1 (lo)"), "{broadcast:?}");
@@ -177,7 +176,7 @@ fn loopback_is_advertised_only_to_this_host() {
 #[test]
 fn a_broadcast_that_cannot_leave_the_host_is_reported() {
     on_network(LOOPBACK, || {
-        let _server = Redis::with(6379, &[]);
+        let _server = Redis::on_port(6379, &[]);
         let announcer = Running::start(&["announce", "--advertise", "127.0.0.1"]);
         assert!(announcer.until_said("cannot send announcements").contains("unreachable"));
     });
@@ -205,7 +204,7 @@ fn a_name_is_resolved_again_and_keeps_its_addresses_while_it_fails() {
         let resolver = private_resolver();
         let set_hosts = |text: &str| fs::write(resolver.path().join("hosts"), text).unwrap();
         let [first, second, third] = ["127.0.0.2:63000", "127.0.0.3:63000", "127.0.0.4:63000"].map(listen);
-        let _server = Redis::with(6379, &[]);
+        let _server = Redis::on_port(6379, &[]);
         let announcer =
             Running::start(&["announce", "--advertise", "127.0.0.1", "--interval=50ms", "--to=my_app:63000"]);
         announcer.until_said("cannot resolve --to my_app:63000");
@@ -232,7 +231,7 @@ fn a_name_is_resolved_again_and_keeps_its_addresses_while_it_fails() {
 fn a_lookup_that_hangs_delays_neither_other_names_nor_the_exit() {
     on_network(LOOPBACK, || {
         let (_resolver, _silent_name_server) = (private_resolver(), listen("127.0.0.1:53"));
-        let (_server, socket) = (Redis::with(6379, &[]), listen("127.0.0.1:63000"));
+        let (_server, socket) = (Redis::on_port(6379, &[]), listen("127.0.0.1:63000"));
         let to = ["--to=slow.test:63000", "--to=localhost:63000"];
         let announcer = Running::start(&[&["announce", "--advertise", "127.0.0.1"], &to[..]].concat());
         keeps_hearing(&socket);
@@ -244,7 +243,7 @@ fn a_lookup_that_hangs_delays_neither_other_names_nor_the_exit() {
 #[test]
 fn a_draining_announcer_listens_on_the_port_of_a_name_or_of_the_pods() {
     on_network(LOOPBACK, || {
-        let (_server, folder) = (Redis::with(6379, &[]), Folder::new());
+        let (_server, folder) = (Redis::on_port(6379, &[]), Folder::new());
         // Nothing answers at this address, so the announcer keeps retrying.
         let cluster = "{clusters: [{name: c, cluster: {server: 'http://127.0.0.1:1'}}], users: [{name: u, user: {}}], \
                        contexts: [{name: c, context: {cluster: c, user: u}}], current-context: c}";

@@ -1,6 +1,6 @@
 //! Bodies arrive byte for byte.
 
-use crate::support::{Folder, Redis, redis_is_there, run};
+use crate::support::{Folder, Redis, require_redis, run};
 
 fn bodies() -> Vec<Vec<u8>> {
     let every = (0..=255).collect::<Vec<u8>>();
@@ -17,9 +17,7 @@ fn bodies() -> Vec<Vec<u8>> {
 
 #[test]
 fn through_send_and_exec() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
     let file = folder.path().join("body");
@@ -36,9 +34,7 @@ fn through_send_and_exec() {
 
 #[test]
 fn lines_are_messages_without_their_newline() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let at = ["--broker", &redis.address()];
     let send = [&["send", "t", "--json"], &at[..]].concat();
@@ -55,9 +51,7 @@ fn lines_are_messages_without_their_newline() {
 
 #[test]
 fn everything_about_a_message_is_told() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let at = ["--broker", &redis.address()];
     let send = ["send", "t", "-", "--key", "customer 42", "--header", "content-type=text/plain", "--header", "n=a=b"];
@@ -108,10 +102,8 @@ fn everything_about_a_message_is_told() {
 
 #[test]
 fn credentials_open_the_broker_and_do_not_reach_commands() {
-    if !redis_is_there() {
-        return;
-    }
-    let redis = Redis::with(crate::support::free_tcp_port(), &["--requirepass", "open sesame"]);
+    require_redis!();
+    let redis = Redis::with(&["--requirepass", "open sesame"]);
     let folder = Folder::new();
     let file = folder.path().join("password");
     std::fs::write(&file, "open sesame\n").unwrap();

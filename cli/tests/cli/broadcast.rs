@@ -1,6 +1,6 @@
 //! `flota publish` reaches every `flota subscribe`.
 
-use crate::support::{Redis, Running, redis_is_there, run};
+use crate::support::{Redis, Running, require_redis, run};
 
 fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
     args.iter().copied().chain(servers.iter().flat_map(|server| ["--broker", server])).collect()
@@ -8,9 +8,7 @@ fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn what_is_published_is_printed_by_everybody_who_listens() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     run(&at(&addresses, &["publish", "news", "early"]), b"").succeeded();
@@ -37,9 +35,7 @@ fn what_is_published_is_printed_by_everybody_who_listens() {
 
 #[test]
 fn silence_ends_it_and_so_does_a_signal() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let addresses = [server.address()];
     let silent = run(&at(&addresses, &["subscribe", "news", "--idle", "0.3"]), b"").succeeded();
@@ -48,5 +44,5 @@ fn silence_ends_it_and_so_does_a_signal() {
     listener.until_said("listening to news");
     listener.signal("TERM");
     listener.ended().succeeded();
-    assert_eq!(server.ask(&["KEYS", "*"]), "streaming:mq:store", "nothing of it is left");
+    assert_eq!(server.text(&["KEYS", "*"]), "streaming:mq:store", "nothing of it is left");
 }

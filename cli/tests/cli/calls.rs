@@ -1,12 +1,10 @@
 //! Services: called from a shell, and served by one.
 
-use crate::support::{Redis, Running, redis_is_there, run};
+use crate::support::{Redis, Running, require_redis, run};
 
 #[test]
 fn a_command_answers_calls() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let at = redis.address();
     let exec = r#"read line; [ "$line" = no ] && { echo "not that" >&2; exit 3; }; echo "$FLOTA_SERVICE: $line""#;
@@ -28,9 +26,7 @@ fn a_command_answers_calls() {
 
 #[test]
 fn what_nobody_answers_is_said() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let said = run(&["call", "nobody", "x", "--timeout", "0.3", "--json", "--broker", &redis.address()], b"");
     assert_eq!(said.code(), 1);

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::support::{Redis, everybody, free_udp_port, redis_is_there, run, shout, stream_of, up};
+use crate::support::{Redis, announcement, broadcast, broadcast_address, free_udp_port, require_redis, run, stream_of};
 
 #[test]
 fn without_a_broker_it_says_what_it_listened_to_and_heard() {
@@ -52,7 +52,7 @@ fn what_was_heard_and_not_believed_is_counted() {
     let elsewhere: SocketAddr = ([127, 0, 0, 1], 1).into();
     let begun = std::time::Instant::now();
     while begun.elapsed().as_millis() < 1_500 {
-        [other, "nonsense", &up(elsewhere, 1)].iter().for_each(|datagram| shout(port, datagram));
+        [other, "nonsense", &announcement(elsewhere, 1)].iter().for_each(|datagram| broadcast(port, datagram));
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
     let refused = watch.until(|line| line["event"] == "refused" && line["reason"] == "OtherName");
@@ -68,11 +68,11 @@ fn what_was_heard_and_not_believed_is_counted() {
 #[test]
 fn members_that_cannot_be_used_are_named() {
     let port = free_udp_port();
-    let listen = everybody(port);
+    let listen = broadcast_address(port);
     let closed: SocketAddr = ([127, 0, 0, 1], crate::support::free_tcp_port()).into();
     let announcer = std::thread::spawn(move || {
         for _ in 0..15 {
-            shout(port, &up(closed, 1));
+            broadcast(port, &announcement(closed, 1));
             std::thread::sleep(std::time::Duration::from_millis(100));
         }
     });
@@ -84,11 +84,10 @@ fn members_that_cannot_be_used_are_named() {
 
 #[test]
 fn with_a_late_broker_it_arrives_once() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let port = free_udp_port();
-    let send = crate::support::Running::start(&["send", "t", "x", "--discover", &everybody(port), "--wait", "30"]);
+    let send =
+        crate::support::Running::start(&["send", "t", "x", "--discover", &broadcast_address(port), "--wait", "30"]);
     let redis = Redis::start();
     let _announcer = crate::support::Running::start(&[
         "announce",
@@ -99,9 +98,9 @@ fn with_a_late_broker_it_arrives_once() {
         "--interval",
         "0.2",
         "--to",
-        &everybody(port),
+        &broadcast_address(port),
     ]);
     let said = send.ended().succeeded();
     assert_eq!(said.text(), format!("sent 1 message: 1 to {}\n", redis.address()));
-    assert_eq!(redis.ask(&["XLEN", &stream_of("t")]), "1");
+    assert_eq!(redis.text(&["XLEN", &stream_of("t")]), "1");
 }

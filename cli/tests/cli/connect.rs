@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::support::{Redis, Said, flota, free_tcp_port, redis_is_there};
+use crate::support::{Redis, Said, flota, require_redis};
 
 pub(crate) fn run_with(args: &[&str], variables: &[(&str, &str)]) -> Said {
     let mut command: Command = flota(args);
@@ -12,14 +12,12 @@ pub(crate) fn run_with(args: &[&str], variables: &[(&str, &str)]) -> Said {
 
 #[test]
 fn a_url_works_and_its_password_reaches_neither_logs_nor_handlers() {
-    if !redis_is_there() {
-        return;
-    }
-    let server = Redis::with(free_tcp_port(), &["--user", "app", "on", ">s3cret#pw", "~*", "&*", "+@all"]);
+    require_redis!();
+    let server = Redis::with(&["--user", "app", "on", ">s3cret#pw", "~*", "&*", "+@all"]);
     let url = format!("redis://app:s3cret%23pw@{}/3", server.address);
     let variables = [("FLOTA_BROKERS", url.as_str()), ("REDIS_CLUSTER", &url), ("FLOTA_TLS_KEY_PASSPHRASE", "s3cret")];
     let sent = run_with(&["-vvv", "send", "t", "a"], &variables).succeeded();
-    let keyspace = server.ask(&["INFO", "keyspace"]);
+    let keyspace = server.text(&["INFO", "keyspace"]);
     assert!(keyspace.contains("db3:") && !keyspace.contains("db0:"), "{keyspace}");
     let consumed =
         run_with(&["-vvv", "consume", "t", "-g", "g", "--max", "1", "--exec", "env"], &variables).succeeded();
@@ -60,10 +58,8 @@ fn discovery_off_without_brokers_is_a_usage_error() {
 
 #[test]
 fn one_shot_commands_do_not_wait_if_every_broker_rejects_the_password() {
-    if !redis_is_there() {
-        return;
-    }
-    let [one, two] = ["right", "other"].map(|password| Redis::with(free_tcp_port(), &["--requirepass", password]));
+    require_redis!();
+    let [one, two] = ["right", "other"].map(|password| Redis::with(&["--requirepass", password]));
     let brokers = format!("{},{}", one.address, two.address);
     let run = |args: &[&str], password| run_with(args, &[("FLOTA_BROKERS", &brokers), ("FLOTA_PASSWORD", password)]);
     for args in [&["topics"][..], &["send", "t", "a"], &["push", "l", "1"], &["publish", "c", "a"], &["call", "s", "a"]]
@@ -95,13 +91,11 @@ fn a_secret_in_the_wrong_setting_is_not_shown() {
 
 #[test]
 fn a_handler_inherits_the_namespace_flag() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let variables = [("FLOTA_BROKERS", &*server.address()), ("FLOTA", env!("CARGO_BIN_EXE_flota"))];
     run_with(&["send", "t", "a", "--namespace", "shop"], &variables).succeeded();
     let consume = ["consume", "t", "-g", "g", "--max", "1", "--namespace", "shop", "--exec", r#""$FLOTA" send next b"#];
     run_with(&consume, &variables).succeeded();
-    assert_eq!(server.ask(&["KEYS", "*next:p:0"]), "shop:stream:topic:next:p:0");
+    assert_eq!(server.text(&["KEYS", "*next:p:0"]), "shop:stream:topic:next:p:0");
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::support::{Folder, Redis, Running, eventually, redis_is_there, run};
+use crate::support::{Folder, Redis, Running, eventually, require_redis, run};
 
 fn send_lines(redis: &Redis, topic: &str, count: usize) {
     let lines: String = (0..count).map(|n| format!("message {n}\n")).collect();
@@ -16,9 +16,7 @@ fn consumer(redis: &Redis, topic: &str, more: &[&str]) -> Running {
 
 #[test]
 fn a_stopped_consumer_finishes_what_runs_and_leaves_nothing() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     for round in 0..5 {
         let topic = "stopped";
@@ -39,9 +37,7 @@ fn a_stopped_consumer_finishes_what_runs_and_leaves_nothing() {
 
 #[test]
 fn a_second_signal_ends_it_at_once_with_all_it_started() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
     let pids = folder.path().join("pids");
@@ -65,9 +61,7 @@ fn is_alive(pid: &str) -> bool {
 
 #[test]
 fn what_is_too_slow_is_killed_whole_and_tried_again() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
     let pids = folder.path().join("pids");
@@ -87,9 +81,7 @@ const UNTIL_ITS_CONSUMER_IS_GONE: &str = "exec >/dev/null; while kill -0 $PPID; 
 
 #[test]
 fn what_a_killed_consumer_held_is_taken_over_when_it_is_due_and_not_before() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let after = Duration::from_secs(3);
     send_lines(&redis, "t", 30);
@@ -120,9 +112,7 @@ fn what_a_killed_consumer_held_is_taken_over_when_it_is_due_and_not_before() {
 
 #[test]
 fn what_kills_each_of_its_consumers_becomes_a_dead_letter_after_so_many() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
     let deaths = folder.path().join("deaths");
@@ -135,7 +125,7 @@ fn what_kills_each_of_its_consumers_becomes_a_dead_letter_after_so_many() {
     }
     // The fourth finds it and lets nobody handle it.
     let fourth = consumer(&redis, "t", &[&more[..], &["--max", "1"]].concat());
-    eventually(|| redis.ask(&["XLEN", "stream:topic:t:dlq"]), |dead| dead == "1");
+    eventually(|| redis.text(&["XLEN", "stream:topic:t:dlq"]), |dead| dead == "1");
     fourth.signal("TERM");
     fourth.ended().succeeded();
     assert_eq!(std::fs::read_to_string(&deaths).unwrap(), "1\n2\n3\n");
@@ -144,30 +134,26 @@ fn what_kills_each_of_its_consumers_becomes_a_dead_letter_after_so_many() {
 
 #[test]
 fn what_fails_is_tried_again_and_then_a_dead_letter_with_its_last_words() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     run(&["send", "t", "bad", "--broker", &redis.address()], b"").succeeded();
     let more = ["--max-deliveries", "2", "--exec", "echo hm; echo first >&2; echo no such order >&2; exit 7"];
     let consumer = consumer(&redis, "t", &more);
-    eventually(|| redis.ask(&["XLEN", "stream:topic:t:dlq"]), |dead| dead == "1");
+    eventually(|| redis.text(&["XLEN", "stream:topic:t:dlq"]), |dead| dead == "1");
     consumer.signal("TERM");
     let said = consumer.ended().succeeded();
     assert_eq!(said.text(), "hm\nhm\n");
     assert_eq!(said.err.matches("\nno such order\n").count(), 2, "{said:?}");
     assert_eq!(said.err.matches("will be retried: exit status 7").count(), 1, "{said:?}");
     assert_eq!(said.err.matches("is a dead letter after 2 deliveries").count(), 1, "{said:?}");
-    let dead = redis.ask(&["XRANGE", "stream:topic:t:dlq", "-", "+"]);
+    let dead = redis.text(&["XRANGE", "stream:topic:t:dlq", "-", "+"]);
     assert!(dead.contains("exit status 7: no such order"), "{dead}");
     assert_eq!(redis.pending("t", "g"), 0);
 }
 
 #[test]
 fn a_closed_output_gives_back_what_was_not_printed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     send_lines(&redis, "t", 100);
     let mut command = crate::support::flota(&["consume", "t", "-g", "g", "--broker", &redis.address()]);

@@ -6,7 +6,7 @@ mod guards;
 pub(crate) mod http;
 
 use self::http::Dash;
-use crate::support::{Redis, Running, redis_is_there, run};
+use crate::support::{Redis, Running, require_redis, run};
 
 /// Sends one message for each line.
 fn send(redis: &Redis, topic: &str, lines: &str, flags: &[&str]) {
@@ -24,16 +24,14 @@ fn add_dead_letters(redis: &Redis, topic: &str, count: usize) {
     let script = "for n = 1, ARGV[1] do redis.call('XADD', KEYS[1], n .. '-0', 'id', 'id-' .. n, 'payload', 'order-' .. n, \
                   'dead-group', 'g', 'dead-partition', 0, 'dead-reason', 'Timeout') end";
     let key = format!("stream:topic:{topic}:dlq");
-    assert_eq!(redis.ask(&["EVAL", script, "1", &key, &count.to_string()]), "");
+    assert_eq!(redis.text(&["EVAL", script, "1", &key, &count.to_string()]), "");
 }
 
 #[test]
 fn the_dashboard_and_the_doctor_read_list_queues_under_another_prefix() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
-    redis.ask(&["LPUSH", "jobs:mail", "a", "b"]);
+    redis.text(&["LPUSH", "jobs:mail", "a", "b"]);
     let metrics = Dash::start(&redis.address(), &["--prefix", "jobs"]).get("/metrics").body;
     assert!(metrics.contains(r#"flota_group_lag{topic="list:mail",group=""} 2"#), "{metrics}");
     let doctor = |prefix| run(&["doctor", "--json", "--prefix", prefix, "--broker", &redis.address()], b"");
@@ -44,9 +42,7 @@ fn the_dashboard_and_the_doctor_read_list_queues_under_another_prefix() {
 
 #[test]
 fn fewer_brokers_than_expected_are_an_error() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let has_error = |expected| {
         let metrics = Dash::start(&redis.address(), &["--expect-brokers", expected]).get("/metrics").body;

@@ -13,10 +13,8 @@ fn server() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let names = ["redis-server", "valkey-server"];
     let found = std::env::split_paths(&path).any(|folder| names.iter().any(|name| folder.join(name).is_file()));
-    let required = std::env::var("FLOTA_REQUIRE_REDIS").is_ok_and(|value| value == "1");
-    assert!(found || !required, "FLOTA_REQUIRE_REDIS=1, and neither redis-server nor valkey-server is in PATH");
     if !found {
-        flota_test_support::report_skip("neither redis-server nor valkey-server is in PATH");
+        flota_test_support::report_missing("neither redis-server nor valkey-server is in PATH", "FLOTA_REQUIRE_REDIS");
     }
     found
 }

@@ -3,11 +3,11 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use crate::support::{Folder, PATIENCE, Running, everybody, free_udp_port, run};
+use crate::support::{Folder, PATIENCE, Running, broadcast_address, free_udp_port, run};
 
 /// Starts it, and answers where its brokers listen.
 fn dev(port: u16, more: &[&str]) -> (Running, Vec<String>) {
-    let dev = Running::start(&[&["dev", "--json", "--to", &everybody(port)], more].concat());
+    let dev = Running::start(&[&["dev", "--json", "--to", &broadcast_address(port)], more].concat());
     dev.until(|line| line["event"] == "announced");
     let lines = dev.lines().into_iter().map(|line| serde_json::from_str::<serde_json::Value>(&line).unwrap());
     let listening = lines.filter(|line| line["event"] == "listening");
@@ -23,13 +23,13 @@ fn ended_by(dev: Running, signal: &str) -> i32 {
 #[test]
 fn three_brokers_are_found_used_and_withdrawn() {
     let port = free_udp_port();
-    let watch = Running::start(&["watch", "--json", "--discover", &everybody(port)]);
+    let watch = Running::start(&["watch", "--json", "--discover", &broadcast_address(port)]);
     let (dev, addresses) = dev(port, &[]);
     assert_eq!(addresses.len(), 3);
     for address in &addresses {
         watch.until(|line| line["event"] == "ready" && line["address"] == **address);
     }
-    let discover = format!("--discover={}", everybody(port));
+    let discover = format!("--discover={}", broadcast_address(port));
     run(&["send", "orders", &discover], b"1\n2\n3\n4\n5\n6\n").succeeded();
     let said = run(&["consume", "orders", "--group", "g", "--max", "6", &discover], b"").succeeded();
     let mut bodies: Vec<_> = said.text().lines().map(String::from).collect();
@@ -65,7 +65,7 @@ fn with_a_folder_data_and_addresses_stay_whether_it_ends_or_is_killed() {
     assert_eq!((&again[..2], again.len()), (&addresses[..], 3), "one more");
     let consume = ["consume", "orders", "--group", "g", "--idle", "1"];
     assert_eq!(run(&[&consume, &brokers[..]].concat(), b"").succeeded().text(), "", "what was handled stays so");
-    let said = run(&["dev", "--json", "--to", &everybody(port), "--dir", &dir], b"");
+    let said = run(&["dev", "--json", "--to", &broadcast_address(port), "--dir", &dir], b"");
     assert_eq!(said.code(), 1, "{said:?}");
     assert!(said.err.contains("already"), "{said:?}");
     assert_eq!(ended_by(third, "TERM"), 0);

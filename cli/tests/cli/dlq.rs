@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Redis, Running, Said, eventually, flota, redis_is_there, run, stream_of};
+use crate::support::{Redis, Running, Said, eventually, flota, require_redis, run, stream_of};
 
 fn at<'a>(redis: &'a str, args: &[&'a str]) -> Vec<&'a str> {
     [args, &["--broker", redis]].concat()
@@ -14,7 +14,7 @@ fn bury(redis: &Redis, bodies: &[u8], count: usize) {
     run(&at(&address, &["send", "t"]), bodies).succeeded();
     let consume = ["consume", "t", "-g", "g", "--max-deliveries", "1", "--exec", "echo too bad >&2; exit 4"];
     let consumer = Running::start(&at(&address, &consume));
-    eventually(|| redis.ask(&["XLEN", "stream:topic:t:dlq"]), |dead| *dead == count.to_string());
+    eventually(|| redis.text(&["XLEN", "stream:topic:t:dlq"]), |dead| *dead == count.to_string());
     consumer.signal("TERM");
     consumer.ended().succeeded();
 }
@@ -25,9 +25,7 @@ fn list(redis: &Redis) -> Vec<Value> {
 
 #[test]
 fn they_are_listed_shown_replayed_and_dropped_by_id() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let address = redis.address();
     bury(&redis, b"one\ntwo\n\xff\n", 3);
@@ -62,15 +60,13 @@ fn they_are_listed_shown_replayed_and_dropped_by_id() {
 
 #[test]
 fn two_replays_at_once_bring_one_copy() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let address = redis.address();
     let lines: String = (0..500).map(|n| format!("{n}\n")).collect();
     bury(&redis, lines.as_bytes(), 500);
     let again = format!("{}:retry:g", stream_of("t"));
-    let before: u64 = redis.ask(&["XLEN", &again]).parse().unwrap();
+    let before: u64 = redis.text(&["XLEN", &again]).parse().unwrap();
     let replay = || {
         let mut command = flota(&at(&address, &["dlq", "replay", "t", "--all", "--json"]));
         command.stdout(std::process::Stdio::piped()).spawn().unwrap()
@@ -85,8 +81,8 @@ fn two_replays_at_once_bring_one_copy() {
         .iter()
         .sum();
     assert_eq!(replayed, 500);
-    assert_eq!(redis.ask(&["XLEN", "stream:topic:t:dlq"]), "0");
-    let after: u64 = redis.ask(&["XLEN", &again]).parse().unwrap();
+    assert_eq!(redis.text(&["XLEN", "stream:topic:t:dlq"]), "0");
+    let after: u64 = redis.text(&["XLEN", &again]).parse().unwrap();
     assert_eq!(after - before, 500);
     let said = run(&at(&address, &["send", "t", "later", "--delay", "3600"]), b"").succeeded();
     assert!(said.text().contains("sent 1 message"), "{said:?}");
@@ -96,9 +92,7 @@ fn two_replays_at_once_bring_one_copy() {
 
 #[test]
 fn topics_are_counted_per_broker_and_in_total() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     let both = ["--broker", &addresses[0], "--broker", &addresses[1]];
@@ -134,9 +128,7 @@ fn topics_are_counted_per_broker_and_in_total() {
 
 #[test]
 fn channels_and_list_queues_are_told_with_the_topics() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     for address in servers.each_ref().map(Redis::address) {
         run(&at(&address, &["send", "same", "x"]), b"").succeeded();
@@ -164,9 +156,7 @@ fn channels_and_list_queues_are_told_with_the_topics() {
 
 #[test]
 fn a_broker_that_cannot_be_asked_is_named() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let closed = format!("127.0.0.1:{}", crate::support::free_tcp_port());
     let said = run(&at(&redis.address(), &["topics", "--broker", &closed]), b"").succeeded();
@@ -184,17 +174,15 @@ fn a_broker_that_cannot_be_asked_is_named() {
 
 #[test]
 fn announced_brokers_are_waited_for() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let port = crate::support::free_udp_port();
     let servers = [Redis::start(), Redis::start(), Redis::start()];
     let _announcers = servers.each_ref().map(|redis| {
-        let (address, to) = (redis.address(), crate::support::everybody(port));
+        let (address, to) = (redis.address(), crate::support::broadcast_address(port));
         run(&at(&address, &["send", "t", "x"]), b"").succeeded();
         Running::start(&["announce", "--redis", &address, "--advertise", &address, "--to", &to])
     });
-    let said = run(&["topics", "t", "--json", "--discover", &crate::support::everybody(port)], b"").succeeded();
+    let said = run(&["topics", "t", "--json", "--discover", &crate::support::broadcast_address(port)], b"").succeeded();
     assert_eq!((&said.json()[0]["length"], said.json()[0]["brokers"].as_array().unwrap().len()), (&3.into(), 3));
 }
 
@@ -203,14 +191,12 @@ fn lay(redis: &Redis, count: usize) {
     let script = "for n = 0, ARGV[1] - 1 do redis.call('XADD', KEYS[1], '*', 'payload', n, 'id', 'm' .. n, 'key', 'k' .. n, \
                   'h:n', n, 'dead-group', n % 2 == 0 and 'a' or 'b', 'dead-partition', n % 4, 'dead-origin', '5-' .. n, \
                   'dead-reason', n % 10 == 0 and 'it timed out' or 'no', 'dead-attempts', 5, 'dead-deliveries', 5) end";
-    assert_eq!(redis.ask(&["EVAL", script, "1", "stream:topic:t:dlq", &count.to_string()]), "");
+    assert_eq!(redis.text(&["EVAL", script, "1", "stream:topic:t:dlq", &count.to_string()]), "");
 }
 
 #[test]
 fn filters_say_which() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let address = redis.address();
     lay(&redis, 40);
@@ -231,7 +217,7 @@ fn filters_say_which() {
 
     let said = run(&at(&address, &["dlq", "replay", "t", "--reason", "timed", "--partition", "2", "--json"]), b"");
     assert_eq!(said.succeeded().json()[0]["replayed"], 2);
-    assert_eq!(redis.ask(&["XLEN", "stream:topic:t:p:2:retry:a"]), "2");
+    assert_eq!(redis.text(&["XLEN", "stream:topic:t:p:2:retry:a"]), "2");
     let said = run(&at(&address, &["dlq", "drop", "t", "--group", "a", "--json"]), b"").succeeded();
     assert_eq!(said.json()[0]["dropped"], 18);
     assert_eq!(listed(&[]), (0..20).map(|n| 2 * n + 1).collect::<Vec<_>>());
@@ -242,15 +228,13 @@ fn filters_say_which() {
 
 #[test]
 fn a_replay_that_is_killed_loses_and_doubles_nothing() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     const COUNT: usize = 5_000;
     let redis = Redis::start();
     let address = redis.address();
     lay(&redis, COUNT);
     let retries = ["0:retry:a", "1:retry:b", "2:retry:a", "3:retry:b"].map(|rest| format!("stream:topic:t:p:{rest}"));
-    let length = |key: &str| redis.ask(&["XLEN", key]).parse::<usize>().unwrap();
+    let length = |key: &str| redis.text(&["XLEN", key]).parse::<usize>().unwrap();
     let back = || retries.iter().map(|key| length(key)).sum::<usize>();
 
     let replay = Running::start(&at(&address, &["dlq", "replay", "t", "--all", "--rate", "2000"]));
@@ -267,14 +251,12 @@ fn a_replay_that_is_killed_loses_and_doubles_nothing() {
                     for i = 1, #e[2], 2 do if e[2][i] == 'id' and not seen[e[2][i + 1]] then seen[e[2][i + 1]] = true; \
                     count = count + 1 end end end end return count";
     let keys = retries.each_ref().map(String::as_str);
-    assert_eq!(redis.ask(&[&["EVAL", distinct, "4"], &keys[..]].concat()), COUNT.to_string());
+    assert_eq!(redis.text(&[&["EVAL", distinct, "4"], &keys[..]].concat()), COUNT.to_string());
 }
 
 #[test]
 fn a_replay_keeps_to_its_rate() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     lay(&redis, 60);
     let begun = std::time::Instant::now();
@@ -286,13 +268,11 @@ fn a_replay_keeps_to_its_rate() {
 
 #[test]
 fn output_that_missed_a_broker_is_marked() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let stopped = Redis::start().address();
-    redis.ask(&["XGROUP", "CREATE", "stream:topic:t:p:0", "g", "0", "MKSTREAM"]);
-    redis.ask(&["XADD", "stream:topic:t:dlq", "*", "payload", "x"]);
+    redis.text(&["XGROUP", "CREATE", "stream:topic:t:p:0", "g", "0", "MKSTREAM"]);
+    redis.text(&["XADD", "stream:topic:t:dlq", "*", "payload", "x"]);
     let flota = |line: &str| {
         let words: Vec<&str> = line.split(' ').chain(["--broker", &stopped]).collect();
         run(&at(&redis.address(), &words), b"")

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Redis, Running, everybody, free_tcp_port, free_udp_port, redis_is_there, run};
+use crate::support::{Redis, Running, broadcast_address, free_tcp_port, free_udp_port, require_redis, run};
 
 fn find<'a>(lines: &'a [Value], code: &str) -> &'a Value {
     lines.iter().find(|line| line["code"] == code).unwrap_or_else(|| panic!("no {code} in {lines:#?}"))
@@ -10,10 +10,8 @@ fn find<'a>(lines: &'a [Value], code: &str) -> &'a Value {
 
 #[test]
 fn an_evicting_policy_is_an_error_until_its_fix_is_applied() {
-    if !redis_is_there() {
-        return;
-    }
-    let servers = [(); 2].map(|()| Redis::with(free_tcp_port(), &["--maxmemory-policy", "allkeys-lru"]));
+    require_redis!();
+    let servers = [(); 2].map(|()| Redis::with(&["--maxmemory-policy", "allkeys-lru"]));
     let brokers = format!("--broker={},{}", servers[0].address, servers[1].address);
     let output = run(&["doctor", &brokers], b"");
     assert_eq!((output.code(), output.err.as_str()), (1, ""), "{output:?}");
@@ -31,7 +29,7 @@ fn an_evicting_policy_is_an_error_until_its_fix_is_applied() {
     {
         assert_eq!((&line["level"], &line["code"]), (&json!("error"), &json!("eviction_policy")));
         let fix: Vec<&str> = line["hint"].as_str().unwrap().split('`').nth(1).unwrap().split(' ').collect();
-        assert_eq!(server.unwrap().ask(&fix), "OK");
+        assert_eq!(server.unwrap().text(&fix), "OK");
     }
     assert!(run(&["doctor", &brokers], b"").succeeded().text().contains("AT RISK: no errors"));
 }
@@ -39,7 +37,7 @@ fn an_evicting_policy_is_an_error_until_its_fix_is_applied() {
 #[test]
 fn development_brokers_are_healthy_and_show_a_poison_message() {
     let port = free_udp_port();
-    let dev = Running::start(&["dev", "--json", "--brokers=1", "--to", &everybody(port)]);
+    let dev = Running::start(&["dev", "--json", "--brokers=1", "--to", &broadcast_address(port)]);
     let broker = format!("--broker={}", dev.until(|line| line["event"] == "listening")["address"].as_str().unwrap());
     let findings = || {
         let mut lines = run(&["doctor", "--json", &broker], b"").succeeded().json();
@@ -64,11 +62,9 @@ fn development_brokers_are_healthy_and_show_a_poison_message() {
 
 #[test]
 fn a_frozen_broker_does_not_hide_the_others() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (frozen, working) = (Redis::start(), Redis::start());
-    assert_eq!(frozen.ask(&["CLIENT", "PAUSE", "600000"]), "OK");
+    assert_eq!(frozen.text(&["CLIENT", "PAUSE", "600000"]), "OK");
     let output = run(&["doctor", "--json", "--broker", &frozen.address(), "--broker", &working.address()], b"");
     let lines = output.json();
     assert_eq!(output.code(), 1, "{output:?}");
@@ -79,7 +75,7 @@ fn a_frozen_broker_does_not_hide_the_others() {
 
 #[test]
 fn a_broker_that_is_not_announced_is_missed_only_if_it_is_expected() {
-    let to = everybody(free_udp_port());
+    let to = broadcast_address(free_udp_port());
     let dev = Running::start(&["dev", "--json", "--brokers=1", "--to", &to]);
     dev.until(|line| line["event"] == "announced");
     let doctor = |more: &[&str]| run(&[&["doctor", "--discover", &to], more].concat(), b"");
@@ -93,7 +89,7 @@ fn a_broker_that_is_not_announced_is_missed_only_if_it_is_expected() {
 #[test]
 fn no_broker_is_a_finding() {
     let port = free_udp_port();
-    let unheard = run(&["doctor", "--json", "--discover", &everybody(port)], b"");
+    let unheard = run(&["doctor", "--json", "--discover", &broadcast_address(port)], b"");
     assert_eq!(unheard.code(), 1, "{unheard:?}");
     let message = find(&unheard.json(), "no_broker")["message"].to_string();
     assert!(message.contains("after 3 s") && message.contains(&port.to_string()), "{message}");

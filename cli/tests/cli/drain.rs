@@ -1,6 +1,6 @@
 //! Taking a broker out for good, and what is kept of a topic.
 
-use crate::support::{Redis, Running, redis_is_there, run, stream_of};
+use crate::support::{Redis, Running, require_redis, run, stream_of};
 
 fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
     args.iter().copied().chain(servers.iter().flat_map(|server| ["--broker", server])).collect()
@@ -8,9 +8,7 @@ fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn a_drain_says_what_does_not_go_by_itself_moves_it_if_asked_and_ends_when_the_broker_is_empty() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     let leaves = addresses[0].clone();
@@ -45,9 +43,7 @@ fn a_drain_says_what_does_not_go_by_itself_moves_it_if_asked_and_ends_when_the_b
 
 #[test]
 fn what_is_kept_of_a_topic_is_said_once_for_everybody() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     run(&at(&addresses, &["send", "t"]), "x\n".repeat(40).as_bytes()).succeeded();
@@ -56,7 +52,7 @@ fn what_is_kept_of_a_topic_is_said_once_for_everybody() {
     let said = run(&at(&addresses, &["topic", "retain", "t", "--max-len", "5", "--json"]), b"").succeeded().json();
     assert_eq!((&said[0]["removed"], &said[0]["dropped"]), (&30.into(), &0.into()), "{said:?}");
     for server in &servers {
-        assert_eq!(server.ask(&["XLEN", &stream_of("t")]), "5");
+        assert_eq!(server.text(&["XLEN", &stream_of("t")]), "5");
     }
     let rule = run(&at(&addresses, &["topic", "retain", "t"]), b"").succeeded().text();
     assert_eq!(rule.matches("handled or not, at most 5 messages per partition").count(), 2, "{rule}");

@@ -7,8 +7,8 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 use crate::support::{
-    Folder, Redis, Running, Said, eventually, everybody, flota, free_tcp_port, free_udp_port, redis_is_there, run,
-    stream_of,
+    Folder, Redis, Running, Said, broadcast_address, eventually, flota, free_tcp_port, free_udp_port, require_redis,
+    run, stream_of,
 };
 
 const MARK: &str = "streaming:mq:draining";
@@ -21,7 +21,7 @@ struct Network {
 
 impl Network {
     fn new() -> Self {
-        let to = everybody(free_udp_port());
+        let to = broadcast_address(free_udp_port());
         Self { watcher: Running::start(&["watch", "--json", "--discover", &to]), to }
     }
 
@@ -86,11 +86,9 @@ const FILLED: &str = "53 messages (30 in backlog or in flight, 7 scheduled, 5 de
 
 #[test]
 fn sigterm_moves_every_kind_of_message_and_a_restart_returns_the_broker_to_service() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, volume, port) = (Network::new(), Folder::new(), free_tcp_port());
-    let from_volume = || Redis::with(port, &["--dir", volume.path().to_str().unwrap(), "--appendonly", "yes"]);
+    let from_volume = || Redis::on_port(port, &["--dir", volume.path().to_str().unwrap(), "--appendonly", "yes"]);
     let (leaving, staying) = (from_volume(), Redis::start());
     fill(&leaving.address());
     let announcer = network.announce_with_drain(&leaving, "60s");
@@ -105,18 +103,16 @@ fn sigterm_moves_every_kind_of_message_and_a_restart_returns_the_broker_to_servi
 
     drop(leaving);
     let restarted = from_volume();
-    assert_eq!(restarted.ask(&["EXISTS", MARK]), "1");
+    assert_eq!(restarted.text(&["EXISTS", MARK]), "1");
     let announcer = network.announce(&restarted, &[]);
     announcer.until_said("back in service");
     on(&restarted.address(), &["send", "new", "x"], "");
-    assert_eq!(restarted.ask(&["XLEN", &stream_of("new")]), "1");
+    assert_eq!(restarted.text(&["XLEN", &stream_of("new")]), "1");
 }
 
 #[test]
 fn brokers_that_stop_together_move_everything_to_the_one_that_stays() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, staying) = (Network::new(), Redis::start());
     let servers = [Redis::start(), Redis::start(), Redis::start()];
     on(&staying.address(), &["consume", "t", "-g", "g", "--idle", "0.1"], "");
@@ -143,9 +139,7 @@ fn brokers_that_stop_together_move_everything_to_the_one_that_stays() {
 
 #[test]
 fn the_last_brokers_keep_their_messages_and_say_how_many() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server) = (Network::new(), Redis::start());
     fill(&server.address());
     let announcer = network.announce_with_drain(&server, "1h");
@@ -167,9 +161,7 @@ fn the_last_brokers_keep_their_messages_and_say_how_many() {
 
 #[test]
 fn messages_of_stuck_consumers_are_moved_before_the_time_limit() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, leaving, staying) = (Network::new(), Redis::start(), Redis::start());
     let address = leaving.address();
     on(&address, &["send", "t"], &numbered("m", 500));
@@ -180,7 +172,7 @@ fn messages_of_stuck_consumers_are_moved_before_the_time_limit() {
     let mut list_consumer = TcpStream::connect(leaving.address).unwrap();
     let take = "CLIENT SETNAME imq:mail:reader:1\r\nLMOVE imq:mail imq:mail:worker:1:99999999999999 RIGHT LEFT\r\n";
     list_consumer.write_all(take.as_bytes()).unwrap();
-    eventually(|| leaving.ask(&["LLEN", "imq:mail"]), |length| length == "499");
+    eventually(|| leaving.text(&["LLEN", "imq:mail"]), |length| length == "499");
     eventually(|| leaving.pending("t", "g"), |pending| *pending > 0);
     let announcer = network.announce(&leaving, &["--drain-on-stop", "16s", "--broker", &staying.address()]);
     announcer.until_said("allow at least 30s");
@@ -190,14 +182,12 @@ fn messages_of_stuck_consumers_are_moved_before_the_time_limit() {
     drop((consumer, list_consumer, leaving));
     let received = on(&staying.address(), &["consume", "t", "-g", "g", "--max", "500"], "").text();
     assert_eq!(distinct(&received), distinct(&numbered("m", 500)));
-    assert_eq!([["LLEN", "imq:mail"], ["ZCARD", "imq:mail:delayed"]].map(|words| staying.ask(&words)), ["500", "1"]);
+    assert_eq!([["LLEN", "imq:mail"], ["ZCARD", "imq:mail:delayed"]].map(|words| staying.text(&words)), ["500", "1"]);
 }
 
 #[test]
 fn every_namespace_and_database_is_drained_and_returned_to_service() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, leaving, staying) = (Network::new(), Redis::start(), Redis::start());
     let spaces = [("0", "shop"), ("0", "shop:prod"), ("3", "shop"), ("5", "")];
     let in_space = |server: &Redis, (database, namespace): (&str, &str), args: &[&str]| {
@@ -207,7 +197,7 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
     for space in spaces {
         in_space(&leaving, space, &["send", "t", &format!("{space:?}")]);
     }
-    leaving.ask(&["EVAL", "redis.call('SELECT', 9); redis.call('SET', 'cache', 1)", "0"]);
+    leaving.text(&["EVAL", "redis.call('SELECT', 9); redis.call('SET', 'cache', 1)", "0"]);
     // The list names the server itself by another address.
     let list = format!("{},{}", leaving.address().replace("127.0.0.1", "localhost"), staying.address());
     in_space(&leaving, ("0", ""), &["send", "t", "outside the announcer's namespace"]);
@@ -215,7 +205,7 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
     announcer.signal("TERM");
     let said = announcer.ended().succeeded();
     assert!(said.err.contains("5 messages moved"), "{said:?}");
-    assert!(leaving.ask(&["INFO", "keyspace"]).contains("db9:keys=1,"), "another application's database was changed");
+    assert!(leaving.text(&["INFO", "keyspace"]).contains("db9:keys=1,"), "another application's database was changed");
 
     let announcer = network.announce(&leaving, &[]);
     announcer.until_said("back in service");
@@ -227,12 +217,10 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
 
 #[test]
 fn a_namespace_that_the_announcer_may_not_read_does_not_count_as_empty() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, leaving, staying, folder) = (Network::new(), Redis::start(), Redis::start(), Folder::new());
     for server in [&leaving, &staying] {
-        server.ask(&["ACL", "SETUSER", "shop", "on", ">pw", "~shop:*", "allchannels", "+@all"]);
+        server.text(&["ACL", "SETUSER", "shop", "on", ">pw", "~shop:*", "allchannels", "+@all"]);
     }
     for namespace in ["bank", "shop"] {
         on(&leaving.address(), &["send", "t", "x", "--namespace", namespace], "");
@@ -245,15 +233,13 @@ fn a_namespace_that_the_announcer_may_not_read_does_not_count_as_empty() {
     announcer.signal("TERM");
     let said = announcer.ended();
     assert!(said.code() == 1 && said.err.contains("an unknown number in namespace bank"), "{said:?}");
-    assert_eq!(staying.ask(&["XLEN", &format!("shop:{}", stream_of("t"))]), "1", "{said:?}");
+    assert_eq!(staying.text(&["XLEN", &format!("shop:{}", stream_of("t"))]), "1", "{said:?}");
     network.announce(&leaving, &shop).until_said("back in service");
 }
 
 #[test]
 fn the_log_shows_settings_that_have_no_effect() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server) = (Network::new(), Redis::start());
     // The server is bound to 127.0.0.1 only.
     let mut command =
@@ -264,16 +250,14 @@ fn the_log_shows_settings_that_have_no_effect() {
     announcer.until_said("unsigned, with no drain on SIGTERM");
     announcer.until_said("add it to the server's `bind` setting");
 
-    let locked = Redis::with(free_tcp_port(), &["--requirepass", "pw"]);
+    let locked = Redis::with(&["--requirepass", "pw"]);
     let announcer = Running::start(&["announce", "--redis", &locked.address(), "--to", &network.to]);
     announcer.until_said("check --password-file");
 }
 
 #[test]
 fn the_groups_and_retention_of_an_idle_topic_outlive_their_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for is_by_hand in [false, true] {
         let (network, leaving, staying) = (Network::new(), Redis::start(), Redis::start());
         let (from, to) = (leaving.address(), staying.address());
@@ -281,11 +265,11 @@ fn the_groups_and_retention_of_an_idle_topic_outlive_their_broker() {
         on(&from, &["consume", "t", "-g", "nightly", "--max", "1"], "");
         on(&from, &["topic", "retain", "t", "--max-age", "7d"], "");
         let settings = |server: &Redis| {
-            let meta = server.ask(&["HMGET", "streaming:mq:topic:t:meta", "partitions", "retention"]);
-            (meta, server.ask(&["HGETALL", "streaming:mq:topic:t:groups"]))
+            let meta = server.text(&["HMGET", "streaming:mq:topic:t:meta", "partitions", "retention"]);
+            (meta, server.text(&["HGETALL", "streaming:mq:topic:t:groups"]))
         };
         // An old mark, so that the drain need not wait for producers to notice it.
-        leaving.ask(&["SET", MARK, "1"]);
+        leaving.text(&["SET", MARK, "1"]);
         if is_by_hand {
             on(&from, &["drain", &from, "--broker", &to], "");
         } else {
@@ -302,27 +286,23 @@ fn the_groups_and_retention_of_an_idle_topic_outlive_their_broker() {
 
 #[test]
 fn a_restart_does_not_cancel_an_operators_drain() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server, other) = (Network::new(), Redis::start(), Redis::start());
-    server.ask(&["SET", MARK, "1"]);
-    server.ask(&["SET", "shop:streaming:mq:store", "x"]);
+    server.text(&["SET", MARK, "1"]);
+    server.text(&["SET", "shop:streaming:mq:store", "x"]);
     let announcer = network.announce(&server, &["--drain-on-stop", "10s", "--broker", &other.address()]);
     announcer.signal("TERM");
     announcer.ended().succeeded();
     network.announce(&server, &[]).until_said("back in service");
-    assert_eq!([MARK, &format!("shop:{MARK}")].map(|key| server.ask(&["EXISTS", key])), ["1", "0"]);
+    assert_eq!([MARK, &format!("shop:{MARK}")].map(|key| server.text(&["EXISTS", key])), ["1", "0"]);
 }
 
 #[test]
 fn a_drain_that_cannot_finish_fails_at_the_limit_and_loses_nothing() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server, full) = (Network::new(), Redis::start(), Redis::start());
     fill(&server.address());
-    full.ask(&["CONFIG", "SET", "maxmemory", "1"]);
+    full.text(&["CONFIG", "SET", "maxmemory", "1"]);
     let announcer = network.announce(&server, &["--drain-on-stop", "5s", "--broker", &full.address(), "--json"]);
     announcer.signal("TERM");
     let said = announcer.ended();
@@ -333,9 +313,7 @@ fn a_drain_that_cannot_finish_fails_at_the_limit_and_loses_nothing() {
 
 #[test]
 fn an_announcer_listens_on_the_port_that_it_announces_to_and_warns_if_it_hears_no_other_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server, other) = (Network::new(), Redis::start(), Redis::start());
     let (address, port) = (server.address(), free_udp_port());
     on(&address, &["send", "t", "x"], "");
@@ -352,30 +330,26 @@ fn an_announcer_listens_on_the_port_that_it_announces_to_and_warns_if_it_hears_n
         "10s",
     ]);
     announcer.until_said(&format!("no other broker has been announced on UDP 0.0.0.0:{port}"));
-    let _other = network.announce(&other, &["--to", &everybody(port)]);
+    let _other = network.announce(&other, &["--to", &broadcast_address(port)]);
     announcer.signal("TERM");
     announcer.ended().succeeded();
-    assert_eq!(other.ask(&["XLEN", &stream_of("t")]), "1");
+    assert_eq!(other.text(&["XLEN", &stream_of("t")]), "1");
 }
 
 #[test]
 fn sigint_ends_a_drain() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server, other) = (Network::new(), Redis::start(), Redis::start());
     let announcer = network.announce(&server, &["--drain-on-stop", "1h", "--broker", &other.address()]);
     announcer.signal("TERM");
-    eventually(|| server.ask(&["EXISTS", MARK]), |marked| marked == "1");
+    eventually(|| server.text(&["EXISTS", MARK]), |marked| marked == "1");
     announcer.signal("INT");
     assert_eq!(network.drained(&server, announcer).code(), 130);
 }
 
 #[test]
 fn an_announcer_without_a_drain_reports_the_messages_that_stay() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server) = (Network::new(), Redis::start());
     fill(&server.address());
     let announcer = network.announce(&server, &[]);
@@ -386,9 +360,7 @@ fn an_announcer_without_a_drain_reports_the_messages_that_stay() {
 
 #[test]
 fn the_last_count_is_reported_when_the_server_stops_first() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, server) = (Network::new(), Redis::start());
     fill(&server.address());
     let announcer = network.announce(&server, &["--drain-on-stop", "1h", "--discover", &network.to, "-vv"]);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Redis, Running, Said, redis_is_there, run, stream_of};
+use crate::support::{Redis, Running, Said, require_redis, run, stream_of};
 
 fn at(redis: &Redis, command: &str, input: &str) -> Said {
     let address = redis.address();
@@ -14,13 +14,13 @@ fn ok(redis: &Redis, command: &str) -> Said {
 }
 
 fn ask(redis: &Redis, command: &str) -> String {
-    redis.ask(&command.split(' ').collect::<Vec<_>>())
+    redis.text(&command.split(' ').collect::<Vec<_>>())
 }
 
 /// Stores the entries `1000-0`, `2000-0`, ... in the topic `t`.
 fn fill(redis: &Redis, count: u32) {
     let script = "for i = 1, ARGV[1] do redis.call('XADD', KEYS[1], i * 1000 .. '-0', 'payload', i) end";
-    redis.ask(&["EVAL", script, "1", &stream_of("t"), &count.to_string()]);
+    redis.text(&["EVAL", script, "1", &stream_of("t"), &count.to_string()]);
 }
 
 /// Creates a group that has processed `done` entries of [`fill`] and holds the next `pending`.
@@ -40,10 +40,10 @@ fn dry_run(redis: &Redis, command: &str) -> (Value, String) {
         return out";
     // The first client of a server writes its store id.
     ok(redis, "topics");
-    let before = redis.ask(&["EVAL", dump, "0"]);
+    let before = redis.text(&["EVAL", dump, "0"]);
     let json = ok(redis, &format!("{command} --dry-run --json")).json().remove(0);
     let text = ok(redis, &format!("{command} --dry-run")).text();
-    assert_eq!(redis.ask(&["EVAL", dump, "0"]), before, "{command}");
+    assert_eq!(redis.text(&["EVAL", dump, "0"]), before, "{command}");
     assert!(json["dry_run"] == true && text.contains("dry run: "), "{json} {text}");
     (json, text)
 }
@@ -65,9 +65,7 @@ fn discards(redis: &Redis, command: &str, unprocessed: u64) -> Value {
 
 #[test]
 fn topic_delete_counts_a_message_once_for_all_groups() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     fill(&redis, 10);
     ok(&redis, "send t later --delay 1h");
@@ -82,9 +80,7 @@ fn topic_delete_counts_a_message_once_for_all_groups() {
 
 #[test]
 fn topic_retain_counts_by_length_and_by_age() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     fill(&redis, 5_000);
     assert_eq!(discards(&redis, "topic retain t --max-len 4990", 10)["removed"], 10, "no group has read them");
@@ -106,9 +102,7 @@ fn topic_retain_counts_by_length_and_by_age() {
 
 #[test]
 fn group_changes_count_undelivered_messages_pending_messages_and_retries() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     fill(&redis, 20);
     // The first entry waits for a retry, and the next three are pending.
@@ -129,9 +123,7 @@ fn group_changes_count_undelivered_messages_pending_messages_and_retries() {
 
 #[test]
 fn due_retries_count_until_they_are_acknowledged() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     fill(&redis, 9);
     group(&redis, "g", 9, 0);
@@ -148,9 +140,7 @@ fn due_retries_count_until_they_are_acknowledged() {
 
 #[test]
 fn a_dry_run_warns_about_consumers_and_needs_no_write_access() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     fill(&redis, 40);
     group(&redis, "g", 5, 5);
@@ -172,9 +162,7 @@ fn a_dry_run_warns_about_consumers_and_needs_no_write_access() {
 
 #[test]
 fn dead_letters_and_list_queues_are_counted() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     at(&redis, "send t", "a\nb\nc\n").succeeded();
     ok(&redis, "consume t -g g --max 3 --max-deliveries 1 --exec false");
@@ -192,9 +180,7 @@ fn dead_letters_and_list_queues_are_counted() {
 
 #[test]
 fn a_dry_drain_lists_the_messages_and_leaves_the_broker_in_use() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (redis, other) = (Redis::start(), Redis::start());
     fill(&redis, 7);
     let drain = format!("drain {} --move", redis.address());
@@ -207,9 +193,7 @@ fn a_dry_drain_lists_the_messages_and_leaves_the_broker_in_use() {
 
 #[test]
 fn counts_cover_only_the_namespace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     fill(&redis, 40);
     at(&redis, "send t --namespace shop", "a\nb\nc\n").succeeded();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{Folder, Redis, Running, eventually, redis_is_there, run};
+use crate::support::{Folder, Redis, Running, eventually, require_redis, run};
 
 const PARTITIONS: &str = "4";
 /// The shortest that is allowed.
@@ -25,7 +25,7 @@ fn member(redis: &Redis, more: &[&str]) -> Running {
 
 /// How many partitions each member has, the most first.
 fn shares(redis: &Redis) -> Vec<usize> {
-    let owners = redis.ask(&["HVALS", "streaming:mq:lease:t:g:own"]);
+    let owners = redis.text(&["HVALS", "streaming:mq:lease:t:g:own"]);
     let mut shares: BTreeMap<&str, usize> = BTreeMap::new();
     // Each is a token and a member.
     for member in owners.split_whitespace().skip(1).step_by(2) {
@@ -39,7 +39,7 @@ fn shares(redis: &Redis) -> Vec<usize> {
 /// How many messages the group has not finished.
 fn pending(redis: &Redis) -> u64 {
     let of = |partition| {
-        let summary = redis.ask(&["XPENDING", &format!("stream:topic:t:p:{partition}"), "g"]);
+        let summary = redis.text(&["XPENDING", &format!("stream:topic:t:p:{partition}"), "g"]);
         summary.split(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0)
     };
     (0..4).map(of).sum()
@@ -55,9 +55,7 @@ fn lines(member: &Running) -> Vec<Value> {
 
 #[test]
 fn what_a_killed_owner_had_is_handled_by_another_within_a_lease_and_a_tick() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     send(&redis, 40);
     // It handles nothing: each of its commands waits until it is gone.
@@ -65,7 +63,7 @@ fn what_a_killed_owner_had_is_handled_by_another_within_a_lease_and_a_tick() {
     let first = member(&redis, &["--in-flight", "20", "--exec", until_it_is_gone]);
     eventually(|| pending(&redis), |pending| *pending >= 5);
     let second = member(&redis, &[]);
-    eventually(|| redis.ask(&["ZCARD", "streaming:mq:lease:t:g:members"]), |members| members.trim() == "2");
+    eventually(|| redis.text(&["ZCARD", "streaming:mq:lease:t:g:members"]), |members| members.trim() == "2");
     let killed = Instant::now();
     first.signal("KILL");
     assert_eq!(first.ended().status.code(), None);
@@ -89,9 +87,7 @@ echo "$FLOTA_FENCE" >"$row"; echo "$FLOTA_PARTITION $FLOTA_FENCE" >>"$TABLE.writ
 
 #[test]
 fn a_suspended_owner_settles_nothing_when_it_goes_on_and_its_writes_are_refused() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
     let table = folder.path().join("table").display().to_string();
@@ -103,7 +99,7 @@ fn a_suspended_owner_settles_nothing_when_it_goes_on_and_its_writes_are_refused(
     let first = member(&redis, &["--in-flight", "16", "--concurrency", "4", "--exec", &waits]);
     eventually(|| pending(&redis), |pending| *pending >= 8);
     let second = member(&redis, &["--exec", &writes, "--concurrency", "4"]);
-    eventually(|| redis.ask(&["ZCARD", "streaming:mq:lease:t:g:members"]), |members| members.trim() == "2");
+    eventually(|| redis.text(&["ZCARD", "streaming:mq:lease:t:g:members"]), |members| members.trim() == "2");
     first.signal("STOP");
     let suspended = Instant::now();
     // Everybody else takes it for dead, and handles everything.

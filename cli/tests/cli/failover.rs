@@ -7,13 +7,13 @@ mod services;
 
 use std::net::SocketAddr;
 
-use crate::support::{Redis, Running, eventually, everybody, free_tcp_port, free_udp_port};
+use crate::support::{Redis, Running, broadcast_address, eventually, free_udp_port};
 
 const STORE_ID: &str = "streaming:mq:store";
 
 /// Starts a server that accepts a replica without the default pause of 5 s.
 fn server(options: &[&str]) -> Redis {
-    Redis::with(free_tcp_port(), &[&["--repl-diskless-sync-delay", "0"], options].concat())
+    Redis::with(&[&["--repl-diskless-sync-delay", "0"], options].concat())
 }
 
 /// Starts a replica and waits until it has synchronised.
@@ -24,22 +24,22 @@ fn replica_of(primary: SocketAddr) -> Redis {
 }
 
 fn follow(replica: &Redis, primary: SocketAddr) {
-    assert_eq!(replica.ask(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]), "OK");
+    assert_eq!(replica.text(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]), "OK");
     wait_for_info(replica, "master_link_status:up");
 }
 
 fn promote(replica: &Redis) {
-    assert_eq!(replica.ask(&["REPLICAOF", "NO", "ONE"]), "OK");
+    assert_eq!(replica.text(&["REPLICAOF", "NO", "ONE"]), "OK");
 }
 
 /// Waits until the only replica has every write that the primary has made so far.
 fn replicate(primary: &Redis, replica: &Redis) {
-    let barrier = primary.ask(&["INCR", "barrier"]);
-    eventually(|| replica.ask(&["GET", "barrier"]), |value| *value == barrier);
+    let barrier = primary.text(&["INCR", "barrier"]);
+    eventually(|| replica.text(&["GET", "barrier"]), |value| *value == barrier);
 }
 
 fn wait_for_info(server: &Redis, line: &str) {
-    eventually(|| server.ask(&["INFO", "replication"]), |info| info.contains(line));
+    eventually(|| server.text(&["INFO", "replication"]), |info| info.contains(line));
 }
 
 /// Announcers on one UDP port, and a watcher that sees them.
@@ -50,7 +50,7 @@ struct Network {
 
 impl Network {
     fn new() -> Self {
-        let to = everybody(free_udp_port());
+        let to = broadcast_address(free_udp_port());
         Self { watcher: Running::start(&["watch", "--json", "--discover", &to]), to }
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Redis, Said, redis_is_there, run, stream_of};
+use crate::support::{Redis, Said, require_redis, run, stream_of};
 
 /// Has every name that Flota uses in its own entries, except `payload`.
 const FIELDS: [(&str, &str); 9] = [
@@ -20,7 +20,7 @@ const FIELDS: [(&str, &str); 9] = [
 fn add_order(server: &Redis) -> String {
     let stream = stream_of("t");
     let fields = FIELDS.iter().flat_map(|(name, value)| [*name, *value]);
-    server.ask(&["XADD", &stream, "*"].into_iter().chain(fields).collect::<Vec<_>>());
+    server.text(&["XADD", &stream, "*"].into_iter().chain(fields).collect::<Vec<_>>());
     format!("{{{}}}", FIELDS.map(|(name, value)| format!("{name:?}:{value:?}")).join(","))
 }
 
@@ -36,9 +36,7 @@ fn consume(server: &Redis, group: &str, count: usize) -> Vec<Value> {
 
 #[test]
 fn every_reader_gets_the_fields_as_json() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let body = add_order(&server);
     let tail = flota(&[&server], &["tail", "t", "--from", "start", "--max", "1"]);
@@ -49,16 +47,14 @@ fn every_reader_gets_the_fields_as_json() {
     let executed = flota(&[&server], &["consume", "t", "-g", "g", "--max", "1", "--idle", "20", "--exec", "cat"]);
     assert_eq!(executed.text().trim_end(), body);
     // No environment variable can hold this id.
-    server.ask(&["XADD", &stream_of("t"), "*", "id", "a\0b"]);
+    server.text(&["XADD", &stream_of("t"), "*", "id", "a\0b"]);
     let executed = flota(&[&server], &["consume", "t", "-g", "g", "--max", "1", "--idle", "20", "--exec", "cat"]);
     assert_eq!(executed.text().trim_end(), r#"{"id":"a\u0000b"}"#);
 }
 
 #[test]
 fn a_drain_moves_all_fields() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (old, new) = (Redis::start(), Redis::start());
     flota(&[&old, &new], &["consume", "t", "-g", "g", "--idle", "0.2"]);
     let body = add_order(&old);
@@ -69,14 +65,12 @@ fn a_drain_moves_all_fields() {
 
 #[test]
 fn the_java_layout_has_partitions_and_headers() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
-    server.ask(&["HSET", "streaming:mq:topic:t:meta", "partitionCount", "4"]);
+    server.text(&["HSET", "streaming:mq:topic:t:meta", "partitionCount", "4"]);
     let add = |partition: u32| {
         let stream = format!("stream:topic:t:p:{partition}");
-        server.ask(&["XADD", &stream, "*", "payload", "x", "retryCount", "0", "headers", r#"{"tenant":"acme"}"#]);
+        server.text(&["XADD", &stream, "*", "payload", "x", "retryCount", "0", "headers", r#"{"tenant":"acme"}"#]);
     };
     add(1);
     add(3);
@@ -85,13 +79,13 @@ fn the_java_layout_has_partitions_and_headers() {
 
     // A producer that states no count uses all four.
     run(&["send", "t", "--broker", &server.address()], b"a\nb\nc\nd\n").succeeded();
-    let lengths = [0, 1, 2, 3].map(|partition| server.ask(&["XLEN", &format!("stream:topic:t:p:{partition}")]));
+    let lengths = [0, 1, 2, 3].map(|partition| server.text(&["XLEN", &format!("stream:topic:t:p:{partition}")]));
     assert_eq!(lengths, ["1", "2", "1", "2"]);
     let messages = consume(&server, "g", 6);
     assert_eq!(messages.iter().filter(|message| message["headers"] == json!({"tenant": "acme"})).count(), 2);
 
     // The Java side grows the topic.
-    server.ask(&["HSET", "streaming:mq:topic:t:meta", "partitionCount", "6"]);
+    server.text(&["HSET", "streaming:mq:topic:t:meta", "partitionCount", "6"]);
     add(5);
     assert_eq!(consume(&server, "g", 1)[0]["partition"], 5);
     flota(&[&server], &["send", "t", "x", "--partitions", "4"]);

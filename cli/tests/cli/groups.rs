@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Redis, Running, Said, eventually, redis_is_there, run, stream_of};
+use crate::support::{Redis, Running, Said, eventually, require_redis, run, stream_of};
 
 fn at<'a>(redis: &'a str, args: &[&'a str]) -> Vec<&'a str> {
     [args, &["--broker", redis]].concat()
@@ -26,9 +26,7 @@ fn groups(redis: &Redis, args: &[&str]) -> Said {
 
 #[test]
 fn a_paused_group_reads_nothing_until_it_is_resumed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let address = redis.address();
     send(&redis, "one\n");
@@ -53,7 +51,7 @@ fn a_paused_group_reads_nothing_until_it_is_resumed() {
     let other = Redis::start();
     let both = ["consume", "t", "-g", "g", "--idle", "1", "--broker", &address];
     assert_eq!(run(&at(&other.address(), &both), b"").succeeded().text(), "");
-    assert_eq!(other.ask(&["HGET", "streaming:mq:topic:t:groups", "g"]), "1 live 0 1");
+    assert_eq!(other.text(&["HGET", "streaming:mq:topic:t:groups", "g"]), "1 live 0 1");
 
     assert!(groups(&redis, &["pause", "t", "g"]).succeeded().text().contains("already paused"));
     groups(&redis, &["resume", "t", "g"]).succeeded();
@@ -64,22 +62,20 @@ fn a_paused_group_reads_nothing_until_it_is_resumed() {
 
 #[test]
 fn a_paused_owner_of_partitions_keeps_them() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     send(&redis, "one\n");
     let consumer = Running::start(&at(&redis.address(), &["consume", "t", "-g", "g", "--partitioned", "--json"]));
     consumer.until(|message| message["body"] == "one");
-    let owners = redis.ask(&["HGETALL", "streaming:mq:lease:t:g:own"]);
+    let owners = redis.text(&["HGETALL", "streaming:mq:lease:t:g:own"]);
     groups(&redis, &["pause", "t", "g"]).succeeded();
     consumer.until_said("group g is paused");
     send(&redis, "two\n");
     // For longer than a member may be deaf that has something to read.
-    let clock = || redis.ask(&["HGET", "streaming:mq:lease:t:g", "clock"]).parse::<u64>().unwrap();
+    let clock = || redis.text(&["HGET", "streaming:mq:lease:t:g", "clock"]).parse::<u64>().unwrap();
     let paused = clock();
     eventually(clock, |now| *now > paused + 10_000);
-    assert_eq!(redis.ask(&["HGETALL", "streaming:mq:lease:t:g:own"]), owners);
+    assert_eq!(redis.text(&["HGETALL", "streaming:mq:lease:t:g:own"]), owners);
     assert_eq!(consumer.lines().len(), 1);
     groups(&redis, &["resume", "t", "g"]).succeeded();
     consumer.until(|message| message["body"] == "two");
@@ -87,14 +83,12 @@ fn a_paused_owner_of_partitions_keeps_them() {
 
 #[test]
 fn a_group_begins_anew_where_it_is_told() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     for body in ["one\n", "two\n", "three\n"] {
         // Entries of one millisecond would have one time.
-        let now = redis.ask(&["TIME"]);
-        eventually(|| redis.ask(&["TIME"]), |later| later[..later.len() - 3] != now[..now.len() - 3]);
+        let now = redis.text(&["TIME"]);
+        eventually(|| redis.text(&["TIME"]), |later| later[..later.len() - 3] != now[..now.len() - 3]);
         send(&redis, body);
     }
     assert_eq!(consumed(&redis), ["one", "two", "three"]);
@@ -104,7 +98,7 @@ fn a_group_begins_anew_where_it_is_told() {
     let broker = serde_json::json!({"address": redis.address(), "partitions": 1, "pending": 0, "retries": 0});
     assert_eq!(said.json()[0]["brokers"][0], broker);
     assert_eq!(consumed(&redis), ["one", "two", "three"]);
-    let second = redis.ask(&["XRANGE", &stream_of("t"), "-", "+", "COUNT", "2"]);
+    let second = redis.text(&["XRANGE", &stream_of("t"), "-", "+", "COUNT", "2"]);
     let second = second.split(' ').filter(|word| word.contains('-') && word.len() == 15).nth(1).unwrap().to_string();
     groups(&redis, &["reset", "t", "g", "--to", &second]).succeeded();
     assert_eq!(consumed(&redis), ["two", "three"]);
@@ -112,21 +106,19 @@ fn a_group_begins_anew_where_it_is_told() {
     // What was in hand, or waits for a retry, is skipped with the rest.
     send(&redis, "four\n");
     let consumer = Running::start(&at(&redis.address(), &["consume", "t", "-g", "g", "--exec", "exit 1"]));
-    eventually(|| redis.ask(&["ZCARD", "streaming:mq:retry:t:g:0"]), |waiting| waiting == "1");
+    eventually(|| redis.text(&["ZCARD", "streaming:mq:retry:t:g:0"]), |waiting| waiting == "1");
     consumer.signal("KILL");
     consumer.ended();
     let said = groups(&redis, &["reset", "t", "g", "--to", "now", "--json"]).succeeded();
     assert_eq!(said.json()[0]["brokers"][0]["retries"], 1);
-    assert_eq!(redis.ask(&["EXISTS", "streaming:mq:retry:t:g:0", "streaming:mq:retry:t:g"]), "0");
+    assert_eq!(redis.text(&["EXISTS", "streaming:mq:retry:t:g:0", "streaming:mq:retry:t:g"]), "0");
     send(&redis, "five\n");
     assert_eq!(consumed(&redis), ["five"]);
 }
 
 #[test]
 fn a_group_with_consumers_is_left_alone_unless_forced() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     send(&redis, "one\ntwo\n");
     let consumer = Running::start(&at(&redis.address(), &["consume", "t", "-g", "g", "--json"]));
@@ -146,25 +138,23 @@ fn a_group_with_consumers_is_left_alone_unless_forced() {
 
 #[test]
 fn a_deleted_group_leaves_nothing() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     send(&redis, "one\n");
     let consumer = Running::start(&at(&redis.address(), &["consume", "t", "-g", "g", "--exec", "exit 1"]));
     // It has failed once, come back through the group's own stream, and waits again.
     let again = format!("{}:retry:g", stream_of("t"));
-    eventually(|| redis.ask(&["EXISTS", &again, "streaming:mq:retry:t:g:0"]), |there| there == "2");
+    eventually(|| redis.text(&["EXISTS", &again, "streaming:mq:retry:t:g:0"]), |there| there == "2");
     consumer.signal("KILL");
     consumer.ended();
-    redis.ask(&["HSET", "streaming:mq:lease:t:g:own", "0", "7 flota.x.1"]);
+    redis.text(&["HSET", "streaming:mq:lease:t:g:own", "0", "7 flota.x.1"]);
     let topic = &run(&at(&redis.address(), &["topics", "t", "--json"]), b"").succeeded().json()[0];
     assert_eq!(topic["brokers"][0]["partitions"][0]["groups"][0]["owner"], "flota.x.1", "{topic}");
 
     eventually(|| groups(&redis, &["delete", "t", "g"]), |said| said.code() == 0);
-    let left = redis.ask(&["KEYS", "*"]);
+    let left = redis.text(&["KEYS", "*"]);
     assert!(!left.split(' ').any(|key| key.ends_with(":g") || key.contains(":g:")), "{left}");
-    assert_eq!(redis.ask(&["XINFO", "GROUPS", &stream_of("t")]), "");
+    assert_eq!(redis.text(&["XINFO", "GROUPS", &stream_of("t")]), "");
     assert_eq!(groups(&redis, &["t", "--json"]).succeeded().text(), "");
     // One of the same name is a new one.
     assert_eq!(consumed(&redis), ["one"]);
@@ -172,13 +162,11 @@ fn a_deleted_group_leaves_nothing() {
 
 #[test]
 fn the_table_explains_released_messages_and_names_the_position_as_reset_does() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     assert_eq!(consumed(&redis), [Value::Null; 0]);
     send(&redis, "one\n");
-    redis.ask(&["XREADGROUP", "GROUP", "g", "@free", "STREAMS", &stream_of("t"), ">"]);
+    redis.text(&["XREADGROUP", "GROUP", "g", "@free", "STREAMS", &stream_of("t"), ">"]);
     let text = groups(&redis, &["t"]).succeeded().text();
     assert!(text.contains("(released): returned unprocessed") && !text.contains("@free"), "{text}");
     assert!(text.lines().nth(1).unwrap().contains(" start "), "{text}");

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::support::{Folder, Redis, Running, Said, flota, redis_is_there, run};
+use crate::support::{Folder, Redis, Running, Said, flota, require_redis, run};
 
 const LIMIT: usize = 16 << 20;
 
@@ -17,7 +17,7 @@ fn at(redis: &Redis, args: &[&str], input: &[u8]) -> Said {
 fn stored(redis: &Redis, verb: &str, name: &str) -> Vec<Value> {
     let key = match verb {
         "push" => format!("imq:{name}"),
-        _ => redis.ask(&["KEYS", &format!("*:{name}{}", if verb == "send" { ":p:0" } else { "" })]),
+        _ => redis.text(&["KEYS", &format!("*:{name}{}", if verb == "send" { ":p:0" } else { "" })]),
     };
     let script = "local out = {}
         if redis.call('TYPE', KEYS[1]).ok == 'list' then
@@ -28,7 +28,7 @@ fn stored(redis: &Redis, verb: &str, name: &str) -> Vec<Value> {
           end
         end
         return #out == 0 and '[]' or cjson.encode(out)";
-    serde_json::from_str(&redis.ask(&["EVAL", script, "1", &key])).unwrap()
+    serde_json::from_str(&redis.text(&["EVAL", script, "1", &key])).unwrap()
 }
 
 /// Runs a command in 512 MiB of address space.
@@ -46,9 +46,7 @@ fn capped(redis: &Redis, args: &[&str], input: File) -> Said {
 
 #[test]
 fn bom_crlf_and_blank_lines_are_handled_alike_by_every_command() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let input = "\u{feff}a\r\n\r\nb\r\n \r\n".as_bytes();
     for verb in ["send", "publish", "push"] {
@@ -76,9 +74,7 @@ fn bom_crlf_and_blank_lines_are_handled_alike_by_every_command() {
 
 #[test]
 fn skipped_lines_count_towards_line_numbers() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let said = at(&redis, &["push", "q", "--skip-blank", "--json"], b"\na\n\n\nb\n\xff\nc\n");
     assert_eq!((&said.json()[0]["sent"], &said.json()[0]["stopped_at_line"]), (&json!(2), &json!(6)), "{said:?}");
@@ -88,9 +84,7 @@ fn skipped_lines_count_towards_line_numbers() {
 
 #[test]
 fn json_is_pushed_and_popped_unchanged() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let input = "{\"z\": 1.10, \"a\": 25000000000000000001, \"a\": \"\\u00e4\"}\n[-117.83372319034365,1e999,-0]\n";
     for gzip in [&[][..], &["--gzip"]] {
@@ -106,9 +100,7 @@ fn json_is_pushed_and_popped_unchanged() {
 
 #[test]
 fn broken_json_is_pushed_as_a_string_with_a_warning() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let said = at(&redis, &["push", "q"], b"{\"a\":1}\nhello\n{\"a\":\n").succeeded();
     assert!(said.err.contains("line 2 is not JSON") && said.err.contains("line 3 looks like broken JSON"), "{said:?}");
@@ -121,9 +113,7 @@ fn broken_json_is_pushed_as_a_string_with_a_warning() {
 
 #[test]
 fn an_oversized_line_fails_alone() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let input = format!("a\n\n{}\nb\n", "x".repeat(LIMIT + 100));
     for args in [&["send", "t"][..], &["push", "t", "--gzip"]] {
@@ -139,9 +129,7 @@ fn an_oversized_line_fails_alone() {
 
 #[test]
 fn endless_input_is_refused_in_bounded_memory() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let zeros = || File::open("/dev/zero").unwrap();
     for args in ["send t", "send t -", "send t --raw", "publish c", "push q", "push q -", "call s", "decode"] {
@@ -155,9 +143,7 @@ fn endless_input_is_refused_in_bounded_memory() {
 
 #[test]
 fn large_lines_are_not_read_far_ahead() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (redis, folder) = (Redis::start(), Folder::new());
     // A sparse file of 640 MiB. The broker refuses writes, so the reader runs ahead as far as it may.
     let path = folder.path().join("lines");
@@ -165,7 +151,7 @@ fn large_lines_are_not_read_far_ahead() {
     for line in 1..=80 {
         std::os::unix::fs::FileExt::write_at(&file, b"\n", line * (8 << 20)).unwrap();
     }
-    redis.ask(&["CONFIG", "SET", "maxmemory", "1"]);
+    redis.text(&["CONFIG", "SET", "maxmemory", "1"]);
     let said = capped(&redis, &["send", "t", "--wait", "3s", "--json"], File::open(&path).unwrap());
     assert_eq!(said.code(), 1, "{said:?}");
     assert_eq!(said.json()[0]["stopped_at_line"], 1);
@@ -173,9 +159,7 @@ fn large_lines_are_not_read_far_ahead() {
 
 #[test]
 fn an_endless_answer_fails_without_waiting_for_the_handler_timeout() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let exec = "cat /dev/zero; sleep 3600";
     let _server =

@@ -1,12 +1,10 @@
 //! List queues: pushed to and taken from.
 
-use crate::support::{Redis, redis_is_there, run};
+use crate::support::{Redis, require_redis, run};
 
 #[test]
 fn what_is_pushed_is_popped_once() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let brokers: Vec<String> = servers.iter().flat_map(|server| ["--broker".to_string(), server.address()]).collect();
     let at = |args: &[&str], input: &[u8]| {
@@ -20,7 +18,7 @@ fn what_is_pushed_is_popped_once() {
     lines.sort_unstable();
     assert_eq!(lines, ["2", "one", "three", r#"{"to": "Ada"}"#]);
     for server in &servers {
-        assert_eq!(server.ask(&["EXISTS", "imq:mail:client"]), "0");
+        assert_eq!(server.text(&["EXISTS", "imq:mail:client"]), "0");
     }
     let said = at(&["pop", "mail:client", "--idle", "0.5"], b"").succeeded().text();
     assert_eq!(said, "");
@@ -28,9 +26,7 @@ fn what_is_pushed_is_popped_once() {
 
 #[test]
 fn a_message_for_programs_says_who_sent_it() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let address = server.address();
     run(&["push", "mail", "hello", "--from", "Alpha", "--broker", &address], b"").succeeded();
@@ -48,26 +44,22 @@ fn a_name_that_is_none_is_said() {
 
 #[test]
 fn what_is_no_text_is_refused_and_not_changed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let address = server.address();
     let push = |args: &[&str], input: &[u8]| run(&[&["push", "mail", "--broker", &address], args].concat(), input);
     let one = push(&["-"], b"a\xff");
     assert_eq!((one.code(), one.out.len()), (2, 0), "{one:?}");
     assert!(one.err.contains("not UTF-8") && one.err.contains("base64"), "{one:?}");
-    assert_eq!(server.ask(&["EXISTS", "imq:mail"]), "0");
+    assert_eq!(server.text(&["EXISTS", "imq:mail"]), "0");
     let lines = push(&[], b"1\n2\na\xff\n4\n");
     assert!(lines.code() == 2 && lines.err.contains("sent before this error: 2 of 2"), "{lines:?}");
-    assert_eq!(server.ask(&["LLEN", "imq:mail"]), "2");
+    assert_eq!(server.text(&["LLEN", "imq:mail"]), "2");
 }
 
 #[test]
 fn what_is_cleared_is_said_first() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let address = server.address();
     let at = |args: &[&str], input: &[u8]| run(&[args, &["--broker", &address]].concat(), input);
@@ -76,8 +68,8 @@ fn what_is_cleared_is_said_first() {
     let would = at(&["clear", "mail"], b"");
     assert_eq!(would.code(), 2);
     assert!(would.err.contains("3 waiting messages and 1 delayed message"), "{}", would.err);
-    assert_eq!(server.ask(&["LLEN", "imq:mail"]), "3");
+    assert_eq!(server.text(&["LLEN", "imq:mail"]), "3");
     let cleared = at(&["clear", "mail", "--yes", "--json"], b"").succeeded().json().remove(0);
     assert_eq!((&cleared["length"], &cleared["scheduled"]), (&3.into(), &1.into()));
-    assert_eq!(server.ask(&["EXISTS", "imq:mail", "imq:mail:delayed"]), "0");
+    assert_eq!(server.text(&["EXISTS", "imq:mail", "imq:mail:delayed"]), "0");
 }

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::{Redis, redis_is_there, run};
+use crate::support::{Redis, require_redis, run};
 
 fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
     args.iter().copied().chain(servers.iter().flat_map(|server| ["--broker", server])).collect()
@@ -11,9 +11,7 @@ fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn a_key_has_one_broker_for_all_who_send() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     for (topic, strict) in [("t", None), ("strict", Some("--strict"))] {
@@ -21,7 +19,7 @@ fn a_key_has_one_broker_for_all_who_send() {
             let args: Vec<&str> = ["send", topic, "x", "--key", "customer-42"].into_iter().chain(strict).collect();
             run(&at(&addresses, &args), b"").succeeded();
         }
-        let mut lengths = servers.each_ref().map(|server| server.ask(&["XLEN", &format!("stream:topic:{topic}:p:0")]));
+        let mut lengths = servers.each_ref().map(|server| server.text(&["XLEN", &format!("stream:topic:{topic}:p:0")]));
         lengths.sort();
         assert_eq!(lengths, ["0", "0", "8"], "{topic}");
     }
@@ -36,9 +34,7 @@ fn keys_that_never_move_need_a_fixed_fleet() {
 
 #[test]
 fn what_has_expired_and_what_was_sent_twice_is_not_printed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     // Long enough to find a broker: what has expired before is not sent.

@@ -1,14 +1,12 @@
 //! `--namespace` and `FLOTA_NAMESPACE`.
 
-use crate::support::{Redis, flota, redis_is_there, run};
+use crate::support::{Redis, flota, require_redis, run};
 
 #[test]
 fn the_flag_and_the_variable_confine_commands_to_the_keys_of_a_limited_user() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
-    redis.ask(&["ACL", "SETUSER", "shop", "on", ">pw", "~shop:*", "allchannels", "+@all"]);
+    redis.text(&["ACL", "SETUSER", "shop", "on", ">pw", "~shop:*", "allchannels", "+@all"]);
     let shop = |variable: Option<&str>, args: &[&str]| {
         let mut command = flota(args);
         command.env("FLOTA_BROKERS", redis.address()).env("FLOTA_USER", "shop").env("FLOTA_PASSWORD", "pw");
@@ -22,24 +20,22 @@ fn the_flag_and_the_variable_confine_commands_to_the_keys_of_a_limited_user() {
     assert!(shop(Some("shop"), &["topics"]).contains("jobs"));
     assert_eq!(shop(Some("shop"), &["consume", "jobs", "-g", "g", "--max", "2"]), "one\ntwo\n");
     assert!(shop(Some("shop"), &["pop", "mail", "--max", "1"]).contains("three"));
-    assert_eq!(redis.ask(&["ACL", "LOG"]), "");
-    let keys = redis.ask(&["KEYS", "*"]);
+    assert_eq!(redis.text(&["ACL", "LOG"]), "");
+    let keys = redis.text(&["KEYS", "*"]);
     assert!(keys.split(' ').all(|key| key.starts_with("shop:")), "{keys}");
     assert_eq!(run(&["topics", "--json", "--broker", &redis.address()], b"").succeeded().text(), "");
 }
 
 #[test]
 fn a_drain_does_not_advise_to_stop_a_server_that_has_other_users() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let [first, second] = servers.each_ref().map(Redis::address);
     run(&["push", "mail", "x", "--namespace", "shop", "--broker", &first], b"").succeeded();
     // Old marks, so that the drains need not wait for producers to notice them.
-    servers[0].ask(&["MSET", "streaming:mq:draining", "1", "shop:streaming:mq:draining", "1"]);
+    servers[0].text(&["MSET", "streaming:mq:draining", "1", "shop:streaming:mq:draining", "1"]);
     let drain = ["drain", &first, "--move", "--broker", &first, "--broker", &second];
-    let lengths = || servers.each_ref().map(|server| server.ask(&["LLEN", "shop:imq:mail"]));
+    let lengths = || servers.each_ref().map(|server| server.text(&["LLEN", "shop:imq:mail"]));
 
     let plain = run(&drain, b"").succeeded();
     assert!(plain.text().contains("is empty outside its namespaces") && plain.err.contains("shop"), "{plain:?}");

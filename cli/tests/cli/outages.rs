@@ -2,16 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{Folder, Redis, Running, free_tcp_port, redis_is_there, run};
+use crate::support::{Folder, Redis, Running, free_tcp_port, require_redis, run};
 
 const READERS: [&[&str]; 4] =
     [&["consume", "t", "-g", "g"], &["consume", "t", "-g", "e", "--exec", "true"], &["pop", "t"], &["subscribe", "t"]];
 
 #[test]
 fn a_dead_broker_holds_no_command_slot_and_is_named_at_exit() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (dying, healthy, folder) = (Redis::start(), Redis::start(), Folder::new());
     let (a, b, gate) = (dying.address(), healthy.address(), folder.path().join("gate"));
     run(&["send", "t", "x", "--broker", &a], b"").succeeded();
@@ -29,12 +27,10 @@ fn a_dead_broker_holds_no_command_slot_and_is_named_at_exit() {
 
 #[test]
 fn idle_fails_if_one_broker_cannot_be_read() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (healthy, denying) = (Redis::start(), Redis::start());
     let deny = "ACL SETUSER default -xread -xreadgroup -blmove -lmove -brpoplpush -rpoplpush -brpop -rpop";
-    assert_eq!(denying.ask(&deny.split(' ').collect::<Vec<_>>()), "OK");
+    assert_eq!(denying.text(&deny.split(' ').collect::<Vec<_>>()), "OK");
     for (faulty, cause) in
         [(denying.address(), "cannot read"), (format!("127.0.0.1:{}", free_tcp_port()), "the broker is unavailable")]
     {
@@ -49,35 +45,31 @@ fn idle_fails_if_one_broker_cannot_be_read() {
 
 #[test]
 fn idle_fails_on_a_frozen_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let reader = Running::start(&["subscribe", "t", "-v", "--idle", "3", "--broker", &redis.address()]);
     reader.until_said("listening to");
-    redis.ask(&["CLIENT", "PAUSE", "60000"]);
+    redis.text(&["CLIENT", "PAUSE", "60000"]);
     assert_eq!(reader.ended().code(), 1);
 }
 
 #[test]
 fn a_full_broker_is_named_and_every_line_before_the_stop_is_stored() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let input: String = (1..=6_000).map(|line| format!("line#{line}#{}\n", "x".repeat(1_000))).collect();
     for verb in ["send", "push", "publish"] {
-        let redis = Redis::with(free_tcp_port(), &["--maxmemory", "3mb"]);
+        let redis = Redis::with(&["--maxmemory", "3mb"]);
         let at = ["--wait", "2", "-q", "--json", "--broker", &redis.address()];
         let said = run(&[&[verb, "t"], &at[..]].concat(), input.as_bytes());
         assert!(said.code() == 1 && said.err.contains("memory") && !said.err.contains("no broker"), "{said:?}");
         let stop = said.json()[0]["stopped_at_line"].as_u64().unwrap();
-        let dump = |key| redis.ask(&["XRANGE", key, "-", "+"]) + &redis.ask(&["LRANGE", key, "0", "-1"]);
-        let keys = redis.ask(&["KEYS", "*"]);
+        let dump = |key| redis.text(&["XRANGE", key, "-", "+"]) + &redis.text(&["LRANGE", key, "0", "-1"]);
+        let keys = redis.text(&["KEYS", "*"]);
         let data: String = keys.split(' ').map(dump).collect();
         let stored: BTreeSet<u64> = data.split('#').filter_map(|part| part.parse().ok()).collect();
         assert_eq!((1..).find(|line| !stored.contains(line)), Some(stop), "{verb}");
 
-        redis.ask(&["CONFIG", "SET", "maxmemory", "1"]);
+        redis.text(&["CONFIG", "SET", "maxmemory", "1"]);
         let call = run(&[&["call", "s", "x", "--timeout", "1"], &at[..]].concat(), b"");
         assert!(call.code() == 1 && call.err.contains("memory"), "{call:?}");
     }
@@ -85,9 +77,7 @@ fn a_full_broker_is_named_and_every_line_before_the_stop_is_stored() {
 
 #[test]
 fn invalid_input_gives_its_line() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let push = ["push", "t", "--json", "--broker", &redis.address()];
     assert_eq!(run(&push, b"a\n\n\xff\nb\n").json()[0]["stopped_at_line"], 3);

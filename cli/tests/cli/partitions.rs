@@ -1,20 +1,18 @@
 //! How many partitions a topic has: who may say so, and how it grows.
 
-use crate::support::{Redis, Running, redis_is_there, run};
+use crate::support::{Redis, Running, require_redis, run};
 
 fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
     args.iter().copied().chain(servers.iter().flat_map(|server| ["--broker", server])).collect()
 }
 
 fn lengths(server: &Redis, partitions: u32) -> Vec<String> {
-    (0..partitions).map(|i| server.ask(&["XLEN", &format!("stream:topic:t:p:{i}")])).collect()
+    (0..partitions).map(|i| server.text(&["XLEN", &format!("stream:topic:t:p:{i}")])).collect()
 }
 
 #[test]
 fn the_first_number_holds_and_another_is_refused_with_both() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     run(&at(&addresses, &["send", "t", "--partitions", "4"]), b"1\n2\n3\n4\n5\n6\n7\n8\n").succeeded();
@@ -40,9 +38,7 @@ fn the_first_number_holds_and_another_is_refused_with_both() {
 
 #[test]
 fn growth_begins_with_the_partitions_that_are_there() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let servers = [redis.address()];
     let grow = |topic, to| run(&at(&servers, &["topic", "grow", topic, to]), b"").succeeded().text();
@@ -54,9 +50,7 @@ fn growth_begins_with_the_partitions_that_are_there() {
 
 #[test]
 fn it_grows_while_it_is_used_and_never_shrinks() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     run(&at(&addresses, &["send", "t", "--partitions", "2"]), b"1\n2\n3\n4\n").succeeded();
@@ -69,10 +63,10 @@ fn it_grows_while_it_is_used_and_never_shrinks() {
     assert_eq!((&grown[0]["from"], &grown[0]["to"]), (&2.into(), &6.into()), "{grown:?}");
     assert_eq!(grown[0]["brokers"].as_array().map(Vec::len), Some(2), "{grown:?}");
     for server in &servers {
-        assert_eq!(server.ask(&["HMGET", "streaming:mq:topic:t:meta", "partitions", "version"]), "6 2");
+        assert_eq!(server.text(&["HMGET", "streaming:mq:topic:t:meta", "partitions", "version"]), "6 2");
     }
     // The group has its place in the new streams before anybody reads them.
-    let groups = servers[0].ask(&["XINFO", "GROUPS", "stream:topic:t:p:5"]);
+    let groups = servers[0].text(&["XINFO", "GROUPS", "stream:topic:t:p:5"]);
     assert!(groups.contains("name g"), "{groups}");
 
     let bodies: Vec<String> = (10..22).map(|n| n.to_string()).collect();

@@ -8,7 +8,7 @@ use std::process::Command;
 use flota_test_support::report_skip;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::support::{Folder, Redis, Running, Said, eventually, flota, redis_is_there, run};
+use crate::support::{Folder, Redis, Running, Said, eventually, flota, has_redis, run};
 
 /// Makes the next argument PID 1 and the leader of a process group, as a container runtime does.
 const UNSHARE: [&str; 6] = ["--map-root-user", "--pid", "--fork", "--mount-proc", "--kill-child", "setsid"];
@@ -26,7 +26,7 @@ struct Container {
 
 impl Container {
     fn start(verb: &[&str], script: &str) -> Option<Self> {
-        if !redis_is_there() || !has_pid_namespaces() {
+        if !has_redis() || !has_pid_namespaces() {
             return None;
         }
         let (redis, folder) = (Redis::start(), Folder::new());

@@ -3,20 +3,18 @@
 use std::collections::BTreeSet;
 use std::io::{Write, pipe};
 
-use crate::support::{Redis, Running, eventually, flota, free_tcp_port, redis_is_there};
+use crate::support::{Redis, Running, eventually, flota, free_tcp_port, require_redis};
 
 /// The numbers of the lines that the server has stored.
 fn stored(redis: &Redis) -> BTreeSet<u64> {
-    let dump = |key| redis.ask(&["XRANGE", key, "-", "+"]) + &redis.ask(&["LRANGE", key, "0", "-1"]);
-    let data: String = redis.ask(&["KEYS", "*"]).split(' ').map(dump).collect();
+    let dump = |key| redis.text(&["XRANGE", key, "-", "+"]) + &redis.text(&["LRANGE", key, "0", "-1"]);
+    let data: String = redis.text(&["KEYS", "*"]).split(' ').map(dump).collect();
     data.split('#').filter_map(|part| part.parse().ok()).collect()
 }
 
 #[test]
 fn later_lines_pass_a_held_broker_and_an_interrupt_names_the_first_missing_line() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for verb in ["send", "publish", "push"] {
         let (held, free) = (Redis::start(), Redis::start());
         let (input, mut lines) = pipe().unwrap();
@@ -32,7 +30,7 @@ fn later_lines_pass_a_held_broker_and_an_interrupt_names_the_first_missing_line(
             eventually(|| stored(&held).len() + stored(&free).len(), |all| *all == written);
         }
 
-        held.ask(&["CLIENT", "PAUSE", "3600000", "WRITE"]);
+        held.text(&["CLIENT", "PAUSE", "3600000", "WRITE"]);
         write(700);
         eventually(|| stored(&free).len(), |count| *count >= 300);
         sender.signal("INT");

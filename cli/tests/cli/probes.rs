@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use crate::support::{
-    PATIENCE, Redis, Running, eventually, everybody, free_tcp_port, free_udp_port, redis_is_there, run,
+    PATIENCE, Redis, Running, broadcast_address, eventually, free_tcp_port, free_udp_port, require_redis, run,
 };
 
 struct Monitored {
@@ -37,9 +37,7 @@ impl Monitored {
 
 #[test]
 fn a_consumer_counts_its_messages_and_is_ready_only_while_it_can_read() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let broker = format!("--broker={}", server.address);
     let consumer = Monitored::start(&["consume", "t", "-g", "g", &broker]);
@@ -49,7 +47,7 @@ fn a_consumer_counts_its_messages_and_is_ready_only_while_it_can_read() {
     assert!(metrics.contains("\nflota_process_ready 1\n"), "{metrics}");
     assert_eq!(consumer.get("/").0, 404);
 
-    server.ask(&["ACL", "SETUSER", "default", "-xreadgroup"]);
+    server.text(&["ACL", "SETUSER", "default", "-xreadgroup"]);
     assert!(consumer.expect("/readyz", 503, "not_consuming").contains("NOPERM"));
     assert_eq!(consumer.get("/healthz").0, 200);
     drop(server);
@@ -59,9 +57,7 @@ fn a_consumer_counts_its_messages_and_is_ready_only_while_it_can_read() {
 
 #[test]
 fn every_long_running_command_serves_the_probes() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let broker = format!("--broker={}", server.address);
     for args in [&["pop", "q"][..], &["subscribe", "c"], &["tail", "t"], &["watch"], &["serve", "s", "--exec=cat"]] {
@@ -78,9 +74,7 @@ fn every_long_running_command_serves_the_probes() {
 
 #[test]
 fn commands_that_keep_timing_out_make_a_worker_unready() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let broker = format!("--broker={}", server.address);
     run(&["send", "t", &broker], b"a\nb\nc\n").succeeded();
@@ -91,9 +85,7 @@ fn commands_that_keep_timing_out_make_a_worker_unready() {
 
 #[test]
 fn a_worker_that_finishes_its_message_is_live_but_not_ready() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let broker = format!("--broker={}", server.address);
     run(&["send", "t", "a", &broker], b"").succeeded();
@@ -106,26 +98,24 @@ fn a_worker_that_finishes_its_message_is_live_but_not_ready() {
 
 #[test]
 fn an_announcer_is_ready_while_it_announces() {
-    if !redis_is_there() {
-        return;
-    }
-    let (port, to) = (free_tcp_port(), everybody(free_udp_port()));
+    require_redis!();
+    let (port, to) = (free_tcp_port(), broadcast_address(free_udp_port()));
     let address = format!("127.0.0.1:{port}");
     let announcer =
         Monitored::start(&["announce", "--redis", &address, "--advertise", &address, "--to", &to, "--interval=0.1"]);
     announcer.expect("/readyz", 503, "no_broker");
-    let server = Redis::with(port, &[]);
+    let server = Redis::on_port(port, &[]);
     announcer.expect("/readyz", 200, "healthy");
     let metrics = announcer.expect("/metrics", 200, "\nflota_announcer_unprocessed_messages 0\n");
     assert!(metrics.contains("\nflota_announcer_destinations 1\n"), "{metrics}");
-    server.ask(&["CLIENT", "PAUSE", "600000"]);
+    server.text(&["CLIENT", "PAUSE", "600000"]);
     announcer.expect("/readyz", 503, "not_announcing");
     assert_eq!(announcer.get("/healthz").0, 200);
 }
 
 #[test]
 fn idle_connections_are_closed_to_make_room_for_probes() {
-    let dev = Monitored::start(&["dev", "--brokers=1", "--to", &everybody(free_udp_port())]);
+    let dev = Monitored::start(&["dev", "--brokers=1", "--to", &broadcast_address(free_udp_port())]);
     let mut idle: Vec<_> = (0..100).map(|_| TcpStream::connect(&dev.address).unwrap()).collect();
     idle[99].write_all(b"GET /metr").unwrap();
     dev.expect("/readyz", 200, "healthy");

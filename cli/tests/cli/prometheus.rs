@@ -11,12 +11,8 @@ use crate::support::{Folder, PATIENCE, free_tcp_port};
 
 /// Whether `prometheus` and `promtool` are installed. If not, the test reports a skip, or fails if
 /// `FLOTA_REQUIRE_PROMETHEUS` is set.
-pub(crate) fn prometheus_is_installed() -> bool {
-    let runs = |program| Command::new(program).arg("--version").output().is_ok_and(|output| output.status.success());
-    let Some(missing) = ["prometheus", "promtool"].into_iter().find(|program| !runs(*program)) else { return true };
-    assert!(std::env::var_os("FLOTA_REQUIRE_PROMETHEUS").is_none(), "{missing} is not installed");
-    flota_test_support::report_skip(format_args!("{missing} is not installed"));
-    false
+pub(crate) fn has_prometheus() -> bool {
+    ["prometheus", "promtool"].iter().all(|name| flota_test_support::has_program(name, "FLOTA_REQUIRE_PROMETHEUS"))
 }
 
 /// A Prometheus server on a free loopback port. Dropping it kills the process.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Redis, Running, eventually, redis_is_there, run};
+use crate::support::{Redis, Running, eventually, require_redis, run};
 
 const MODES: [&[&str]; 2] = [&[], &["--exec", "cat; echo", "--concurrency", "4"]];
 
@@ -12,9 +12,7 @@ fn consume<'a>(broker: &'a str, group: &'a str, flags: &[&'a str], mode: &[&'a s
 
 #[test]
 fn waiting_for_the_rate_is_not_idle_time() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let broker = redis.address();
     run(&["send", "t", "--broker", &broker], b"1\n2\n").succeeded();
@@ -32,9 +30,7 @@ fn waiting_for_the_rate_is_not_idle_time() {
 
 #[test]
 fn a_waiting_consumer_holds_no_message_and_stops_on_a_signal() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let broker = redis.address();
     run(&["send", "t", "--broker", &broker], b"1\n2\n3\n4\n").succeeded();

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::support::{Redis, Running, Said, eventually, flota, free_tcp_port, redis_is_there, run, stream_of};
+use crate::support::{Redis, Running, Said, eventually, flota, free_tcp_port, require_redis, run, stream_of};
 
 fn on(brokers: &str, args: &[&str], input: &[u8]) -> Said {
     run(&[args, &["--broker", brokers]].concat(), input)
@@ -36,9 +36,7 @@ fn ids(objects: &[Value]) -> Vec<&str> {
 
 #[test]
 fn messages_are_listed_by_due_time_and_cancelled_by_id() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let (brokers, large) = (both(&servers), "x".repeat(3 << 20));
     let last = schedule(&servers[0].address(), large.as_bytes(), &["--delay", "3h"]);
@@ -55,7 +53,7 @@ fn messages_are_listed_by_due_time_and_cancelled_by_id() {
     );
     assert_eq!([&all[1]["body"], &all[1]["broker"]], [&json!({"base64": "/w=="}), &json!(servers[1].address())]);
     assert!(all[2]["body"] == *large);
-    assert_eq!(all[0]["due_ms"].to_string(), servers[0].ask(&["ZSCORE", "streaming:mq:delay:t:0", &first]));
+    assert_eq!(all[0]["due_ms"].to_string(), servers[0].text(&["ZSCORE", "streaming:mq:delay:t:0", &first]));
     let table = on(&brokers, &["scheduled", "list", "t"], b"").succeeded().text();
     assert!(
         table.contains(r"a\u{1b}[2J\nb") && table.contains("... (3145728 bytes)") && table.len() < 1_000,
@@ -74,18 +72,16 @@ fn messages_are_listed_by_due_time_and_cancelled_by_id() {
 
 #[test]
 fn a_limit_keeps_the_earliest_of_many_and_says_so() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let brokers = both(&servers);
     let send = ["send", "t", "--delay", "1h", "--partitions", "2", "--print-ids"];
     let sent = on(&brokers, &send, &numbers(4_500)).succeeded().text();
     // Release 0.1.0 gives messages of one millisecond equal scores, and these span a page.
     let bucket = "streaming:mq:delay:t:0";
-    let (members, tie) = (servers[0].ask(&["ZRANGE", bucket, "0", "-1"]), "4000000000000");
+    let (members, tie) = (servers[0].text(&["ZRANGE", bucket, "0", "-1"]), "4000000000000");
     let tied = members.split(' ').skip(10).flat_map(|id| [tie, id]);
-    servers[0].ask(&["ZADD", bucket].into_iter().chain(tied).collect::<Vec<_>>());
+    servers[0].text(&["ZADD", bucket].into_iter().chain(tied).collect::<Vec<_>>());
 
     let all = list(&brokers, "5000").json();
     assert!(all.is_sorted_by_key(|message| message["due_ms"].as_u64()));
@@ -97,14 +93,12 @@ fn a_limit_keeps_the_earliest_of_many_and_says_so() {
 
     let said = on(&brokers, &["scheduled", "cancel", "t", "--all"], b"").succeeded();
     assert_eq!(said.text(), "cancelled 4500 scheduled messages\n");
-    assert!(servers.iter().all(|server| server.ask(&["KEYS", "streaming:mq:delay:*"]).is_empty()));
+    assert!(servers.iter().all(|server| server.text(&["KEYS", "streaming:mq:delay:*"]).is_empty()));
 }
 
 #[test]
 fn overdue_messages_and_missed_brokers_are_reported() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let brokers = format!("{},127.0.0.1:{}", redis.address(), free_tcp_port());
     let id = schedule(&redis.address(), b"x", &["--delay", "500ms"]);
@@ -120,9 +114,7 @@ fn overdue_messages_and_missed_brokers_are_reported() {
 
 #[test]
 fn an_empty_listing_warns_if_the_topic_does_not_exist() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     on(&redis.address(), &["send", "t", "x"], b"").succeeded();
     for command in ["dlq", "scheduled"] {
@@ -134,9 +126,7 @@ fn an_empty_listing_warns_if_the_topic_does_not_exist() {
 
 #[test]
 fn ids_are_printed_in_input_order_although_one_broker_is_slow() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let brokers = both(&servers);
     let command = flota(&["send", "t", "--print-ids", "--broker", &brokers]);
@@ -145,7 +135,7 @@ fn ids_are_printed_in_input_order_although_one_broker_is_slow() {
     writer.write_all(b"a\nb\n").unwrap();
     // Ids appear before the input ends.
     eventually(|| sender.lines().len(), |printed| *printed == 2);
-    servers[0].ask(&["CLIENT", "PAUSE", "500"]);
+    servers[0].text(&["CLIENT", "PAUSE", "500"]);
     writer.write_all(&numbers(300)).unwrap();
     drop(writer);
     let sent = sender.ended().succeeded();
@@ -159,29 +149,25 @@ fn ids_are_printed_in_input_order_although_one_broker_is_slow() {
 
 #[test]
 fn failed_lines_print_no_id_and_json_gives_the_line_numbers() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let input = [b"one\n\n", &*vec![b'x'; 17 << 20], b"\nfour\n"].concat();
     let said = on(&redis.address(), &["send", "t", "--print-ids", "--skip-blank", "--json"], &input);
     let [one, four, summary] = &said.json()[..] else { panic!("{said:?}") };
     assert_eq!(said.code(), 1);
     assert_eq!([&one["line"], &four["line"], &summary["sent"], &summary["failed"]], [1, 4, 2, 1]);
-    let stored = redis.ask(&["XRANGE", &stream_of("t"), "-", "+"]);
+    let stored = redis.text(&["XRANGE", &stream_of("t"), "-", "+"]);
     assert!(stored.contains(&format!("four id {}", four["id"].as_str().unwrap())), "{stored}");
 }
 
 #[test]
 fn a_closed_output_does_not_stop_the_send() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let mut command = flota(&["send", "t", "--print-ids", "--broker", &redis.address()]);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     drop(child.stdout.take());
     child.stdin.take().unwrap().write_all(&numbers(5_000)).unwrap();
     assert!(child.wait().unwrap().success());
-    assert_eq!(redis.ask(&["XLEN", &stream_of("t")]), "5000");
+    assert_eq!(redis.text(&["XLEN", &stream_of("t")]), "5000");
 }

@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-use crate::prometheus::{Prometheus, assert_promtool_accepts, http_get, prometheus_is_installed};
-use crate::support::{Folder, Redis, Running, eventually, flota, free_tcp_port, redis_is_there};
+use crate::prometheus::{Prometheus, assert_promtool_accepts, has_prometheus, http_get};
+use crate::support::{Folder, Redis, Running, eventually, flota, free_tcp_port, require_redis};
 
 /// Logs each attempt. `flaky` fails once, and `poison` always.
 const HANDLER: &str = r#"case $(cat):$FLOTA_ATTEMPT in
@@ -13,9 +13,7 @@ esac"#;
 
 #[test]
 fn counters_in_prometheus_equal_the_handler_log_and_the_brokers() {
-    if !redis_is_there() || !prometheus_is_installed() {
-        return;
-    }
+    require_redis!(has_prometheus());
     let targets = [(); 3].map(|()| format!("127.0.0.1:{}", free_tcp_port()));
     let prometheus = Prometheus::scraping(&targets);
     let (servers, folder) = ([Redis::start(), Redis::start()], Folder::new());
@@ -38,7 +36,7 @@ fn counters_in_prometheus_equal_the_handler_log_and_the_brokers() {
         log.lines().filter(|line| *line == outcome).count()
     };
     let dead_letters =
-        || servers.iter().map(|redis| redis.ask(&["XLEN", "stream:topic:orders:dlq"]).parse::<usize>().unwrap()).sum();
+        || servers.iter().map(|redis| redis.text(&["XLEN", "stream:topic:orders:dlq"]).parse::<usize>().unwrap()).sum();
     let (succeeded, failed, dead) =
         eventually(|| (logged("succeeded"), logged("failed"), dead_letters()), |counts| *counts == (67, 13, 3));
 

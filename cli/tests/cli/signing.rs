@@ -9,8 +9,8 @@ use flota_core::announce::{Keys, Signature};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Folder, PATIENCE, Redis, Running, eventually, everybody, flota, free_tcp_port, free_udp_port, redis_is_there, run,
-    shout, up,
+    Folder, PATIENCE, Redis, Running, announcement, broadcast, broadcast_address, eventually, flota, free_tcp_port,
+    free_udp_port, require_redis, run,
 };
 
 const OLD: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
@@ -18,31 +18,29 @@ const NEW: &str = "f00102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1
 
 #[test]
 fn a_forged_datagram_gets_the_password_only_without_a_key() {
-    if !redis_is_there() {
-        return;
-    }
-    let (redis, keys) = (Redis::with(free_tcp_port(), &["--requirepass", "s3cret"]), KeyFile::new(OLD));
+    require_redis!();
+    let (redis, keys) = (Redis::with(&["--requirepass", "s3cret"]), KeyFile::new(OLD));
     let with_password = |mut command: Command| {
         command.env("FLOTA_PASSWORD", "s3cret");
         Running::of(command)
     };
     let stranger = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     stranger.set_nonblocking(true).unwrap();
-    let forged = up(stranger.local_addr().unwrap(), 60);
+    let forged = announcement(stranger.local_addr().unwrap(), 60);
 
     let port = free_udp_port();
     let _announcer = with_password(announcer(&redis, port, &keys));
     let protected = with_password(watch(port, &["--announce-key-file", &keys.path]));
     protected.until(|line| line["event"] == "ready" && line["address"] == redis.address());
     for (datagram, reason) in [(forged.clone(), "unsigned"), (signed(&forged, NEW, 0), "bad_signature")] {
-        shout(port, &datagram);
+        broadcast(port, &datagram);
         protected.until(|line| line["event"] == "refused" && line["reason"] == reason);
     }
     assert_eq!(stranger.accept().unwrap_err().kind(), ErrorKind::WouldBlock, "the listener dialled the stranger");
 
     let unprotected = with_password(watch(port, &[]));
     unprotected.until(|line| line["event"] == "ready" && line["address"] == redis.address());
-    shout(port, &forged);
+    broadcast(port, &forged);
     let (mut connection, _) = eventually(|| stranger.accept(), Result::is_ok).unwrap();
     connection.set_nonblocking(false).unwrap();
     connection.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -53,23 +51,19 @@ fn a_forged_datagram_gets_the_password_only_without_a_key() {
 
 #[test]
 fn an_announcer_that_drains_on_stop_verifies_its_peers() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (redis, peer, port, keys) = (Redis::start(), Redis::start(), free_udp_port(), KeyFile::new(OLD));
     let mut command = announcer(&redis, port, &keys);
-    command.args(["--drain-on-stop", "30s", "--discover", &everybody(port)]);
+    command.args(["--drain-on-stop", "30s", "--discover", &broadcast_address(port)]);
     let announcer = Running::of(command);
     announcer.until_said("announcing");
-    shout(port, &up(peer.address, 60));
+    broadcast(port, &announcement(peer.address, 60));
     assert!(announcer.until_said("it is not signed").contains(&peer.address()));
 }
 
 #[test]
 fn a_key_is_rotated_without_an_outage() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (redis, port) = (Redis::start(), free_udp_port());
     let (announcer_keys, listener_keys) = (KeyFile::new(OLD), KeyFile::new(OLD));
     let listener = Running::of(watch(port, &["-v", "--announce-key-file", &listener_keys.path]));
@@ -95,7 +89,7 @@ fn a_key_is_rotated_without_an_outage() {
     listener.until(|line| line["event"] == "withdrawn");
     let _second = Running::of(announcer(&redis, port, &announcer_keys));
     eventually(|| listener.lines(), |lines| lines.len() >= 5);
-    shout(port, &signed(&up(redis.address, 1), OLD, 0));
+    broadcast(port, &signed(&announcement(redis.address, 1), OLD, 0));
     listener.until(|line| line["reason"] == "bad_signature" && line["count"] == 1);
     let event = |line: &String| serde_json::from_str::<Value>(line).unwrap()["event"].clone();
     let events: Vec<Value> = listener.lines().iter().map(event).collect();
@@ -105,7 +99,8 @@ fn a_key_is_rotated_without_an_outage() {
 #[test]
 fn clock_skew_is_named_by_watch_and_by_the_no_broker_error() {
     let (keys, port) = (KeyFile::new(OLD), free_udp_port());
-    let ahead = || shout(port, &signed(&up((Ipv4Addr::LOCALHOST, free_tcp_port()).into(), 1), OLD, 3_600));
+    let ahead =
+        || broadcast(port, &signed(&announcement((Ipv4Addr::LOCALHOST, free_tcp_port()).into(), 1), OLD, 3_600));
     let listener = Running::of(watch(port, &["--announce-key-file", &keys.path]));
     eventually(|| (ahead(), listener.lines()), |((), lines)| !lines.is_empty());
     let refused = listener.until(|line| line["event"] == "refused");
@@ -115,8 +110,8 @@ fn clock_skew_is_named_by_watch_and_by_the_no_broker_error() {
 
     let said = std::thread::scope(|scope| {
         let args = ["--wait", "3", "--announce-key-file", &keys.path];
-        let topics =
-            scope.spawn(move || run(&[&["topics", "-q", "--discover", &everybody(port)], &args[..]].concat(), b""));
+        let topics = scope
+            .spawn(move || run(&[&["topics", "-q", "--discover", &broadcast_address(port)], &args[..]].concat(), b""));
         eventually(|| (ahead(), topics.is_finished()), |((), is_finished)| *is_finished);
         topics.join().unwrap()
     });
@@ -141,9 +136,7 @@ fn dev_signs_with_the_key_in_the_environment() {
 
 #[test]
 fn commands_run_by_exec_get_the_key_file() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (redis, keys) = (Redis::start(), KeyFile::new(OLD));
     let flags = ["--broker", &redis.address(), "--announce-key-file", &keys.path];
     let _service =
@@ -155,8 +148,11 @@ fn commands_run_by_exec_get_the_key_file() {
 #[test]
 fn decode_shows_and_verifies_signatures() {
     let authentic = include_str!("../../../fuzz/corpus/announce/signed-up");
-    let input =
-        format!("{authentic}\n{}\n{}\n", authentic.replace("16379", "16378"), up(([127, 0, 0, 1], 1).into(), 1));
+    let input = format!(
+        "{authentic}\n{}\n{}\n",
+        authentic.replace("16379", "16378"),
+        announcement(([127, 0, 0, 1], 1).into(), 1)
+    );
     let decode = |flags: &[&str]| -> Vec<Value> {
         let lines = run(&[&["decode"], flags].concat(), input.as_bytes()).succeeded().json();
         lines.iter().map(|line| json!([line["signature"], line["verified"]])).collect()
@@ -213,7 +209,7 @@ impl KeyFile {
 }
 
 pub(crate) fn announcer(redis: &Redis, port: u16, keys: &KeyFile) -> Command {
-    let (address, to) = (redis.address(), everybody(port));
+    let (address, to) = (redis.address(), broadcast_address(port));
     let mut command =
         flota(&["announce", "--redis", &address, "--advertise", &address, "--interval", "0.2", "--to", &to]);
     command.args(["--announce-key-file", &keys.path]);
@@ -221,7 +217,7 @@ pub(crate) fn announcer(redis: &Redis, port: u16, keys: &KeyFile) -> Command {
 }
 
 fn watch(port: u16, flags: &[&str]) -> Command {
-    flota(&[&["watch", "--json", "--discover", &everybody(port)], flags].concat())
+    flota(&[&["watch", "--json", "--discover", &broadcast_address(port)], flags].concat())
 }
 
 fn signed(text: &str, key: &str, ahead_s: u64) -> String {

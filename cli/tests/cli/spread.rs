@@ -1,6 +1,6 @@
 //! What is sent from a shell is spread over the whole fleet, also when it is little.
 
-use crate::support::{Redis, Running, everybody, free_udp_port, redis_is_there, run, stream_of};
+use crate::support::{Redis, Running, broadcast_address, free_udp_port, require_redis, run, stream_of};
 
 /// One per broker. Routing skips a broker with late confirmations, so the shares of a longer burst depend on timing.
 const LINES: usize = 3;
@@ -11,16 +11,14 @@ fn lines() -> Vec<u8> {
 
 fn each_has_a_third(servers: &[Redis]) {
     for server in servers {
-        let length: usize = server.ask(&["XLEN", &stream_of("t")]).trim().parse().unwrap();
+        let length: usize = server.text(&["XLEN", &stream_of("t")]).trim().parse().unwrap();
         assert_eq!(length, LINES / servers.len(), "{}", server.address());
     }
 }
 
 #[test]
 fn over_a_fixed_fleet() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers: Vec<Redis> = (0..3).map(|_| Redis::start()).collect();
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     let mut command = vec!["send", "t", "--json"];
@@ -31,12 +29,10 @@ fn over_a_fixed_fleet() {
 
 #[test]
 fn over_an_announced_fleet() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers: Vec<Redis> = (0..3).map(|_| Redis::start()).collect();
     let port = free_udp_port();
-    let to = everybody(port);
+    let to = broadcast_address(port);
     let announcers: Vec<Running> = servers
         .iter()
         .map(|server| {

@@ -1,6 +1,6 @@
 //! `flota tail` shows messages that stay where they are; `flota topic delete` removes them.
 
-use crate::support::{Redis, Running, redis_is_there, run, stream_of};
+use crate::support::{Redis, Running, require_redis, run, stream_of};
 
 fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
     args.iter().copied().chain(servers.iter().flat_map(|server| ["--broker", server])).collect()
@@ -8,9 +8,7 @@ fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
 
 #[test]
 fn messages_of_all_brokers_are_shown_and_not_consumed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     let send = ["send", "t", "--partitions", "2", "--key", "k", "--header", "a=b"];
@@ -29,15 +27,13 @@ fn messages_of_all_brokers_are_shown_and_not_consumed() {
     let text = run(&at(&addresses, &["tail", "t", "--from", "start", "--idle", "0.3"]), b"").succeeded().text();
     assert_eq!(text.lines().count(), 6);
     for server in &servers {
-        assert_eq!(server.ask(&["XINFO", "GROUPS", &stream_of("t")]), "", "nobody consumes");
+        assert_eq!(server.text(&["XINFO", "GROUPS", &stream_of("t")]), "", "nobody consumes");
     }
 }
 
 #[test]
 fn a_topic_is_deleted_with_everything_and_nothing_else_is() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     for topic in ["t", "tt", "t.b"] {
@@ -52,14 +48,14 @@ fn a_topic_is_deleted_with_everything_and_nothing_else_is() {
     consumer.signal("TERM");
     consumer.ended().succeeded();
 
-    let before: Vec<String> = servers.iter().map(|server| server.ask(&["DBSIZE"])).collect();
+    let before: Vec<String> = servers.iter().map(|server| server.text(&["DBSIZE"])).collect();
     let said = run(&at(&addresses, &["topic", "delete", "t"]), b"");
     assert!(said.code() == 2 && said.err.contains("4 messages") && said.err.contains("--yes"), "{said:?}");
-    assert_eq!(servers.iter().map(|server| server.ask(&["DBSIZE"])).collect::<Vec<_>>(), before);
+    assert_eq!(servers.iter().map(|server| server.text(&["DBSIZE"])).collect::<Vec<_>>(), before);
 
     run(&at(&addresses, &["topic", "delete", "t", "--yes"]), b"").succeeded();
     for server in &servers {
-        let left = server.ask(&["KEYS", "*"]);
+        let left = server.text(&["KEYS", "*"]);
         let is_its = |key: &&str| key.ends_with(":t") || key.contains(":t:");
         assert_eq!(left.split(' ').find(is_its), None, "{left}");
         assert!(left.contains("stream:topic:tt:p:") && left.contains("stream:topic:t.b:p:"), "{left}");
@@ -70,16 +66,14 @@ fn a_topic_is_deleted_with_everything_and_nothing_else_is() {
 
 #[test]
 fn topic_delete_says_that_it_keeps_a_channel() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let addresses = [server.address()];
     run(&at(&addresses, &["publish", "c", "hello"]), b"").succeeded();
 
     let said = run(&at(&addresses, &["topic", "delete", "c", "--yes"]), b"").succeeded();
     assert!(said.err.contains("DEL stream:broadcast:c"), "{said:?}");
-    assert_eq!(server.ask(&["XLEN", "stream:broadcast:c"]), "1");
+    assert_eq!(server.text(&["XLEN", "stream:broadcast:c"]), "1");
     let said = run(&at(&addresses, &["topic", "delete", "t", "--yes"]), b"").succeeded();
     assert!(!said.err.contains("channel"), "{said:?}");
 }

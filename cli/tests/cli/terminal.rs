@@ -7,7 +7,7 @@ use std::time::Instant;
 use rustix::fs::{Mode, OFlags, open};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use crate::support::{PATIENCE, Redis, Running, flota, free_tcp_port, redis_is_there, run, stream_of};
+use crate::support::{PATIENCE, Redis, Running, flota, free_tcp_port, require_redis, run, stream_of};
 
 /// Runs a command on a terminal until it has shown all of this, and returns all that it showed.
 fn shown(args: &[&str], variables: &[(&str, &str)], wanted: &[&str]) -> String {
@@ -38,9 +38,7 @@ fn shown(args: &[&str], variables: &[(&str, &str)], wanted: &[&str]) -> String {
 
 #[test]
 fn watch_is_a_table_that_is_drawn_again() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let (ready, closed) = (redis.address(), format!("127.0.0.1:{}", free_tcp_port()));
     let args = ["watch", "--broker", &ready, "--broker", &closed];
@@ -64,9 +62,7 @@ const ESCAPED: &str = r"<\u{1b}]0;title\u{7}\r\u009b2J>";
 
 #[test]
 fn control_characters_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let address = redis.address();
     let at = |args: &[&str]| run(&[args, &["--broker", &address]].concat(), b"").succeeded();
@@ -74,7 +70,7 @@ fn control_characters_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
     at(&["send", "t", HOSTILE]);
     at(&["push", "q", HOSTILE]);
     at(&["consume", "t", "-g", "dead", "--max", "1", "--max-deliveries", "1", "--exec", "false"]);
-    redis.ask(&["XGROUP", "CREATE", &stream_of("t"), HOSTILE, "0"]);
+    redis.text(&["XGROUP", "CREATE", &stream_of("t"), HOSTILE, "0"]);
     let _server = Running::start(&["serve", "s", "--exec", "cat", "--broker", &address]);
     for command in [
         "consume t -g a --max 1",

@@ -12,7 +12,8 @@ use flota_test_certs::Authority;
 
 use crate::connect::run_with;
 use crate::support::{
-    PATIENCE, Redis, Running, eventually, everybody, flota, free_tcp_port, free_udp_port, redis_is_there, shout,
+    PATIENCE, Redis, Running, broadcast, broadcast_address, eventually, flota, free_tcp_port, free_udp_port,
+    require_redis,
 };
 
 const NAME: &str = "fleet.invalid";
@@ -40,7 +41,7 @@ impl Certificates {
     fn listen(&self, server: &Redis) -> u16 {
         let port = free_tcp_port();
         for pair in self.ca.server_args(port, &self.ca.issue(&port.to_string(), &[NAME])).chunks(2).rev() {
-            assert_eq!(server.ask(&["CONFIG", "SET", &pair[0][2..], &pair[1]]), "OK");
+            assert_eq!(server.text(&["CONFIG", "SET", &pair[0][2..], &pair[1]]), "OK");
         }
         port
     }
@@ -54,9 +55,7 @@ impl Certificates {
 
 #[test]
 fn flags_and_both_sets_of_variables_connect_with_mutual_tls() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (certificates, server) = (Certificates::new(), Redis::start());
     let broker = format!("127.0.0.1:{}", certificates.listen(&server));
     let [ca, cert, key, name] = certificates.variables.each_ref().map(|(_, value)| value.as_str());
@@ -75,19 +74,17 @@ fn flags_and_both_sets_of_variables_connect_with_mutual_tls() {
     assert!(wrong_name.code() == 1 && wrong_name.err.contains("--tls-server-name"), "{wrong_name:?}");
     let missing = with(&[("IMQ_REDIS_TLS_CA_FILE", "/no/such/ca.crt")]);
     assert!(missing.code() == 2 && missing.err.contains("/no/such/ca.crt"), "{missing:?}");
-    assert_eq!(server.ask(&["XLEN", "stream:topic:t:p:0"]), "5");
+    assert_eq!(server.text(&["XLEN", "stream:topic:t:p:0"]), "5");
 }
 
 #[test]
 fn the_announcer_advertises_the_listener_that_is_open() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (certificates, server) = (Certificates::new(), Redis::start());
     let start = |preference: &str| {
         let socket = UdpSocket::bind(("0.0.0.0", free_udp_port())).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let to = everybody(socket.local_addr().unwrap().port());
+        let to = broadcast_address(socket.local_addr().unwrap().port());
         let args =
             ["announce", "--redis", &server.address(), "--advertise", "127.0.0.1", "--to", &to, "--interval", "0.1"];
         let mut command = flota(&args);
@@ -112,7 +109,7 @@ fn the_announcer_advertises_the_listener_that_is_open() {
     let tls_up = format!("up 127.0.0.1:{} tls", certificates.listen(&server));
     assert_eq!(next(&tls_only.1, ""), tls_up);
 
-    assert_eq!(server.ask(&["CONFIG", "SET", "port", "0"]), "OK");
+    assert_eq!(server.text(&["CONFIG", "SET", "port", "0"]), "OK");
     assert_eq!([next(&any.1, &up), next(&any.1, &down), next(&plain_only.1, &up)], [down.as_str(), &tls_up, &down]);
     plain_only.0.until_said("the server has no plaintext listener");
 }
@@ -151,11 +148,9 @@ impl Producer {
 /// The steps of `docs/connecting.md`, while messages flow.
 #[test]
 fn a_fleet_moves_from_plaintext_to_tls_without_losing_a_message() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (certificates, servers, port) = (Certificates::new(), [Redis::start(), Redis::start()], free_udp_port());
-    let (to, discover) = (everybody(port), format!("--discover=0.0.0.0:{port}"));
+    let (to, discover) = (broadcast_address(port), format!("--discover=0.0.0.0:{port}"));
     let announcer = |port: u16, is_tls: bool| {
         let address = format!("127.0.0.1:{port}");
         let running = Running::of(
@@ -208,8 +203,8 @@ fn a_fleet_moves_from_plaintext_to_tls_without_losing_a_message() {
     // 3. Plaintext is no longer announced, and then closed.
     drop(plain_announcers.map(stop));
     for server in &servers {
-        server.ask(&["CLIENT", "KILL", "LADDR", &server.address()]);
-        assert_eq!(server.ask(&["CONFIG", "SET", "port", "0"]), "OK");
+        server.text(&["CLIENT", "KILL", "LADDR", &server.address()]);
+        assert_eq!(server.text(&["CONFIG", "SET", "port", "0"]), "OK");
     }
     flows(&new_consumer, "new", &tls_ports);
     sent.extend(new_producer.finish());
@@ -227,18 +222,16 @@ fn a_fleet_moves_from_plaintext_to_tls_without_losing_a_message() {
 
 #[test]
 fn output_names_the_port_in_use_after_a_switch() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (certificates, servers, port) = (Certificates::new(), [Redis::start(), Redis::start()], free_udp_port());
     let tls = servers.each_ref().map(|server| format!("127.0.0.1:{}", certificates.listen(server)));
     let discover = format!("--discover=0.0.0.0:{port}");
     let consumer = Running::of(certificates.command(&["consume", "t", "-g", "g", "--json", &discover], true));
     let deliver = |at: usize, announced: [&str; 2]| {
-        servers[at].ask(&["XADD", "stream:topic:t:p:0", "*", "payload", "a"]);
+        servers[at].text(&["XADD", "stream:topic:t:p:0", "*", "payload", "a"]);
         let announce = || {
             for (guid, address) in announced.iter().enumerate() {
-                shout(port, &format!("imq-broker\t{guid:08x}-0000-4000-8000-000000000000\tup\t{address}\t1"));
+                broadcast(port, &format!("imq-broker\t{guid:08x}-0000-4000-8000-000000000000\tup\t{address}\t1"));
             }
             consumer.lines().len()
         };

@@ -4,18 +4,20 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use crate::support::{Redis, Running, everybody, flota, free_tcp_port, free_udp_port, redis_is_there, shout, up};
+use crate::support::{
+    Redis, Running, announcement, broadcast, broadcast_address, flota, free_tcp_port, free_udp_port, require_redis,
+};
 
 /// The reason that `watch --json` gives for a server, announced until it does, as it is to those who watch.
 fn reason(server: SocketAddr, variables: &[(&str, &str)]) -> (String, String) {
     let port = free_udp_port();
-    let mut command = flota(&["watch", "--json", "--discover", &everybody(port)]);
+    let mut command = flota(&["watch", "--json", "--discover", &broadcast_address(port)]);
     command.envs(variables.iter().copied());
     let watch = Running::of(command);
     let found = thread::scope(|scope| {
         let found = scope.spawn(|| watch.until(|line| line["event"] == "unready"));
         while !found.is_finished() {
-            shout(port, &up(server, 1));
+            broadcast(port, &announcement(server, 1));
             thread::sleep(std::time::Duration::from_millis(50));
         }
         found.join().unwrap()
@@ -109,20 +111,16 @@ fn command(input: &mut impl BufRead) -> Option<Vec<String>> {
 
 #[test]
 fn a_replica() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let master = Redis::start();
-    let replica = Redis::with(free_tcp_port(), &["--replicaof", &format!("127.0.0.1 {}", master.address.port())]);
+    let replica = Redis::with(&["--replicaof", &format!("127.0.0.1 {}", master.address.port())]);
     assert_eq!(reason(replica.address, &[]).0, "replica");
 }
 
 #[test]
 fn a_wrong_password() {
-    if !redis_is_there() {
-        return;
-    }
-    let redis = Redis::with(free_tcp_port(), &["--requirepass", "right"]);
+    require_redis!();
+    let redis = Redis::with(&["--requirepass", "right"]);
     assert_eq!(reason(redis.address, &[]).0, "auth");
     let (reason, detail) = reason(redis.address, &[("FLOTA_PASSWORD", "wrong")]);
     assert_eq!(reason, "auth");

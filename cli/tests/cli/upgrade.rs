@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::signing::{KeyFile, announcer};
-use crate::support::{Folder, Redis, Running, eventually, everybody, free_udp_port};
+use crate::support::{Folder, Redis, Running, broadcast_address, eventually, free_udp_port};
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_flota");
 const BODIES: [&str; 3] = ["first", "größe ✓ \"\\\t", ""];
@@ -44,7 +44,7 @@ fn a_dev_log_of_the_release_opens_whole() {
     let start = |program: &str| {
         let mut command = Command::new(program);
         command
-            .args(["dev", "--json", "--brokers", "1", "--to", &everybody(free_udp_port()), "--dir"])
+            .args(["dev", "--json", "--brokers", "1", "--to", &broadcast_address(free_udp_port()), "--dir"])
             .arg(folder.path());
         let dev = Running::of(command);
         let address = dev.until(|line| line["event"] == "listening")["address"].as_str().unwrap().to_string();
@@ -63,7 +63,7 @@ fn the_release_reads_signed_announcements() {
     let Some(released) = released() else { return };
     let (server, port, keys) = (Redis::start(), free_udp_port(), KeyFile::new(&"ab".repeat(32)));
     let mut watch = Command::new(released);
-    watch.args(["watch", "--json", "--name", "*", "--discover", &everybody(port)]);
+    watch.args(["watch", "--json", "--name", "*", "--discover", &broadcast_address(port)]);
     let watch = Running::of(watch);
     // With this name, the signature takes the datagram beyond 255 bytes.
     let mut announcer = announcer(&server, port, &keys);

@@ -1,25 +1,25 @@
 //! `flota watch` and `flota announce` with a real server.
 
-use crate::support::{Redis, Running, eventually, everybody, free_tcp_port, free_udp_port, redis_is_there, shout, up};
+use crate::support::{
+    Redis, Running, announcement, broadcast, broadcast_address, eventually, free_tcp_port, free_udp_port, require_redis,
+};
 
 fn announcer(redis: &Redis, port: u16) -> Running {
     let address = redis.address();
-    let to = everybody(port);
+    let to = broadcast_address(port);
     Running::start(&["announce", "--redis", &address, "--advertise", &address, "--interval", "0.2", "--to", &to])
 }
 
 #[test]
 fn announced_ready_withdrawn_and_expired() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let port = free_udp_port();
     let redis = Redis::start();
-    let watch = Running::start(&["watch", "--json", "--discover", &everybody(port)]);
+    let watch = Running::start(&["watch", "--json", "--discover", &broadcast_address(port)]);
     let first = announcer(&redis, port);
     let announced = watch.until(|line| line["event"] == "announced");
     assert_eq!(announced["address"], redis.address());
-    let run_id = redis.ask(&["INFO", "server"]);
+    let run_id = redis.text(&["INFO", "server"]);
     let run_id = run_id.lines().find_map(|line| line.strip_prefix("run_id:")).unwrap();
     let guid = announced["guid"].as_str().unwrap();
     assert_eq!(guid.get(..8), run_id.get(..8), "made from the run id");
@@ -32,7 +32,7 @@ fn announced_ready_withdrawn_and_expired() {
 
     // One announcement of a second, and then silence.
     let silent = Redis::start();
-    shout(port, &up(silent.address, 1));
+    broadcast(port, &announcement(silent.address, 1));
     let address = silent.address();
     watch.until(|line| line["event"] == "ready" && line["address"] == address);
     let expired = watch.until(|line| line["event"] == "expired" && line["address"] == address);
@@ -45,19 +45,17 @@ fn announced_ready_withdrawn_and_expired() {
 
 #[test]
 fn a_server_that_dies_is_withdrawn_by_its_announcer_and_comes_back_as_another() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let port = free_udp_port();
     let server_port = free_tcp_port();
-    let redis = Redis::with(server_port, &[]);
-    let watch = Running::start(&["watch", "--json", "--discover", &everybody(port)]);
+    let redis = Redis::on_port(server_port, &[]);
+    let watch = Running::start(&["watch", "--json", "--discover", &broadcast_address(port)]);
     let announcer = announcer(&redis, port);
     let ready = watch.until(|line| line["event"] == "ready");
     drop(redis);
     announcer.until_said("not announcing");
     watch.until(|line| line["event"] == "withdrawn" && line["guid"] == ready["guid"]);
-    let _redis = Redis::with(server_port, &[]);
+    let _redis = Redis::on_port(server_port, &[]);
     watch.until(|line| line["event"] == "ready" && line["guid"] != ready["guid"]);
     announcer.signal("INT");
     assert_eq!(announcer.ended().code(), 130);
@@ -66,7 +64,7 @@ fn a_server_that_dies_is_withdrawn_by_its_announcer_and_comes_back_as_another() 
 #[test]
 fn an_announced_host_name_is_warned_of() {
     let (port, closed) = (free_udp_port(), format!("127.0.0.1:{}", free_tcp_port()));
-    let to = everybody(port);
+    let to = broadcast_address(port);
     let announcer = ["announce", "--json", "--redis", &closed, "--advertise", "localhost:7401", "--to", &to];
     let announcer = Running::start(&announcer);
     announcer.until_said("localhost:7401 is a host name");
@@ -79,9 +77,7 @@ fn an_announced_host_name_is_warned_of() {
 
 #[test]
 fn who_is_there_already_is_said_first() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let watch = Running::start(&["watch", "--json", "--broker", &redis.address()]);
     let first = watch.until(|_| true);
@@ -99,10 +95,10 @@ fn who_is_there_already_is_said_first() {
 #[test]
 fn people_get_lines() {
     let port = free_udp_port();
-    let watch = Running::start(&["watch", "--discover", &everybody(port)]);
+    let watch = Running::start(&["watch", "--discover", &broadcast_address(port)]);
     let lines_about = |server: std::net::SocketAddr, wanted: usize| {
         let look = || {
-            shout(port, &up(server, 1));
+            broadcast(port, &announcement(server, 1));
             watch.lines().into_iter().filter(|line| line.starts_with(&format!("{server} "))).collect::<Vec<_>>()
         };
         eventually(look, |lines| lines.len() >= wanted)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Folder, Redis, Running, eventually, flota, redis_is_there, run};
+use crate::support::{Folder, Redis, Running, eventually, flota, has_redis, run};
 
 const CONSUME: &[&str] = &["consume", "t", "-g", "g"];
 
@@ -20,7 +20,7 @@ struct Setup {
 impl Setup {
     /// With `messages` in both the topic and the list `t`.
     fn new(messages: usize) -> Option<Self> {
-        let setup = redis_is_there().then(|| Self { redis: Redis::start(), folder: Folder::new() })?;
+        let setup = has_redis().then(|| Self { redis: Redis::start(), folder: Folder::new() })?;
         for verb in ["send", "push"] {
             run(&[verb, "t", "--broker", &setup.redis.address()], &b"x\n".repeat(messages)).succeeded();
         }
@@ -135,7 +135,7 @@ fn a_closed_output_stops_the_worker_without_dead_letters() {
     std::fs::write(setup.folder.path().join("closed"), "").unwrap();
     let (code, log) = worker.ended();
     assert!(code == Some(1) && log.contains("cannot write to standard output"), "{code:?} {log}");
-    assert_eq!(setup.redis.ask(&["XLEN", "stream:topic:t:dlq"]), "0");
+    assert_eq!(setup.redis.text(&["XLEN", "stream:topic:t:dlq"]), "0");
     assert_eq!(setup.start(CONSUME, &["--max", "5", "--exec", "true"]).ended().0, Some(0));
 }
 

@@ -5,9 +5,6 @@
 mod api;
 #[cfg(unix)]
 mod orders;
-#[cfg(unix)]
-#[path = "../../../runtime-tokio/tests/live/support/mod.rs"]
-mod servers;
 mod simulator;
 #[cfg(unix)]
 mod telemetry;

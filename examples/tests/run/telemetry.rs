@@ -8,6 +8,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use flota_examples::propagator::OpenTelemetry;
+use flota_test_support::wait::{eventually, within};
+use flota_test_support::{Redis, has_redis, require_redis};
 use flota_tokio::{Batch, Client, Config, Job, Message, Options, Reject, Request, Trace, connect_with};
 use opentelemetry::trace::{SpanKind, Status, TracerProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -16,15 +18,11 @@ use tracing::subscriber::DefaultGuard;
 use tracing::{Instrument, info_span};
 use tracing_subscriber::layer::SubscriberExt;
 
-use crate::servers::{Redis, eventually, redis_is_there, within};
-
 const EXPLICIT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 #[test]
 fn the_example_prints_one_trace_and_its_metrics() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let mut example = Command::new(env!("CARGO_BIN_EXE_otel"));
     let output = example.env_clear().env("FLOTA_BROKERS", redis.address.to_string()).output().unwrap();
@@ -172,7 +170,7 @@ struct Traced {
 
 impl Traced {
     async fn start(configure: impl FnOnce(Options) -> Options) -> Option<Self> {
-        let redis = redis_is_there().then(Redis::start)?;
+        let redis = has_redis().then(Redis::start)?;
         let spans = Collector::default();
         let tracer = SdkTracerProvider::builder().with_simple_exporter(spans.clone()).build().tracer("test");
         let subscriber = tracing_subscriber::registry().with(tracing_opentelemetry::layer().with_tracer(tracer));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use flota_tokio::{Client, Listener, Mails, Request};
 use tokio::task::JoinHandle;
 
-use crate::support::{Redis, client_of, redis_is_there, within};
+use crate::support::{Redis, client_of, require_redis, within};
 
 /// One server, with somebody who uses it in every way.
 struct Scene {
@@ -63,9 +63,7 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_an_operator_does_it_goes_on() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     let ask = |words: &'static [&str]| move |server: &mut Redis| drop(server.ask(words));
     scene.survives("FLUSHALL", ask(&["FLUSHALL"])).await;
@@ -82,9 +80,7 @@ async fn whatever_an_operator_does_it_goes_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_lies_at_their_keys_they_go_on_once_it_is_gone() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     let server = &scene.server;
     let minute = server.ask(&["TIME"])[0].parse::<u64>().unwrap() / 60;
@@ -101,9 +97,7 @@ async fn whatever_lies_at_their_keys_they_go_on_once_it_is_gone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_nobody_can_read_stops_nobody() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     let server = &scene.server;
     let minute = (server.ask(&["TIME"])[0].parse::<u64>().unwrap() / 60).to_string();

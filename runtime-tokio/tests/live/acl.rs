@@ -10,7 +10,7 @@ use flota_tokio::op::Order;
 use flota_tokio::topic::When;
 use flota_tokio::{Client, Config, Job, Letters, Message, Request};
 
-use crate::support::{Redis, client_with, eventually, redis_is_there, within};
+use crate::support::{Redis, client_with, eventually, require_redis, within};
 
 const DOCUMENT: &str = include_str!("../../../docs/managed-servers.md");
 
@@ -57,9 +57,7 @@ fn refused(servers: &[Redis]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_and_channels_need_the_first_row() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = fleet(1).await;
     let news = within(client.subscribe("news")).await.unwrap();
     within(client.publish("news", "hi")).await.unwrap();
@@ -99,9 +97,7 @@ async fn topics_and_channels_need_the_first_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn list_queues_and_services_need_the_second_row_as_well() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = fleet(2).await;
     let letters = client.list("letters");
     within(letters.push("now")).await.unwrap();
@@ -124,9 +120,7 @@ async fn list_queues_and_services_need_the_second_row_as_well() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_need_the_third_row_as_well() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = fleet(3).await;
     let orders = client.topic("orders");
     within(orders.send("a")).await.unwrap();

@@ -8,7 +8,7 @@ use flota_core::driver::{Drain, LeftKind, Letters, Position};
 use flota_tokio::op::Start;
 use flota_tokio::{Client, Group, Message};
 
-use crate::support::{Redis, client_of, eventually, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, eventually, require_redis, stream, within};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -44,9 +44,7 @@ fn bury(server: &Redis, id: usize) {
 
 #[tokio::test]
 async fn who_waits_on_a_quiet_topic_counts_as_its_consumer() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let jobs = within(client.topic("orders").group("billing").subscribe()).await.unwrap();
@@ -60,9 +58,7 @@ async fn who_waits_on_a_quiet_topic_counts_as_its_consumer() {
 
 #[tokio::test]
 async fn two_who_drain_at_once_leave_a_broker_in_use() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let admin = client.admin();
@@ -73,9 +69,7 @@ async fn two_who_drain_at_once_leave_a_broker_in_use() {
 
 #[tokio::test]
 async fn who_has_nothing_but_retries_in_hand_counts_as_a_consumer() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let (messages, retries) = (stream("orders", 0), format!("{}:retry:billing", stream("orders", 0)));
@@ -90,9 +84,7 @@ async fn who_has_nothing_but_retries_in_hand_counts_as_a_consumer() {
 
 #[tokio::test]
 async fn the_backlog_of_a_group_that_knows_no_retry_streams_is_not_moved_to_one() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     servers[0].ask(&["XGROUP", "CREATE", &stream("orders", 0), "legacy", "0", "MKSTREAM"]);
@@ -104,9 +96,7 @@ async fn the_backlog_of_a_group_that_knows_no_retry_streams_is_not_moved_to_one(
 
 #[tokio::test]
 async fn a_copy_that_was_moved_is_still_known_as_one() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let billing = |client: &Client| client.topic("orders").group("billing").dedupe(Duration::from_secs(60));
@@ -125,9 +115,7 @@ async fn a_copy_that_was_moved_is_still_known_as_one() {
 
 #[tokio::test]
 async fn a_backlog_is_moved_that_lies_behind_messages_that_are_gone() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let (client, only) = (client_of(&servers).await, client_of(&servers[..1]).await);
     let orders = only.topic("orders");
@@ -144,9 +132,7 @@ async fn a_backlog_is_moved_that_lies_behind_messages_that_are_gone() {
 
 #[tokio::test]
 async fn who_is_moved_brings_along_a_reset_for_every_partition() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let billing = |client: &Client| client.topic("orders").partitions(150).group("billing");
@@ -174,9 +160,7 @@ async fn who_is_moved_brings_along_a_reset_for_every_partition() {
 #[tokio::test]
 async fn what_waits_in_a_list_queue_is_due_when_it_was_however_long_a_move_takes() {
     use flota_tokio::topic::When;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let only = client_of(&servers[..1]).await;
     let letters = only.list("letters");
@@ -196,9 +180,7 @@ async fn what_waits_in_a_list_queue_is_due_when_it_was_however_long_a_move_takes
 
 #[tokio::test]
 async fn retries_that_a_reset_has_dropped_are_no_backlog_for_ever() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;
     let (admin, billing) = (client.admin(), client.topic("orders").group("billing"));
@@ -219,9 +201,7 @@ async fn retries_that_a_reset_has_dropped_are_no_backlog_for_ever() {
 
 #[tokio::test]
 async fn growth_settles_what_services_have_stated() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     // Each was the first on one broker.
@@ -240,9 +220,7 @@ async fn growth_settles_what_services_have_stated() {
 
 #[tokio::test]
 async fn who_stops_waiting_for_a_tail_misses_nothing() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let mut tail = within(client.admin().tail("orders", Start::Now)).await.unwrap();
@@ -254,9 +232,7 @@ async fn who_stops_waiting_for_a_tail_misses_nothing() {
 
 #[tokio::test]
 async fn dead_letters_go_on_where_they_were_interrupted() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;
     let admin = client.admin();
@@ -270,9 +246,7 @@ async fn dead_letters_go_on_where_they_were_interrupted() {
 
 #[tokio::test]
 async fn a_replay_that_was_refused_goes_on_with_what_was_refused() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;
     bury(&server, 0);
@@ -286,9 +260,7 @@ async fn a_replay_that_was_refused_goes_on_with_what_was_refused() {
 
 #[tokio::test]
 async fn a_key_of_another_type_hides_nothing_else() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;
     client.topic("orders").send("x").await.unwrap();

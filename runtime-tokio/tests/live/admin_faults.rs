@@ -9,7 +9,7 @@ use flota_tokio::op::{NotSent, OpError, Order, Retention, Start};
 use flota_tokio::topic::When;
 use flota_tokio::{Client, Config, Drain, Error, Letters, Message, Position, connect};
 
-use crate::support::{Redis, client_of, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, require_redis, stream, within};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const DEAD: &str = "stream:topic:t:dlq";
@@ -74,9 +74,7 @@ async fn send_keyed(client: &Client, bodies: std::ops::Range<u32>) {
 
 #[tokio::test]
 async fn every_call_waits_for_a_broker_and_then_fails() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut server = Redis::start();
     server.kill();
     let mut config = Config::brokers([server.address.to_string()]).unwrap();
@@ -121,9 +119,7 @@ async fn every_call_waits_for_a_broker_and_then_fails() {
 
 #[tokio::test]
 async fn a_frozen_broker_is_left_out_and_marked() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let mut scheduled = Vec::new();
@@ -165,9 +161,7 @@ async fn a_frozen_broker_is_left_out_and_marked() {
 /// Spawned, which also checks that the futures are `Send`.
 #[tokio::test]
 async fn calls_work_on_a_full_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let only = client_of(&servers[..1]).await;
     add_group(&servers[0], "t");
@@ -202,9 +196,7 @@ async fn calls_work_on_a_full_broker() {
 
 #[tokio::test]
 async fn lag_is_exact_or_marked() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, key) = (Redis::start(), stream("t", 0));
     append(&server, &key, 9_000);
     let entries = server.ask(&["XRANGE", &key, "-", "+"]);
@@ -223,9 +215,7 @@ async fn lag_is_exact_or_marked() {
 
 #[tokio::test]
 async fn reads_are_paged_by_bytes() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let admin = client_of(from_ref(&server)).await.admin();
     admin.grow("t", 2).await.unwrap();
@@ -249,9 +239,7 @@ async fn reads_are_paged_by_bytes() {
 
 #[tokio::test]
 async fn drain_moves_queues_of_any_prefix_and_no_foreign_keys_as_a_restricted_user() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let only = client_of(&servers[..1]).await;
     let mail = only.list("mail").prefix("shop:eu");
@@ -294,9 +282,7 @@ async fn drain_moves_queues_of_any_prefix_and_no_foreign_keys_as_a_restricted_us
 
 #[tokio::test]
 async fn drain_moves_each_key_in_order_to_its_new_home() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(3, &[]);
     let only = client_of(&servers[..1]).await;
     add_group(&servers[0], "t");
@@ -322,9 +308,7 @@ async fn drain_moves_each_key_in_order_to_its_new_home() {
 
 #[tokio::test]
 async fn an_ordered_consumer_handles_a_moved_backlog_before_newer_messages() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for in_flight in [1, 16] {
         let servers = Redis::several(2, &[]);
         let (old, new) = (client_of(&servers[..1]).await, client_of(&servers[1..]).await);
@@ -348,9 +332,7 @@ async fn an_ordered_consumer_handles_a_moved_backlog_before_newer_messages() {
 
 #[tokio::test]
 async fn drain_avoids_a_full_target_but_does_not_split_a_key() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(3, &[]);
     send_keyed(&client_of(&servers[..1]).await, 0..20).await;
     let drain = drain_first(&servers).await;
@@ -368,9 +350,7 @@ async fn drain_avoids_a_full_target_but_does_not_split_a_key() {
 
 #[tokio::test]
 async fn wide_entries_are_moved_and_replayed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     add_group(&servers[0], "t");
     for key in [DEAD, &stream("t", 0), &stream("u", 0)] {
@@ -397,9 +377,7 @@ async fn wide_entries_are_moved_and_replayed() {
 
 #[tokio::test]
 async fn a_body_that_fits_no_target_blocks_no_other_message() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for limit in [["--maxmemory", "6mb"], ["--proto-max-bulk-len", "1mb"]] {
         let servers = [Redis::start(), Redis::with(&limit)];
         add_group(&servers[0], "t");
@@ -416,9 +394,7 @@ async fn a_body_that_fits_no_target_blocks_no_other_message() {
 
 #[tokio::test]
 async fn drain_needs_a_constant_number_of_commands_per_topic() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for topics in [20, 300] {
         let servers = Redis::several(2, &[]);
         for topic in (0..topics).map(|n| format!("t{n}")) {

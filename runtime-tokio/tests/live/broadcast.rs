@@ -7,7 +7,7 @@ use flota_tokio::config::Config;
 use flota_tokio::output::Gap;
 use flota_tokio::{Client, FleetEvent, FleetEvents, Listener, Message, Overflow, connect};
 
-use crate::support::{Redis, announce, client_of, discovery, free_udp_port, redis_is_there, within};
+use crate::support::{Redis, announce, client_of, discovery, free_udp_port, require_redis, within};
 
 const MESSAGES: usize = 200_000;
 const LISTENERS: usize = 10;
@@ -15,9 +15,7 @@ const LISTENERS: usize = 10;
 /// One publisher, ten listeners and three brokers, one of which dies as a process dies and comes back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_listeners_hear_two_hundred_thousand_messages_once() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = Redis::several(3, &["--appendonly", "yes"]);
     let mut listening = Vec::new();
     for _ in 0..LISTENERS {
@@ -76,9 +74,7 @@ async fn hear_all(client: Client, mut listener: Listener) -> Duration {
 
 #[tokio::test]
 async fn what_is_published_while_the_connections_are_lost_is_heard() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
     let mut listener = within(client.subscribe("news")).await.unwrap();
@@ -93,9 +89,7 @@ async fn what_is_published_while_the_connections_are_lost_is_heard() {
 
 #[tokio::test]
 async fn a_broker_that_the_publisher_knew_first_is_heard_from_its_first_message_on() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let port = free_udp_port();
     announce(servers[0].address, port);
@@ -126,9 +120,7 @@ async fn missed(events: &mut FleetEvents, gaps: u64) -> u64 {
 
 #[tokio::test]
 async fn a_slow_listener_is_told_what_it_has_missed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     const ALL: u64 = 5_000;
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
@@ -153,9 +145,7 @@ async fn a_slow_listener_is_told_what_it_has_missed() {
 
 #[tokio::test]
 async fn nothing_of_a_listener_is_left_on_a_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let addresses = [servers[0].address.to_string()];
     let client = connect(Config::brokers(addresses).unwrap()).await.unwrap();
@@ -175,9 +165,7 @@ async fn nothing_of_a_listener_is_left_on_a_broker() {
 
 #[tokio::test]
 async fn many_channels_are_heard_on_one_connection_per_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     const CHANNELS: usize = 50;
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -202,9 +190,7 @@ async fn many_channels_are_heard_on_one_connection_per_broker() {
 /// Whatever a broker still has when it is back: with an older copy, or with nothing at all, it is heard from there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_comes_back_with_less_is_heard_from_there() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
     let mut listener = within(client.subscribe("news")).await.unwrap();

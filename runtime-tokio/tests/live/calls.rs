@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use flota_tokio::{CallError, Client, Content, Error, Request};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::support::{Redis, client_of, redis_is_there, within};
+use crate::support::{Redis, client_of, require_redis, within};
 
 /// Answers in capitals, until the test ends.
 fn serve_capitals(client: &Client, service: &str) -> JoinHandle<Result<(), Error>> {
@@ -34,13 +34,8 @@ fn outsider(mode: &str, server: &Redis, service: &str, rest: &str) -> Command {
     command
 }
 
-fn python_is_there() -> bool {
-    let there = Command::new("python3").arg("--version").stdout(Stdio::null()).status().is_ok_and(|s| s.success());
-    if !there {
-        assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "python3 is not installed");
-        flota_test_support::report_skip("python3 is not installed");
-    }
-    there
+fn has_python() -> bool {
+    flota_test_support::has_program("python3", "FLOTA_REQUIRE_REDIS")
 }
 
 /// Every key that is there, with its time to live in milliseconds; below zero if it has none.
@@ -51,9 +46,7 @@ fn keys(server: &Redis) -> Vec<(String, i64)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_share_calls_and_say_what_went_wrong() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let (caller, first, second) = (client_of(&servers).await, client_of(&servers).await, client_of(&servers).await);
     let _serving = [serve_capitals(&first, "capitals"), serve_capitals(&second, "capitals")];
@@ -88,9 +81,7 @@ async fn servers_share_calls_and_say_what_went_wrong() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_of_another_system_is_answered() {
-    if !redis_is_there() || !python_is_there() {
-        return;
-    }
+    require_redis!(has_python());
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
     let _serving = serve_capitals(&client, "capitals");
@@ -108,9 +99,7 @@ async fn a_caller_of_another_system_is_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_of_another_system_answers() {
-    if !redis_is_there() || !python_is_there() {
-        return;
-    }
+    require_redis!(has_python());
     const CALLS: usize = 50;
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
@@ -131,9 +120,7 @@ async fn a_server_of_another_system_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn five_thousand_calls_are_under_way_at_once() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     const CALLS: usize = 5_000;
     let servers = Redis::several(2, &[]);
     let (caller, server) = (client_of(&servers).await, client_of(&servers).await);
@@ -170,9 +157,7 @@ async fn five_thousand_calls_are_under_way_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_broker_ends_its_calls_at_once_and_the_next_goes_elsewhere() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = Redis::several(2, &[]);
     let (caller, server) = (client_of(&servers).await, client_of(&servers).await);
     let _serving = serve_capitals(&server, "capitals");
@@ -200,9 +185,7 @@ async fn a_lost_broker_ends_its_calls_at_once_and_the_next_goes_elsewhere() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_stops_leaves_what_it_has_not_begun_to_others() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let (caller, first, second) = (client_of(&servers).await, client_of(&servers).await, client_of(&servers).await);
     // One handler at a time, and it does not end: the other requests lie in the hands of the first server.

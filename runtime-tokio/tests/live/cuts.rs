@@ -10,7 +10,7 @@ use flota_tokio::op::{OpError, Policy, Settled};
 use flota_tokio::{Client, Error, connect};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Proxy, Redis, client_of, client_with, redis_is_there, stream, within};
+use crate::support::{Connection, PATIENCE, Proxy, Redis, client_of, client_with, require_redis, stream, within};
 
 /// What a consumer loses it looks for itself: nobody takes it over for being silent.
 const NEVER: Duration = Duration::from_secs(3_600);
@@ -32,7 +32,7 @@ async fn through(proxy: &Proxy) -> Client {
 }
 
 /// Cuts one reply at each of every fourth byte; how long a reply was.
-async fn cut_at_every_fourth_byte(server: SocketAddr, mut wire: crate::support::Wire, first: usize) -> usize {
+async fn cut_at_every_fourth_byte(server: SocketAddr, mut wire: Connection, first: usize) -> usize {
     let proxy = Proxy::to(server);
     let client = through(&proxy).await;
     let topic = format!("cut{first}");
@@ -69,13 +69,11 @@ async fn cut_at_every_fourth_byte(server: SocketAddr, mut wire: crate::support::
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_reply_cut_at_each_of_its_bytes_costs_no_message_and_is_taken_for_no_other() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let begun = Instant::now();
     let quarters =
-        [0, 1, 2, 3].map(|first| tokio::spawn(cut_at_every_fourth_byte(server.address, server.wire(), first)));
+        [0, 1, 2, 3].map(|first| tokio::spawn(cut_at_every_fourth_byte(server.address, server.connect(), first)));
     for quarter in quarters {
         // What is found late, by some timer, adds up to more.
         let bytes = timeout(2 * PATIENCE, quarter).await.expect("it takes too long").unwrap();
@@ -85,7 +83,7 @@ async fn a_reply_cut_at_each_of_its_bytes_costs_no_message_and_is_taken_for_no_o
 }
 
 /// Sends batches and cuts their answers at each of every fourth byte; how many sends had no answer.
-async fn cut_sends(server: SocketAddr, mut wire: crate::support::Wire, first: usize, policy: Policy) -> usize {
+async fn cut_sends(server: SocketAddr, mut wire: Connection, first: usize, policy: Policy) -> usize {
     const BATCH: usize = 32;
     const ANSWERS: usize = BATCH * "$15\r\n1700000000000-0\r\n".len();
     let proxy = Proxy::to(server);
@@ -128,15 +126,13 @@ async fn cut_sends(server: SocketAddr, mut wire: crate::support::Wire, first: us
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn answers_to_sends_cut_at_each_of_their_bytes_are_taken_for_no_others() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let policies = [Policy::AtLeastOnce, Policy::AtMostOnce, Policy::AtLeastOnce, Policy::AtMostOnce];
     let quarters: Vec<_> = policies
         .iter()
         .enumerate()
-        .map(|(first, policy)| tokio::spawn(cut_sends(server.address, server.wire(), first, *policy)))
+        .map(|(first, policy)| tokio::spawn(cut_sends(server.address, server.connect(), first, *policy)))
         .collect();
     for (quarter, policy) in quarters.into_iter().zip(policies) {
         assert_eq!(quarter.await.unwrap() > 0, policy == Policy::AtMostOnce);
@@ -172,9 +168,7 @@ async fn silence(freeze: impl Fn(&Proxy)) -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_that_goes_silent_is_given_up_when_its_answer_is_overdue() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let Timing { block, block_margin, .. } = Timing::default();
     let took = silence(Proxy::freeze_readers).await;
     assert!(took <= block + block_margin + Duration::from_millis(500), "{took:?}");
@@ -184,9 +178,7 @@ async fn a_read_that_goes_silent_is_given_up_when_its_answer_is_overdue() {
 /// a fresh connection has been answered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_all_go_silent_are_given_up_once_a_fresh_one_is_answered() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let Timing { block, block_margin, identity, .. } = Timing::default();
     let took = silence(Proxy::freeze).await;
     assert!(took <= block + block_margin + identity + Duration::from_millis(500), "{took:?}");

@@ -6,7 +6,7 @@ use flota_tokio::config::Announce;
 use flota_tokio::diagnostic::Level;
 use flota_tokio::{Client, Config, Diagnostic, Diagnostics, Options, Request, connect_with};
 
-use crate::support::{Redis, announce, discovery, free_udp_port, redis_is_there, within};
+use crate::support::{Redis, announce, discovery, free_udp_port, require_redis, within};
 
 struct Watched {
     client: Client,
@@ -39,9 +39,7 @@ impl Watched {
 
 #[tokio::test]
 async fn a_dead_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut server = Redis::start();
     let mut watched = Watched::ready(&server).await;
     server.kill();
@@ -55,9 +53,7 @@ async fn a_dead_broker() {
 
 #[tokio::test]
 async fn full_memory() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let mut watched = Watched::ready(&server).await;
     let topic = watched.client.topic("t");
@@ -72,12 +68,10 @@ async fn full_memory() {
 
 #[tokio::test]
 async fn a_refused_read_connection() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let mut watched = Watched::ready(&server).await;
-    let mut operator = server.wire();
+    let mut operator = server.connect();
     operator.ask(&["CONFIG", "SET", "maxclients", "2"]);
     let _jobs = watched.client.topic("t").group("g").subscribe().await.unwrap();
     assert!(watched.expect("read_stalled", "maxclients").await.message().contains("topic t for group g"));
@@ -90,9 +84,7 @@ async fn a_refused_read_connection() {
 
 #[tokio::test]
 async fn a_forbidden_read_command() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let mut watched = Watched::ready(&server).await;
     server.ask(&["ACL", "SETUSER", "default", "-xreadgroup", "-xread"]);
@@ -107,9 +99,7 @@ async fn a_forbidden_read_command() {
 
 #[tokio::test]
 async fn no_announced_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, port) = (Redis::start(), free_udp_port());
     let mut watched = Watched::new(discovery(port)).await;
     let _jobs = watched.client.topic("t").group("g").subscribe().await.unwrap();
@@ -120,9 +110,7 @@ async fn no_announced_broker() {
 
 #[tokio::test]
 async fn a_failed_announcement() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let announce = Announce {
         name: "fleet".into(),
@@ -149,9 +137,7 @@ async fn the_first_stream_misses_nothing() {
 
 #[tokio::test]
 async fn a_departed_dead_broker_does_not_hide_an_empty_fleet() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (mut server, port) = (Redis::start(), free_udp_port());
     let client = connect_with(discovery(port)).await.unwrap();
     let announcer = crate::support::Announcer::start(server.address, port, 1, Duration::from_secs(1));

@@ -9,7 +9,7 @@ use flota_tokio::{Client, Config, Finding, Options, Tls, connect_with};
 
 use crate::support::Proxy;
 use crate::support::{
-    Redis, client_of, client_with, eventually, free_tcp_port, redis_is_there, stream, versions, within,
+    Redis, client_of, client_with, eventually, free_tcp_port, require_redis, stream, versions, within,
 };
 
 const SAFE: [&str; 4] = ["--appendonly", "yes", "--maxmemory", "100mb"];
@@ -45,9 +45,7 @@ async fn connect_as(server: &Redis, rules: &str, namespace: Option<&str>) -> Cli
 
 #[tokio::test]
 async fn a_working_fleet_has_no_findings() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &SAFE);
     let client = client_of(&servers).await;
     let mut jobs = within(client.topic("t").group("g").subscribe()).await.unwrap();
@@ -60,12 +58,10 @@ async fn a_working_fleet_has_no_findings() {
 
 #[tokio::test]
 async fn unsafe_settings_are_reported_with_their_fix() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::with(&["--maxmemory-policy", "allkeys-lru", "--maxclients", "5"])];
     let client = client_of(&servers).await;
-    let mut others = [(); 3].map(|()| servers[0].wire());
+    let mut others = [(); 3].map(|()| servers[0].connect());
     others.iter_mut().for_each(|wire| assert_eq!(wire.ask(&["PING"]), ["PONG"]));
     let findings = examine(&client).await;
     assert_eq!(findings[0].broker(), Some(&servers[0].address.into()));
@@ -77,9 +73,7 @@ async fn unsafe_settings_are_reported_with_their_fix() {
 
 #[tokio::test]
 async fn a_failed_snapshot_is_an_error_whether_or_not_it_stops_writes() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::with(&["--save", "3600 1", "--stop-writes-on-bgsave-error", "no"])];
     let (server, client) = (&servers[0], client_of(&servers).await);
     expect(&examine(&client).await, Level::Warn, "no_persistence", "since its last snapshot");
@@ -96,9 +90,7 @@ async fn a_failed_snapshot_is_an_error_whether_or_not_it_stops_writes() {
 
 #[tokio::test]
 async fn memory_pressure_raises_the_level_of_an_abandoned_group() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::with(&SAFE)];
     let (server, client) = (&servers[0], client_of(&servers).await);
     let topic = client.topic("orders");
@@ -132,9 +124,7 @@ async fn memory_pressure_raises_the_level_of_an_abandoned_group() {
 
 #[tokio::test]
 async fn waiting_messages_are_explained() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::with(&SAFE)];
     let (server, client) = (&servers[0], client_of(&servers).await);
     let mut consumers = Vec::new();
@@ -176,9 +166,7 @@ async fn waiting_messages_are_explained() {
 
 #[tokio::test]
 async fn dead_letters_show_their_most_common_reason() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::with(&SAFE)];
     let client = client_of(&servers).await;
     let mut jobs = within(client.topic("t").group("g").subscribe()).await.unwrap();
@@ -194,9 +182,7 @@ async fn dead_letters_show_their_most_common_reason() {
 
 #[tokio::test]
 async fn missing_permissions_are_named_without_changing_data() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let page = include_str!("../../../docs/managed-servers.md");
     let smallest = page.split("ACL SETUSER flota on >PASSWORD").nth(2).unwrap().split("```").next().unwrap();
     for version in versions::installed() {
@@ -232,9 +218,7 @@ async fn missing_permissions_are_named_without_changing_data() {
 
 #[tokio::test]
 async fn probes_are_reused() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let admin = client_of(&servers).await.admin();
     let (snapshot, mut doctor) = (within(admin.snapshot()).await.unwrap(), admin.doctor());
@@ -246,9 +230,7 @@ async fn probes_are_reused() {
 
 #[tokio::test]
 async fn a_slow_broker_and_a_clone_are_named() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &SAFE);
     servers.iter().for_each(|server| drop(server.ask(&["SET", "streaming:mq:store", "copied"])));
     let proxy = Proxy::to(servers[1].address);
@@ -264,9 +246,7 @@ async fn a_slow_broker_and_a_clone_are_named() {
 
 #[tokio::test]
 async fn a_broker_that_returns_without_its_data_has_vanished() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = [Redis::start()];
     let client = client_of(&servers).await;
     within(client.topic("t").send("a")).await.unwrap();
@@ -284,9 +264,7 @@ async fn a_broker_that_returns_without_its_data_has_vanished() {
 
 #[tokio::test]
 async fn expiring_certificates_are_reported() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (ca, names) = (Authority::new(), ["127.0.0.1"]);
     let soon = |file| ca.issue_expiring(file, &names, Duration::from_secs(10 * 86_400 + 3_600));
     let broker_expiring = "the broker's certificate expires in 10 days";

@@ -10,7 +10,7 @@ use flota_core::driver::{Drained, LeftKind};
 use flota_tokio::{Client, Message};
 
 use crate::support::{
-    Announcer, Redis, client_of, client_with, discovery, eventually, free_udp_port, redis_is_there, stream, within,
+    Announcer, Redis, client_of, client_with, discovery, eventually, free_udp_port, require_redis, stream, within,
 };
 
 /// Everything that a group has handled, and how often.
@@ -36,9 +36,7 @@ fn count(now: &Drained, kind: LeftKind) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_is_emptied_while_messages_flow_and_nothing_is_lost_or_handled_twice() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = Redis::several(3, &[]);
     let port = free_udp_port();
     let second = Duration::from_secs(1);
@@ -128,9 +126,7 @@ async fn a_broker_is_emptied_while_messages_flow_and_nothing_is_lost_or_handled_
 
 #[tokio::test]
 async fn a_broker_goes_back_into_use_and_the_last_one_stays() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     within(client.until(|fleet| fleet.iter().all(|broker| broker.ready))).await.unwrap();
@@ -172,9 +168,7 @@ async fn fleet_with_one_key(servers: &[Redis], messages: u64) -> Client {
 
 #[tokio::test]
 async fn the_rest_of_a_key_goes_elsewhere_when_its_target_starts_to_drain() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(3, &[]);
     let length = |index: usize| servers[index].count(&["XLEN", &stream("orders", 0)]);
     let admin = fleet_with_one_key(&servers, 8_000).await.admin();
@@ -190,9 +184,7 @@ async fn the_rest_of_a_key_goes_elsewhere_when_its_target_starts_to_drain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_stays_if_its_copy_reached_a_broker_that_may_have_been_found_empty() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let admin = fleet_with_one_key(&servers, 10).await.admin();
     let drain = within(admin.drain_for_shutdown(&endpoint(&servers[0]), Duration::from_secs(600))).await.unwrap();
@@ -214,9 +206,7 @@ async fn a_message_stays_if_its_copy_reached_a_broker_that_may_have_been_found_e
 #[tokio::test]
 async fn list_queues_count_and_are_moved_when_nobody_takes_from_them() {
     use flota_tokio::topic::When;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers[..1]).await;
     let letters = client.list("letters");

@@ -8,7 +8,7 @@ use flota_tokio::topic::Message;
 use flota_tokio::{Client, Subscription};
 use tokio::task::JoinHandle;
 
-use crate::support::{Redis, client_of, eventually, redis_is_there, within};
+use crate::support::{Redis, client_of, eventually, require_redis, within};
 
 const PARTITIONS: u32 = 12;
 const TOPIC: &str = "ledger";
@@ -96,9 +96,7 @@ async fn balanced(servers: &[Redis], members: usize) -> Duration {
 
 #[tokio::test]
 async fn members_come_and_go_under_load_and_nothing_is_lost_or_overtaken() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(3, &[]);
     let book = Book::default();
     let sender = client_of(&servers).await;
@@ -158,9 +156,7 @@ async fn members_come_and_go_under_load_and_nothing_is_lost_or_overtaken() {
 #[tokio::test]
 async fn a_hundred_thousand_pending_messages_are_taken_over_in_short_steps() {
     const COUNT: usize = 100_000;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let (server, client) = (&servers[0], client_of(&servers).await);
     let orders = client.topic("orders");

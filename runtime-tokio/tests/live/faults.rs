@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use flota_tokio::{Client, Subscription};
 
-use crate::support::{Redis, client_of, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, require_redis, stream, within};
 
 /// Failing commands that one event may cost.
 const FAILURES: u64 = 3;
@@ -65,13 +65,11 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_connections() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     for (what, blocked) in [("the reader killed", true), ("the command connection killed", false)] {
         let kill = async |server: &mut Redis| {
-            let mut wire = server.wire();
+            let mut wire = server.connect();
             let me = wire.ask(&["CLIENT", "ID"]).remove(0);
             let list = wire.ask(&["CLIENT", "LIST"]).remove(0);
             for client in list.lines() {
@@ -90,9 +88,7 @@ async fn killed_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forgotten_scripts() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     let flush = async |server: &mut Redis| drop(server.ask(&["SCRIPT", "FLUSH"]));
     scene.failures_of("SCRIPT FLUSH", flush).await;
@@ -105,9 +101,7 @@ async fn forgotten_scripts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_partition() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     let delete = async |server: &mut Redis| drop(server.ask(&["DEL", &stream("work", 1)]));
     scene.failures_of("DEL of one partition", delete).await;
@@ -115,9 +109,7 @@ async fn a_deleted_partition() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flushed_server() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     let flush = async |server: &mut Redis| drop(server.ask(&["FLUSHALL"]));
     scene.failures_of("FLUSHALL", flush).await;
@@ -125,9 +117,7 @@ async fn a_flushed_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_with_nothing_left() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut scene = Scene::start().await;
     let restart = async |server: &mut Redis| {
         server.kill();

@@ -11,7 +11,7 @@ use flota_tokio::topic::{Message, TopicSpec};
 use flota_tokio::{BrokerInfo, Client, FleetEvent, connect};
 use tokio::task::JoinSet;
 
-use crate::support::{Redis, announce, discovery, free_udp_port, redis_is_there, within};
+use crate::support::{Redis, announce, discovery, free_udp_port, require_redis, within};
 
 fn ready(fleet: &[BrokerInfo]) -> usize {
     fleet.iter().filter(|broker| broker.ready).count()
@@ -56,23 +56,19 @@ async fn three_hundred_messages() {
 
 #[tokio::test]
 async fn three_hundred_messages_over_three_announced_brokers() {
-    if redis_is_there() {
-        three_hundred_messages().await;
-    }
+    require_redis!();
+    three_hundred_messages().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_same_on_two_workers() {
-    if redis_is_there() {
-        three_hundred_messages().await;
-    }
+    require_redis!();
+    three_hundred_messages().await;
 }
 
 #[tokio::test]
 async fn a_send_waits_for_the_first_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let port = free_udp_port();
     let client = connect(discovery(port)).await.unwrap();
     let topic = TopicSpec::new("orders", 1).unwrap();
@@ -88,9 +84,7 @@ async fn a_send_waits_for_the_first_broker() {
 
 #[tokio::test]
 async fn a_host_name_is_resolved_at_the_dial() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let name = format!("localhost:{}", server.address.port());
     let client = connect(Config::brokers([name]).unwrap()).await.unwrap();
@@ -115,9 +109,7 @@ async fn a_large_fleet_is_heard_at_once() {
 
 #[tokio::test]
 async fn a_dead_broker_is_seen_at_once() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = connect(Config::brokers([server.address.to_string()]).unwrap()).await.unwrap();
     within(client.ready()).await.unwrap();
@@ -139,9 +131,7 @@ async fn the_announcement_port_cannot_be_had() {
 
 #[tokio::test]
 async fn a_client_dropped_with_its_runtime_running_ends_its_driver() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = connect(Config::brokers([server.address.to_string()]).unwrap()).await.unwrap();
     within(client.ready()).await.unwrap();

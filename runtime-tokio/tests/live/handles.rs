@@ -9,7 +9,7 @@ use flota_tokio::topic::Message;
 use flota_tokio::{Batch, Client, Job, Letters, Reject};
 use tokio::sync::Notify;
 
-use crate::support::{Redis, client_of, redis_is_there, within};
+use crate::support::{Redis, client_of, require_redis, within};
 
 async fn fleet(servers: usize) -> (Vec<Redis>, Client) {
     let servers = Redis::several(servers, &[]);
@@ -48,9 +48,7 @@ impl Left {
 
 #[tokio::test]
 async fn a_run_handles_everything_and_leaves_nothing_behind() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (_servers, client) = fleet(2).await;
     send(&client, "orders", 2, 1_000).await;
     let left = Left::new(1_000);
@@ -95,9 +93,7 @@ async fn a_run_handles_everything_and_leaves_nothing_behind() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spawned_handlers_and_batches_handle_everything() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (_servers, client) = fleet(2).await;
     send(&client, "images", 1, 500).await;
     let left = Left::new(500);
@@ -140,9 +136,7 @@ async fn spawned_handlers_and_batches_handle_everything() {
 
 #[tokio::test]
 async fn dead_letters_are_listed_replayed_once_and_dropped() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (_servers, client) = fleet(2).await;
     send(&client, "mail", 2, 20).await;
     let mail = client.topic("mail").partitions(2);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use flota_tokio::{Client, Config, Health, HealthStatus, Job, Options, connect_with};
 
-use crate::support::{PATIENCE, Redis, client_of, eventually, redis_is_there, stream, within};
+use crate::support::{PATIENCE, Redis, client_of, eventually, require_redis, stream, within};
 
 /// Waits for a status whose worst reason has this code, which is empty for no reason.
 async fn expect(client: &Client, status: HealthStatus, code: &str) -> Health {
@@ -31,9 +31,7 @@ async fn impatient_client(server: &Redis) -> Client {
 
 #[tokio::test]
 async fn an_outage_makes_a_client_unready_but_not_dead() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let _jobs = within(client.topic("t").group("g").subscribe()).await.unwrap();
@@ -49,9 +47,7 @@ async fn an_outage_makes_a_client_unready_but_not_dead() {
 
 #[tokio::test]
 async fn a_connected_client_that_cannot_read_is_not_consuming() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     servers[0].ask(&["SET", &stream("t", 0), "not a stream"]);
@@ -66,9 +62,7 @@ async fn a_connected_client_that_cannot_read_is_not_consuming() {
 
 #[tokio::test]
 async fn sends_are_blocked_only_while_one_waits() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let mut config = Config::brokers([server.address.to_string()]).unwrap();
     config.timing.send_init = Duration::from_secs(2);
@@ -83,9 +77,7 @@ async fn sends_are_blocked_only_while_one_waits() {
 
 #[tokio::test]
 async fn a_loop_that_stops_taking_messages_has_failed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = impatient_client(&server).await;
     let mut jobs = within(client.topic("t").group("g").subscribe()).await.unwrap();
@@ -97,9 +89,7 @@ async fn a_loop_that_stops_taking_messages_has_failed() {
 
 #[tokio::test]
 async fn handlers_that_only_time_out_are_stuck_until_one_succeeds() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let (client, hangs) = (impatient_client(&server).await, Arc::new(AtomicBool::new(true)));
     let (group, flag) = (client.topic("t").group("g").handler_timeout(Duration::from_millis(50)), Arc::clone(&hangs));
@@ -124,9 +114,7 @@ async fn handlers_that_only_time_out_are_stuck_until_one_succeeds() {
 
 #[tokio::test]
 async fn consumers_with_nothing_to_do_are_healthy() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = impatient_client(&server).await;
     let mut diagnostics = client.diagnostics();

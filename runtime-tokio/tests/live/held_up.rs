@@ -8,7 +8,7 @@ use flota_test_support::is_own_process;
 use flota_tokio::{Client, Subscription};
 use tokio::task::spawn_blocking;
 
-use crate::support::{Redis, client_of, redis_is_there, within};
+use crate::support::{Redis, client_of, require_redis, within};
 
 /// A read that finds nothing is answered after two seconds, and given up after three.
 const LONG: Duration = Duration::from_secs(4);
@@ -30,9 +30,7 @@ async fn dials(client: &Client) -> u64 {
 
 #[tokio::test]
 async fn what_arrives_while_the_only_thread_is_busy_is_read_before_time_passes() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     let _jobs = waiting(&client).await;
@@ -45,9 +43,7 @@ async fn what_arrives_while_the_only_thread_is_busy_is_read_before_time_passes()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_was_stopped_reads_before_time_passes() {
-    if !redis_is_there() || !is_own_process("held_up::a_process_that_was_stopped_reads_before_time_passes") {
-        return;
-    }
+    require_redis!(is_own_process("held_up::a_process_that_was_stopped_reads_before_time_passes"));
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     let _jobs = waiting(&client).await;

@@ -10,7 +10,7 @@ use flota_tokio::op::Order;
 use flota_tokio::{Client, Config, Diagnostics, Message, Request, Subscription, connect};
 
 use crate::support::{
-    Redis, announce, client_of, discovery, eventually, free_udp_port, has_run, redis_is_there, stream, within,
+    Redis, announce, client_of, discovery, eventually, free_udp_port, has_run, require_redis, stream, within,
 };
 
 /// Server options that permit and forbid `INFO`.
@@ -110,23 +110,19 @@ async fn restart_unnamed(keeps_data: bool, order: Order) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_gets_its_id_after_a_restart_keeps_its_deliveries() {
-    if redis_is_there() {
-        tokio::join!(restart_unnamed(true, Order::None), restart_unnamed(true, Order::Key));
-    }
+    require_redis!();
+    tokio::join!(restart_unnamed(true, Order::None), restart_unnamed(true, Order::Key));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_without_an_id_that_restarts_empty_is_read_again() {
-    if redis_is_there() {
-        tokio::join!(restart_unnamed(false, Order::None), restart_unnamed(false, Order::Key));
-    }
+    require_redis!();
+    tokio::join!(restart_unnamed(false, Order::None), restart_unnamed(false, Order::Key));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_gets_no_sends_until_its_store_id_is_deleted() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for options in WITH_AND_WITHOUT_INFO {
         let servers = [clones(options).remove(0), clones(options).remove(0)];
         let port = free_udp_port();
@@ -163,9 +159,7 @@ async fn a_clone_gets_no_sends_until_its_store_id_is_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ordered_group_reads_both_clones() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let run = async |options| {
         let servers = clones(options);
         send(&client_of(&servers[..1]).await, 0..10).await;
@@ -181,9 +175,7 @@ async fn an_ordered_group_reads_both_clones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_client_sends_to_one_clone_and_fails_over_to_the_other() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = clones(&[]);
     let mut config = Config::brokers(servers.iter().map(|server| server.address.to_string())).unwrap();
     config.timing.rehome_after = Duration::from_millis(200);
@@ -198,9 +190,7 @@ async fn a_new_client_sends_to_one_clone_and_fails_over_to_the_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn behind_a_load_balancer_reads_stay_on_the_command_connections_server() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for options in WITH_AND_WITHOUT_INFO {
         let servers = clones(options);
         for (at, numbers) in [0..10, 10..20].into_iter().enumerate() {
@@ -221,9 +211,7 @@ async fn behind_a_load_balancer_reads_stay_on_the_command_connections_server() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_addresses_of_one_server_count_once_without_info() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::with(NO_INFO);
     let config = Config::brokers([server.address.to_string(), balancer(vec![server.address])]).unwrap();
     let client = connect(config).await.unwrap();
@@ -232,9 +220,7 @@ async fn two_addresses_of_one_server_count_once_without_info() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_without_info_or_set_can_still_listen() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = clones(NO_INFO);
     servers[0].ask(&["ACL", "SETUSER", "default", "-set"]);
     let client = client_of(&servers[..1]).await;

@@ -14,7 +14,7 @@ use flota_tokio::{Client, Config, List, Mail, Options, connect, connect_with};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::support::{Redis, discovery, free_udp_port, redis_is_there, within};
+use crate::support::{Redis, discovery, free_udp_port, require_redis, within};
 
 const MANY: usize = 10_000;
 const CALLS: usize = 1_000;
@@ -31,17 +31,13 @@ impl Numbered {
     }
 }
 
-/// Whether there is a service to talk to. Without one the test says so and passes, unless `FLOTA_REQUIRE_NODE` is set.
-fn node_is_there() -> bool {
-    let there =
-        Command::new("node").arg("--version").stdout(Stdio::null()).status().is_ok_and(|status| status.success())
-            && folder().join("node_modules/@imqueue/rpc").is_dir();
-    if !there {
-        let missing = "node is not installed, or `npm ci` was not run in interop/";
-        assert!(std::env::var_os("FLOTA_REQUIRE_NODE").is_none(), "{missing}");
-        flota_test_support::report_skip(missing);
+/// Whether Node and the packages of `interop/` are installed. If not, the test reports a skip.
+fn has_node() -> bool {
+    let has_packages = folder().join("node_modules/@imqueue/rpc").is_dir();
+    if !has_packages {
+        flota_test_support::report_missing("`npm ci` was not run in interop/", "FLOTA_REQUIRE_NODE");
     }
-    there
+    has_packages && flota_test_support::has_program("node", "FLOTA_REQUIRE_NODE")
 }
 
 fn folder() -> PathBuf {
@@ -121,9 +117,7 @@ impl Drop for Peer {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn imqueue_reads_signed_announcements() {
-    if !redis_is_there() || !node_is_there() {
-        return;
-    }
+    require_redis!(has_node());
     let (brokers, port) = (Redis::several(1, &[]), free_udp_port());
     let address = brokers[0].address;
     let announce = Announce {
@@ -157,9 +151,7 @@ const VARIANTS: [Variant; 4] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_message_of_a_service_arrives() {
-    if !redis_is_there() || !node_is_there() {
-        return;
-    }
+    require_redis!(has_node());
     let fleet = Fleet::start().await;
     for (variant, options) in VARIANTS {
         let list = variant(fleet.client.list("Flota"));
@@ -184,9 +176,7 @@ async fn every_message_of_a_service_arrives() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_message_reaches_a_service() {
-    if !redis_is_there() || !node_is_there() {
-        return;
-    }
+    require_redis!(has_node());
     let fleet = Fleet::start().await;
     for (variant, options) in VARIANTS {
         let list = variant(fleet.client.list("Node"));
@@ -206,9 +196,7 @@ async fn every_message_reaches_a_service() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_to_wait_comes_in_time_whoever_has_sent_it() {
-    if !redis_is_there() || !node_is_there() {
-        return;
-    }
+    require_redis!(has_node());
     let fleet = Fleet::start().await;
     let mut mails = within(fleet.client.list("Later").subscribe()).await.unwrap();
     let begun = Instant::now();
@@ -229,9 +217,7 @@ async fn what_is_to_wait_comes_in_time_whoever_has_sent_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_the_namespace_in_its_prefix_shares_the_queues() {
-    if !redis_is_there() || !node_is_there() {
-        return;
-    }
+    require_redis!(has_node());
     let fleet = Fleet::start().await;
     let client = connect_with(Options::from(discovery(fleet.port)).namespace("shop")).await.unwrap();
     within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == 2)).await.unwrap();
@@ -255,9 +241,7 @@ async fn a_service_with_the_namespace_in_its_prefix_shares_the_queues() {
 /// request it is for.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_methods_answers() {
-    if !redis_is_there() || !node_is_there() {
-        return;
-    }
+    require_redis!(has_node());
     let fleet = Fleet::start().await;
     let _greeter = fleet.program("rpc.mjs", "serve", "Greeter", 0, &[]);
     let (greeter, answers) = (fleet.client.list("Greeter"), "Flota-1:client");
@@ -278,9 +262,7 @@ async fn a_service_with_methods_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_of_methods_is_answered() {
-    if !redis_is_there() || !node_is_there() {
-        return;
-    }
+    require_redis!(has_node());
     let fleet = Fleet::start().await;
     let client = fleet.client.clone();
     let answer = move |mail: Mail| {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use flota_tokio::topic::{Message, When};
 
-use crate::support::{Redis, calls, client_of, eventually, has_run, redis_is_there, within};
+use crate::support::{Redis, calls, client_of, eventually, has_run, require_redis, within};
 
 const REGISTRY: &str = "streaming:mq:list:imq:q:consumers";
 /// The most `SCAN` calls of one turn. A full scan of the server takes about 100.
@@ -35,9 +35,7 @@ fn lease(server: &Redis, count: u32, deadline_ms: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_share_a_bounded_scan_that_reaches_the_leases_of_other_clients() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = crowded();
     let (server, client) = (&servers[0], client_of(&servers).await);
     lease(server, 30, 1);
@@ -65,9 +63,7 @@ async fn consumers_share_a_bounded_scan_that_reaches_the_leases_of_other_clients
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_consumer_causes_one_full_scan_even_if_memory_is_full() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = crowded();
     let (server, client) = (&servers[0], client_of(&servers).await);
     let deadline_ms = now_ms(server) + 3_000;
@@ -86,9 +82,7 @@ async fn a_silent_consumer_causes_one_full_scan_even_if_memory_is_full() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_on_one_name_do_not_scan_the_keyspace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = crowded();
     let (server, client) = (&servers[0], client_of(&servers).await);
     let admin = client.admin();

@@ -11,7 +11,7 @@ use flota_test_support::is_own_process;
 use flota_tokio::{Client, Request};
 use tokio::runtime::Handle;
 
-use crate::support::{Redis, client_of, eventually, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, eventually, require_redis, stream, within};
 
 /// What there is of clients, in this process and on a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl Left {
         // Before there is a connection to ask by.
         let files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
         let tasks = Handle::current().metrics().num_alive_tasks();
-        let mut wire = server.wire();
+        let mut wire = server.connect();
         let connections = wire.ask(&["CLIENT", "LIST"])[0].lines().count() - 1;
         let mut keys: BTreeSet<String> = wire.ask(&["KEYS", "*"]).into_iter().collect();
         // Those where messages lie that nobody has handled are there while there are any.
@@ -49,9 +49,7 @@ impl Left {
 /// Counts the open files of the whole process, so it runs alone.
 #[tokio::test]
 async fn nothing_is_left_of_what_is_dropped_at_any_point() {
-    if !redis_is_there() || !is_own_process("leaks::nothing_is_left_of_what_is_dropped_at_any_point") {
-        return;
-    }
+    require_redis!(is_own_process("leaks::nothing_is_left_of_what_is_dropped_at_any_point"));
     let server = Redis::start();
     drop_everywhere(&server, consume).await;
     drop_everywhere(&server, listen).await;

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use flota_tokio::topic::When;
 
-use crate::support::{Redis, client_of, redis_is_there, within};
+use crate::support::{Redis, client_of, require_redis, within};
 
 /// Puts a message aside as other clients do, and says when it is due.
 fn put_aside(server: &Redis, queue: &str, n: usize, delay: Duration) -> Instant {
-    let mut wire = server.wire();
+    let mut wire = server.connect();
     let time: Vec<u128> = wire.ask(&["TIME"]).iter().map(|part| part.parse().unwrap()).collect();
     let (ms, due) = (delay.as_millis(), Instant::now() + delay);
     let score = time[0] * 1_000 + time[1] / 1_000 + ms;
@@ -21,9 +21,7 @@ fn put_aside(server: &Redis, queue: &str, n: usize, delay: Duration) -> Instant 
 /// Each is asked for at once, not with the next look.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_notifies_tells_what_is_due() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     const TIMES: usize = 15;
     let mut typical = Vec::new();
     for options in [&["--notify-keyspace-events", "Ex"][..], &[]] {
@@ -50,9 +48,7 @@ async fn a_server_that_notifies_tells_what_is_due() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_is_counted_and_cleared_on_all_brokers() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let (mail, other) = (client.list("Mail"), client.list("Mail:other"));
@@ -71,9 +67,7 @@ async fn a_queue_is_counted_and_cleared_on_all_brokers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_belongs_to_others_is_left_alone() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &["--notify-keyspace-events", "KEA"]);
     let server = &servers[0];
     // Who watches for others, a queue beside ours, and what somebody has in hand of it.

@@ -10,7 +10,7 @@ use flota_tokio::{BrokerInfo, Client, FleetEvent, FleetEvents, connect};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::support::{Announcer, Redis, Shout, discovery, free_udp_port, redis_is_there, stream, within};
+use crate::support::{Announcer, Broadcaster, Redis, discovery, free_udp_port, require_redis, stream, within};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -89,9 +89,7 @@ impl Flow {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newcomer_takes_messages_at_once_and_one_that_says_goodbye_takes_none_and_loses_none() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(4, &[]);
     let port = free_udp_port();
     let client = connect(discovery(port)).await.unwrap();
@@ -159,9 +157,7 @@ async fn a_newcomer_takes_messages_at_once_and_one_that_says_goodbye_takes_none_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_broker_with_a_new_guid_is_used_at_once_and_not_ended_by_the_old_one() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut server = Redis::start();
     let (at, port) = (server.address, free_udp_port());
     let client = connect(discovery(port)).await.unwrap();
@@ -192,9 +188,7 @@ async fn a_restarted_broker_with_a_new_guid_is_used_at_once_and_not_ended_by_the
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_announcers_of_one_address_are_one_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let (at, port) = (server.address, free_udp_port());
     let client = connect(discovery(port)).await.unwrap();
@@ -204,7 +198,7 @@ async fn two_announcers_of_one_address_are_one_broker() {
     within(client.topic("twice").send("a")).await.unwrap();
     drop(within(jobs.next()).await.unwrap().done());
 
-    let mut wire = server.wire();
+    let mut wire = server.connect();
     let mut events = client.events();
     let connections = wire.info("stats", "total_connections_received");
     let _other = Announcer::start(at, port, 2, SECOND / 5);
@@ -227,7 +221,7 @@ fn next(state: &mut u64) -> u64 {
 /// A third is no announcement, a third is one byte off the true one, a third names brokers that are not there.
 ///
 /// Sends until `is_over` accepts the number of datagrams sent, and returns that number.
-fn flood(shout: &Shout, truth: &str, is_over: impl Fn(u64) -> bool) -> u64 {
+fn flood(broadcaster: &Broadcaster, truth: &str, is_over: impl Fn(u64) -> bool) -> u64 {
     // The first octet stays intact, so that only loopback addresses are announced.
     let octet = truth.find("127.").unwrap();
     let positions: Vec<usize> = (0..octet).chain(octet + 3..truth.len()).collect();
@@ -248,7 +242,7 @@ fn flood(shout: &Shout, truth: &str, is_over: impl Fn(u64) -> bool) -> u64 {
                     .into_bytes()
             }
         };
-        shout.say(&datagram);
+        broadcaster.send(&datagram);
         n += 1;
     }
     n
@@ -257,9 +251,7 @@ fn flood(shout: &Shout, truth: &str, is_over: impl Fn(u64) -> bool) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
     const FLOOD: u64 = 100_000;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let (real, silent) = (servers[0].address, servers[1].address);
     let port = free_udp_port();
@@ -270,8 +262,8 @@ async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
     let _real = Announcer::start(real, port, 1, SECOND);
     within(client.ready()).await.unwrap();
     let silence = Instant::now();
-    let shout = Shout::to(port);
-    shout.say(format!("imq-broker\t00000002-0000-4000-8000-000000000000\tup\t{silent}\t1\tplain").as_bytes());
+    let broadcaster = Broadcaster::to(port);
+    broadcaster.send(format!("imq-broker\t00000002-0000-4000-8000-000000000000\tup\t{silent}\t1\tplain").as_bytes());
     within(client.until(|fleet| ready(fleet) == 2)).await.unwrap();
 
     // Asked after each change, so that it misses none.
@@ -287,7 +279,7 @@ async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
     let truth = format!("imq-broker\t00000001-0000-4000-8000-000000000000\tup\t{real}\t1\tplain");
     let (keep_flooding, stopped) = tokio::sync::watch::channel(());
     let is_over = move |sent| sent >= FLOOD && stopped.has_changed().is_err();
-    let flooding = tokio::task::spawn_blocking(move || flood(&shout, &truth, is_over));
+    let flooding = tokio::task::spawn_blocking(move || flood(&broadcaster, &truth, is_over));
     within(client.until(|fleet| !fleet.iter().any(|b| b.address == silent.into() && !b.leaving))).await.unwrap();
     let until_expired = silence.elapsed();
     drop(keep_flooding);

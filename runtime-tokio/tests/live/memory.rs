@@ -5,7 +5,7 @@ use std::time::Duration;
 use flota_tokio::op::{Retention, Settled};
 use flota_tokio::{Client, Message};
 
-use crate::support::{Redis, client_of, eventually, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, eventually, require_redis, stream, within};
 
 const WITHOUT_INFO: &[&str] = &["--user", "default", "on", "nopass", "~*", "&*", "+@all", "-info"];
 const BODY_BYTES: usize = 50_000;
@@ -35,9 +35,7 @@ fn mark_handled(server: &Redis, stream: &str) {
 
 #[tokio::test]
 async fn a_restarted_consumer_trims_a_quiet_topic_and_its_retry_stream() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet(WITHOUT_INFO).await;
     let streams = [stream("t", 0), stream("t", 0) + ":retry:g"];
     for stream in &streams {
@@ -50,9 +48,7 @@ async fn a_restarted_consumer_trims_a_quiet_topic_and_its_retry_stream() {
 
 #[tokio::test]
 async fn a_refused_sender_trims_other_topics_by_their_retention() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet(WITHOUT_INFO).await;
     send_large(&client, "handled", 200).await;
     send_large(&client, "unread", 1).await;
@@ -68,9 +64,7 @@ async fn a_refused_sender_trims_other_topics_by_their_retention() {
 
 #[tokio::test]
 async fn a_new_consumer_retries_deduplicates_and_trims_on_a_full_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, sender) = fleet(WITHOUT_INFO).await;
     let topic = sender.topic("t");
     let id = within(topic.send(Message::new("twice"))).await.unwrap().id;
@@ -93,9 +87,7 @@ async fn a_new_consumer_retries_deduplicates_and_trims_on_a_full_broker() {
 
 #[tokio::test]
 async fn retries_beyond_the_overdraft_are_delivered_without_a_copy() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     const COUNT: usize = 60;
     for partitioned in [false, true] {
         let (server, client) = fleet(&[]).await;
@@ -126,9 +118,7 @@ async fn retries_beyond_the_overdraft_are_delivered_without_a_copy() {
 
 #[tokio::test]
 async fn deduplication_beyond_the_overdraft_warns_and_delivers() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet(&[]).await;
     let mut diagnostics = client.diagnostics();
     send_large(&client, "t", 1).await;
@@ -143,9 +133,7 @@ async fn deduplication_beyond_the_overdraft_warns_and_delivers() {
 #[cfg(feature = "lists")]
 #[tokio::test]
 async fn list_messages_are_retried_released_and_rejected_on_a_full_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet(WITHOUT_INFO).await;
     let list = client.list("Q").retry_after(Duration::from_millis(10));
     within(list.push(&1)).await.unwrap();
@@ -159,9 +147,7 @@ async fn list_messages_are_retried_released_and_rejected_on_a_full_broker() {
 
 #[tokio::test]
 async fn a_stored_request_is_answered_on_a_full_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet(WITHOUT_INFO).await;
     let service = client.service("echo").timeout(crate::support::PATIENCE);
     let call = tokio::spawn(async move { service.call("hello").await });

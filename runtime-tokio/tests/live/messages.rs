@@ -7,15 +7,13 @@ use std::time::Duration;
 use flota_tokio::topic::Trace;
 use flota_tokio::{Letters, Message, Reject};
 
-use crate::support::{Redis, client_of, redis_is_there, within};
+use crate::support::{Redis, client_of, require_redis, within};
 
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 #[tokio::test]
 async fn a_trace_goes_with_its_message_through_retry_dead_letter_and_replay() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
     let orders = client.topic("orders");
@@ -47,9 +45,7 @@ async fn a_trace_goes_with_its_message_through_retry_dead_letter_and_replay() {
 
 #[tokio::test]
 async fn a_message_that_is_stored_on_two_brokers_is_handled_once_by_all_consumers_of_a_group() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let (one, other) = (client_of(&servers).await, client_of(&servers).await);
     let payments = one.topic("payments");
@@ -100,9 +96,7 @@ async fn a_message_that_is_stored_on_two_brokers_is_handled_once_by_all_consumer
 
 #[tokio::test]
 async fn an_expired_message_is_not_handled_unless_it_is_a_replayed_dead_letter() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
     let offers = client.topic("offers");
@@ -128,9 +122,7 @@ async fn a_body_that_is_not_the_value_expected_becomes_a_dead_letter_as_it_is() 
     struct Order {
         apples: u32,
     }
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
     let orders = client.topic("orders");

@@ -11,8 +11,8 @@ use metrics::{Counter, Gauge, Histogram, Key, KeyName, LocalRecorderGuard, Metad
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
 use crate::support::{
-    Announcer, Proxy, Redis, client_of, client_with, discovery, eventually, free_udp_port, redis_is_there, stream,
-    within,
+    Announcer, Proxy, Redis, client_of, client_with, discovery, eventually, free_udp_port, has_redis, require_redis,
+    stream, within,
 };
 
 const GRACE: Duration = Duration::from_secs(10);
@@ -243,10 +243,7 @@ async fn a_broker_that_left_is_neither_ready_nor_unavailable() {
 /// a missing one.
 #[tokio::test]
 async fn topics_beyond_the_limit_share_one_series_of_the_global_recorder() {
-    if !redis_is_there() || !is_own_process("metrics::topics_beyond_the_limit_share_one_series_of_the_global_recorder")
-    {
-        return;
-    }
+    require_redis!(is_own_process("metrics::topics_beyond_the_limit_share_one_series_of_the_global_recorder"));
     metrics::set_global_recorder(Forwarder).unwrap();
     let servers = Redis::several(1, &[]);
     for topics in [0..300, 200..520] {
@@ -279,7 +276,7 @@ struct Recorded {
 
 impl Recorded {
     fn start() -> Option<Self> {
-        let recorder = redis_is_there().then(|| &*Box::leak(Box::new(PrometheusBuilder::new().build_recorder())))?;
+        let recorder = has_redis().then(|| &*Box::leak(Box::new(PrometheusBuilder::new().build_recorder())))?;
         Some(Self { handle: recorder.handle(), _installed: metrics::set_default_local_recorder(recorder) })
     }
 

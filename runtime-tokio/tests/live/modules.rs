@@ -3,7 +3,7 @@
 use flota_tokio::config::{Config, Discovery};
 use flota_tokio::connect;
 
-use crate::support::{Redis, Shout, discovery, free_udp_port, redis_is_there, within};
+use crate::support::{Broadcaster, Redis, discovery, free_udp_port, require_redis, within};
 
 /// Where the servers were whose announcements these are.
 const PORT: u16 = 16_379;
@@ -28,9 +28,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 #[tokio::test]
 async fn brokers_with_a_module_are_found_and_heard_when_they_leave() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let Some(_server) = Redis::at(PORT) else {
         let why = format!("port {PORT} is taken, and the announcements name it");
         assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "{why}");
@@ -42,14 +40,14 @@ async fn brokers_with_a_module_are_found_and_heard_when_they_leave() {
         // Nothing else is to be dialled here.
         let here = Discovery { allow: vec!["127.0.0.0/8".parse().unwrap()], ..discovery(port).discovery.unwrap() };
         let client = connect(Config { discovery: Some(here), ..Config::default() }).await.unwrap();
-        let shout = Shout::to(port);
-        up.iter().for_each(|datagram| shout.say(&bytes(datagram)));
+        let broadcaster = Broadcaster::to(port);
+        up.iter().for_each(|datagram| broadcaster.send(&bytes(datagram)));
         within(client.until(|fleet| fleet.iter().any(|broker| broker.ready))).await.unwrap();
         let found: Vec<String> = client.fleet().iter().map(|broker| broker.address.to_string()).collect();
         assert_eq!(found, [format!("127.0.0.1:{PORT}")]);
         within(client.topic("orders").send("4 apples")).await.unwrap();
         if let Some(down) = down {
-            shout.say(&bytes(down));
+            broadcaster.send(&bytes(down));
             within(client.until(|fleet| fleet.iter().all(|broker| broker.leaving))).await.unwrap();
         }
     }

@@ -9,7 +9,7 @@ use flota_core::time::Now;
 use flota_tokio::config::{Endpoint, Placement};
 use flota_tokio::{Client, Config, Message, Tokio};
 
-use crate::support::{Proxy, Redis, client_of, free_tcp_port, redis_is_there, stream, within};
+use crate::support::{Proxy, Redis, client_of, free_tcp_port, require_redis, stream, within};
 
 const NAME: &str = "brokers.test:6379";
 
@@ -61,9 +61,7 @@ async fn uses(client: &Client, servers: &[Redis]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fleet_follows_the_records_and_removed_servers_are_still_read() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let change = async |from: std::ops::Range<usize>, to: std::ops::Range<usize>| {
         let servers = Redis::several(3, &[]);
         let addresses: Vec<_> = servers.iter().map(|server| server.address).collect();
@@ -83,9 +81,7 @@ async fn the_fleet_follows_the_records_and_removed_servers_are_still_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_with_one_server_stays_one_broker_under_that_name() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for options in [&[][..], &["--user", "default", "on", "nopass", "~*", "+@all", "-info"]] {
         let server = Redis::with(options);
         let proxy = Proxy::to(server.address);
@@ -100,9 +96,7 @@ async fn a_name_with_one_server_stays_one_broker_under_that_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strict_placement_does_not_depend_on_the_order_of_the_records() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let (one, _) = connect(&[servers[0].address, servers[1].address], Placement::Strict).await;
     let (other, _) = connect(&[servers[1].address, servers[0].address], Placement::Strict).await;

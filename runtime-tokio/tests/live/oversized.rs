@@ -5,7 +5,7 @@ use std::time::Duration;
 use flota_core::script::Script;
 use flota_tokio::op::Settled;
 
-use crate::support::{Redis, client_of, eventually, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, eventually, require_redis, stream, within};
 
 const FIELDS: usize = 5_000;
 const DEAD_LETTERS: &str = "stream:topic:t:dlq";
@@ -29,9 +29,7 @@ fn values_in_dead_letters(server: &Redis) -> usize {
 
 #[tokio::test]
 async fn a_wide_entry_is_retried_and_dead_lettered_with_all_its_values() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     let mut jobs = within(client.topic("t").group("g").subscribe()).await.unwrap();
@@ -49,9 +47,7 @@ async fn a_wide_entry_is_retried_and_dead_lettered_with_all_its_values() {
 
 #[tokio::test]
 async fn a_wide_poison_entry_does_not_block_claims() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     add_wide(&servers[0]);
     abandon(&servers[0]);
@@ -62,9 +58,7 @@ async fn a_wide_poison_entry_does_not_block_claims() {
 
 #[tokio::test]
 async fn a_wide_retry_stored_by_an_earlier_version_is_delivered() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let pack = "local f = { 'payload', 'wide' } for i = 3, 10000 do f[i] = 'f' .. i end \
                 return redis.call('HSET', KEYS[1], '0:1-1', cmsgpack.pack(f))";
@@ -78,9 +72,7 @@ async fn a_wide_retry_stored_by_an_earlier_version_is_delivered() {
 
 #[test]
 fn claims_are_paged_by_bytes() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, stream) = (Redis::start(), stream("t", 0));
     server.ask(&["XADD", &stream, "1-1", "payload", &"x".repeat(9 << 20)]);
     server.ask(&["XADD", &stream, "2-1", "payload", "small"]);

@@ -9,7 +9,7 @@ use flota_tokio::topic::Message;
 use flota_tokio::{BrokerId, Error, Stored, Topic};
 use tokio::task::JoinHandle;
 
-use crate::support::{Redis, client_with, eventually, redis_is_there, stream, within};
+use crate::support::{Redis, client_with, eventually, require_redis, stream, within};
 
 /// Four brokers, of which the first answers no write until it is released.
 struct Fleet {
@@ -60,9 +60,7 @@ impl Fleet {
 #[tokio::test]
 async fn later_messages_pass_a_held_one_and_results_keep_the_input_order() {
     const MESSAGES: usize = 5_000;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let fleet = Fleet::start(Limits::default()).await;
     let is_held = |n: usize| n.is_multiple_of(100);
     let key = |n| if is_held(n) { fleet.held_key.clone() } else { fleet.free_key.clone() };
@@ -84,9 +82,7 @@ async fn later_messages_pass_a_held_one_and_results_keep_the_input_order() {
 
 #[tokio::test]
 async fn the_window_grows_with_the_fleet_and_leaves_half_of_the_backlog() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let few_ops = Limits { backlog_ops: 100, ..Limits::default() };
     let few_bytes = Limits { backlog_bytes: 195_000, ..Limits::default() };
     for (limits, body_bytes, window) in [(Limits::default(), 1, 4 * 256), (few_ops, 1, 50), (few_bytes, 10_000, 10)] {

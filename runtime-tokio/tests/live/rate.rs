@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use flota_tokio::{Batch, Client, Job, Message};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::support::{PATIENCE, Redis, client_of, redis_is_there, within};
+use crate::support::{PATIENCE, Redis, client_of, require_redis, within};
 
 async fn fill(client: &Client, count: usize) {
     let results = client.topic("t").partitions(3).send_all((0..count).map(|_| Message::new("x"))).await;
@@ -23,9 +23,7 @@ async fn assert_paced(starts: &mut UnboundedReceiver<Instant>, since: Instant, c
 
 #[tokio::test]
 async fn every_kind_of_consumer_is_paced_and_saves_up_nothing_while_idle() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let group = |name| client.topic("t").partitions(3).group(name).rate(16).unwrap();
@@ -58,9 +56,7 @@ async fn every_kind_of_consumer_is_paced_and_saves_up_nothing_while_idle() {
 
 #[tokio::test]
 async fn a_high_rate_is_kept_in_steps() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let (client, (sender, mut starts)) = (client_of(&servers).await, unbounded_channel());
     fill(&client, 1_000).await;
@@ -75,9 +71,7 @@ async fn a_high_rate_is_kept_in_steps() {
 
 #[tokio::test]
 async fn a_limited_runner_leaves_the_backlog_to_others_and_stops_while_it_waits() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let (client, other) = (client_of(&servers).await, client_of(&servers).await);
     fill(&client, 40).await;
@@ -102,9 +96,7 @@ async fn a_limited_runner_leaves_the_backlog_to_others_and_stops_while_it_waits(
 
 #[tokio::test]
 async fn waiting_uses_up_no_timeout_claim_time_or_delivery() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let (client, (sender, mut attempts)) = (client_of(&servers).await, unbounded_channel());
     fill(&client, 3).await;
@@ -121,9 +113,7 @@ async fn waiting_uses_up_no_timeout_claim_time_or_delivery() {
 
 #[tokio::test]
 async fn closing_the_client_ends_a_subscription_that_waits() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     fill(&client, 2).await;

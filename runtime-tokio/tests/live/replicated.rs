@@ -5,7 +5,7 @@ use std::time::Duration;
 use flota_tokio::op::{NotSent, OpError, Policy};
 use flota_tokio::{Config, Diagnostic, Diagnostics, Error, Message, Options, connect_with};
 
-use crate::support::{Redis, calls, client_of, eventually, redis_is_there, stream, within};
+use crate::support::{Redis, calls, client_of, eventually, require_redis, stream, within};
 
 fn primary() -> Redis {
     Redis::with(&["--repl-diskless-sync-delay", "0"])
@@ -15,7 +15,7 @@ fn primary() -> Redis {
 async fn replica_of(primary: &Redis) -> Redis {
     let replica = Redis::with(&["--replicaof", "127.0.0.1", &primary.address.port().to_string()]);
     let confirmed = || {
-        let mut wire = primary.wire();
+        let mut wire = primary.connect();
         wire.ask(&["INCR", "replica-check"]);
         wire.ask(&["WAIT", "1", "100"])
     };
@@ -38,9 +38,7 @@ async fn next_with_code(diagnostics: &mut Diagnostics, code: &str) -> Diagnostic
 
 #[tokio::test]
 async fn confirmed_messages_are_on_the_replica_and_share_a_wait() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [primary()];
     let replica = replica_of(&servers[0]).await;
     let client = client_of(&servers).await;
@@ -59,9 +57,7 @@ async fn confirmed_messages_are_on_the_replica_and_share_a_wait() {
 
 #[tokio::test]
 async fn a_frozen_replica_delays_only_replicated_sends() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = primary();
     let replica = replica_of(&server).await;
     let options = Options::from(Config::brokers([server.address.to_string()]).unwrap());
@@ -98,9 +94,7 @@ async fn a_frozen_replica_delays_only_replicated_sends() {
 
 #[tokio::test]
 async fn a_broker_without_a_replica_gets_messages_only_after_it_has_one() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [primary(), primary()];
     let first_replica = replica_of(&servers[0]).await;
     let client = client_of(&servers).await;
@@ -120,9 +114,7 @@ async fn a_broker_without_a_replica_gets_messages_only_after_it_has_one() {
 
 #[tokio::test]
 async fn a_new_connection_does_not_confirm_an_earlier_write() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [primary()];
     let replica = replica_of(&servers[0]).await;
     let client = client_of(&servers).await;
@@ -139,9 +131,7 @@ async fn a_new_connection_does_not_confirm_an_earlier_write() {
 
 #[tokio::test]
 async fn a_restricted_user_in_a_namespace_needs_the_wait_command() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = primary();
     let replica = replica_of(&server).await;
     server.ask(&["ACL", "SETUSER", "shop", "on", ">pw", "~shop:*", "+@all", "-@dangerous", "-wait"]);

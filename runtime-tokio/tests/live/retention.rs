@@ -6,7 +6,7 @@ use flota_core::output::Warning;
 use flota_tokio::op::Retention;
 use flota_tokio::{Client, FleetEvent, FleetEvents, Message};
 
-use crate::support::{Redis, client_of, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, require_redis, stream, within};
 
 async fn send(client: &Client, topic: &str, retention: Option<Retention>, count: usize) {
     let topic = client.topic(topic);
@@ -27,9 +27,7 @@ async fn dropped(events: &mut FleetEvents) -> (String, u64) {
 
 #[tokio::test]
 async fn a_topic_that_nobody_consumes_keeps_within_its_cap_by_whoever_sends() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;
     send(&client, "log", Some(Retention::max_len(100)), 5_500).await;
@@ -42,9 +40,7 @@ async fn a_topic_that_nobody_consumes_keeps_within_its_cap_by_whoever_sends() {
 
 #[tokio::test]
 async fn a_cap_removes_what_is_done_with_first_and_says_what_it_took_from_whom() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;
     let mut events = client.events();
@@ -66,9 +62,7 @@ async fn a_cap_removes_what_is_done_with_first_and_says_what_it_took_from_whom()
 
 #[tokio::test]
 async fn an_administrators_word_counts_for_everybody_and_of_services_that_which_loses_less() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;
     let (few, many) = (Retention::max_len(10), Retention::max_len(500));
@@ -94,9 +88,7 @@ async fn an_administrators_word_counts_for_everybody_and_of_services_that_which_
 
 #[tokio::test]
 async fn what_was_removed_unread_is_no_backlog_for_ever() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;
     let group = client.topic("orders").group("billing");

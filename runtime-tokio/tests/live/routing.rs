@@ -5,7 +5,7 @@ use std::time::Duration;
 use flota_tokio::topic::Message;
 use flota_tokio::{BrokerId, Config, Diagnostic, Diagnostics, Topic};
 
-use crate::support::{Proxy, Redis, client_with, redis_is_there, within};
+use crate::support::{Proxy, Redis, client_with, require_redis, within};
 
 /// Sends one message after another until a diagnostic with `code` arrives.
 async fn send_until(topic: &Topic, diagnostics: &mut Diagnostics, code: &str) -> Diagnostic {
@@ -48,9 +48,7 @@ async fn homes(topic: &Topic) -> Vec<BrokerId> {
 
 #[tokio::test]
 async fn a_slow_broker_is_reported_keeps_its_keys_and_regains_its_share() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(3, &[]);
     let proxy = Proxy::to(servers[0].address);
     let addresses = [proxy.address, servers[1].address, servers[2].address].map(|address| address.to_string());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use flota_tokio::{CallError, Client, Error, Mail, Request, connect};
 
-use crate::support::{Announcer, Redis, discovery, free_udp_port, redis_is_there, within};
+use crate::support::{Announcer, Redis, discovery, free_udp_port, require_redis, within};
 
 /// What is done between two changes of the fleet, at least.
 const EACH: usize = 300;
@@ -93,9 +93,7 @@ async fn in_use(client: &Client, brokers: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_listens_hears_everything_once() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let fleet = Fleet::start();
     let (publisher, client) = (fleet.client().await, fleet.client().await);
     let mut listener = within(client.subscribe("news")).await.unwrap();
@@ -118,9 +116,7 @@ async fn whoever_listens_hears_everything_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_is_answered_or_ends_with_its_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let fleet = Fleet::start();
     let (caller, first, second) = (fleet.client().await, fleet.client().await, fleet.client().await);
     let echo = |request: Request| async move { request.body().to_string() };
@@ -146,9 +142,7 @@ async fn every_call_is_answered_or_ends_with_its_broker() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_message_of_a_list_queue_is_handled() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let fleet = Fleet::start();
     let (sender, first, second) = (fleet.client().await, fleet.client().await, fleet.client().await);
     let (handled, mut done) = tokio::sync::mpsc::unbounded_channel();

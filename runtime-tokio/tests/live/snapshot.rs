@@ -5,7 +5,7 @@ use std::time::Duration;
 use flota_tokio::{BrokerState, Config, GroupState, Monitor, Retention, Snapshot, TopicKind, connect};
 
 use crate::support::{
-    Announcer, Redis, calls, client_of, client_with, discovery, free_tcp_port, free_udp_port, redis_is_there, stream,
+    Announcer, Redis, calls, client_of, client_with, discovery, free_tcp_port, free_udp_port, require_redis, stream,
     within,
 };
 
@@ -54,9 +54,7 @@ fn states(snapshot: &Snapshot) -> Vec<BrokerState> {
 
 #[tokio::test]
 async fn a_snapshot_sums_the_brokers_counts() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &["--maxmemory", "100mb"]);
     for server in &servers {
         add_group(server, "t", 0, "fast");
@@ -106,9 +104,7 @@ async fn a_snapshot_sums_the_brokers_counts() {
 
 #[tokio::test]
 async fn messages_on_a_broker_that_lacks_a_registered_group_are_its_lag() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     for (group, start) in [("from-start", "0"), ("from-earlier", "5-0"), ("from-later", "9000000000000-0")] {
         add_group(&servers[0], "t", 0, group);
@@ -127,9 +123,7 @@ async fn messages_on_a_broker_that_lacks_a_registered_group_are_its_lag() {
 
 #[tokio::test]
 async fn rates_follow_sends_and_settlements_even_if_the_stream_is_trimmed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     for server in &servers {
         add_group(server, "t", 0, "busy");
@@ -157,9 +151,7 @@ async fn rates_follow_sends_and_settlements_even_if_the_stream_is_trimmed() {
 
 #[tokio::test]
 async fn a_broker_that_vanishes_with_messages_stays_listed_until_it_is_forgotten() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, port) = (Redis::several(2, &[]), free_udp_port());
     append(&servers[0], &stream("t", 0), 9);
     let announce = |at: usize| Announcer::start(servers[at].address, port, at as u32 + 1, Duration::from_millis(200));
@@ -181,9 +173,7 @@ async fn a_broker_that_vanishes_with_messages_stays_listed_until_it_is_forgotten
 
 #[tokio::test]
 async fn an_unavailable_broker_keeps_its_figures_and_a_lost_store_is_reported() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = Redis::several(2, &["--appendonly", "no"]);
     for server in &servers {
         add_group(server, "t", 0, "g");
@@ -217,9 +207,7 @@ async fn a_fleet_without_a_reachable_broker_has_a_snapshot() {
 
 #[tokio::test]
 async fn full_and_restricted_brokers_are_read() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(3, &[]);
     for server in &servers {
         add_group(server, "t", 0, "g");
@@ -240,9 +228,7 @@ async fn full_and_restricted_brokers_are_read() {
 
 #[tokio::test]
 async fn an_emptied_list_queue_is_reported_as_zero() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     servers[0].ask(&["LPUSH", "jobs:mail", "a"]);
     let mut monitor = client_of(&servers).await.admin().monitor().queue_prefix("jobs").unwrap();
@@ -254,9 +240,7 @@ async fn an_emptied_list_queue_is_reported_as_zero() {
 
 #[tokio::test]
 async fn a_slow_scan_is_reused_and_a_topic_deleted_meanwhile_disappears() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let server = &servers[0];
     for batch in 0..30 {
@@ -278,9 +262,7 @@ async fn a_slow_scan_is_reused_and_a_topic_deleted_meanwhile_disappears() {
 
 #[tokio::test]
 async fn the_commands_of_many_topics_are_pipelined() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let server = &servers[0];
     let fill = "for t = 1, 100 do for p = 0, 7 do local key = 'stream:topic:t' .. t .. ':p:' .. p \

@@ -11,7 +11,7 @@ use flota_tokio::topic::Message;
 use flota_tokio::{Client, Job, connect};
 use tokio::sync::Semaphore;
 
-use crate::support::{PATIENCE, Redis, client_of, redis_is_there, stream, within};
+use crate::support::{PATIENCE, Redis, client_of, require_redis, stream, within};
 
 async fn send_numbers(client: &Client, topic: &str, messages: usize) {
     let sends = client.topic(topic);
@@ -22,9 +22,7 @@ async fn send_numbers(client: &Client, topic: &str, messages: usize) {
 
 #[tokio::test]
 async fn three_brokers_take_the_same_share_and_one_consumer_gets_all() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(3, &[]);
     let client = client_of(&servers).await;
     send_numbers(&client, "shares", 300).await;
@@ -49,9 +47,7 @@ async fn three_brokers_take_the_same_share_and_one_consumer_gets_all() {
 #[tokio::test]
 async fn one_in_flight_over_sixty_four_brokers_is_one() {
     const MESSAGES: usize = 640;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(64, &[]);
     let client = client_of(&servers).await;
     let lengths = |topic| servers.iter().map(|server| server.count(&["XLEN", &stream(topic, 0)])).collect::<Vec<_>>();
@@ -101,9 +97,7 @@ async fn one_in_flight_over_sixty_four_brokers_is_one() {
 
 #[tokio::test]
 async fn five_rounds_of_a_consumer_leave_no_name_and_nothing_pending() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let topic = client.topic("rounds").partitions(2);
@@ -152,9 +146,7 @@ async fn five_rounds_of_a_consumer_leave_no_name_and_nothing_pending() {
 
 #[tokio::test]
 async fn bodies_arrive_byte_for_byte() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
     let million: Vec<u8> = (0..1_048_576_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();

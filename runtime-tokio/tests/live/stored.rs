@@ -7,7 +7,7 @@ use flota_tokio::config::Config;
 use flota_tokio::op::Settled;
 use tokio::task::JoinSet;
 
-use crate::support::{Redis, client_of, client_with, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, client_with, require_redis, stream, within};
 
 const LARGE: usize = 64 << 10;
 
@@ -23,9 +23,7 @@ fn number(body: &[u8]) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_memory_makes_sends_wait_and_room_lets_them_go_on() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &["--maxmemory-policy", "noeviction"]);
     let server = &servers[0];
     let client = client_of(&servers).await;
@@ -89,9 +87,7 @@ async fn full_memory_makes_sends_wait_and_room_lets_them_go_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_stored_survives_a_kill_when_the_server_writes_it_down() {
     const MESSAGES: usize = 3_000;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut server = Redis::with(&["--appendonly", "yes", "--appendfsync", "always"]);
     let client = client_with(Config::brokers([server.address.to_string()]).unwrap()).await;
     let topic = client.topic("safe");

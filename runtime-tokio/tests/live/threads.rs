@@ -5,7 +5,7 @@ use std::thread;
 use flota_tokio::topic::Message;
 use tokio::runtime::Builder;
 
-use crate::support::{Redis, client_of, redis_is_there, stream};
+use crate::support::{Redis, client_of, require_redis, stream};
 
 const THREADS: usize = 8;
 /// Of each thread. A build with debug assertions takes a tenth of them: it is five times slower.
@@ -13,9 +13,7 @@ const MESSAGES: usize = if cfg!(debug_assertions) { 20_000 } else { 200_000 };
 
 #[test]
 fn what_eight_threads_send_is_stored_once_and_in_the_order_of_each() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let servers = [Redis::start()];
     let client = runtime.block_on(client_of(&servers));
@@ -31,7 +29,7 @@ fn what_eight_threads_send_is_stored_once_and_in_the_order_of_each() {
         }
     });
 
-    let (mut wire, stream) = (servers[0].wire(), stream("threads", 0));
+    let (mut wire, stream) = (servers[0].connect(), stream("threads", 0));
     // An id, then names and values in turn, the same ones in each entry.
     let words = wire.ask(&["XRANGE", &stream, "-", "+", "COUNT", "1"]).len();
     let (mut next, mut from) = ([0; THREADS], "-".to_string());

@@ -6,7 +6,7 @@ use flota_tokio::op::Settled;
 use flota_tokio::topic::MessageId;
 use flota_tokio::{Client, Message};
 
-use crate::support::{Redis, client_of, redis_is_there, within};
+use crate::support::{Redis, client_of, require_redis, within};
 
 async fn fleet() -> (Redis, Client) {
     let server = Redis::start();
@@ -16,9 +16,7 @@ async fn fleet() -> (Redis, Client) {
 
 #[tokio::test]
 async fn a_retry_is_the_groups_own_and_says_which_attempt_it_is() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet().await;
     let orders = client.topic("orders");
     let (base, cap) = (Duration::from_millis(100), Duration::from_millis(200));
@@ -54,9 +52,7 @@ async fn a_retry_is_the_groups_own_and_says_which_attempt_it_is() {
 
 #[tokio::test]
 async fn scheduled_messages_come_when_they_are_due_to_every_group_and_can_be_cancelled() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet().await;
     let orders = client.topic("orders");
     let mut one = within(orders.group("one").subscribe()).await.unwrap();
@@ -91,9 +87,7 @@ async fn scheduled_messages_come_when_they_are_due_to_every_group_and_can_be_can
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hundred_thousand_that_are_due_at_once_hold_nobody_up() {
     const COUNT: usize = 100_000;
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, client) = fleet().await;
     let orders = client.topic("orders");
     let due = SystemTime::now() + Duration::from_secs(3_600);
@@ -120,9 +114,7 @@ async fn a_hundred_thousand_that_are_due_at_once_hold_nobody_up() {
 
 #[tokio::test]
 async fn messages_of_one_key_with_the_same_delay_or_due_time_keep_their_order() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (_server, client) = fleet().await;
     let now = SystemTime::now();
     // One millisecond has 4,096 distinct scores.
@@ -142,9 +134,7 @@ async fn messages_of_one_key_with_the_same_delay_or_due_time_keep_their_order() 
 #[cfg(feature = "lists")]
 #[tokio::test]
 async fn list_messages_with_the_same_delay_keep_their_order() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (_server, client) = fleet().await;
     let when = flota_tokio::topic::When::After(Duration::from_millis(50));
     assert!(within(client.list("Q").push_all(0..300, when)).await.iter().all(Result::is_ok));
@@ -158,9 +148,7 @@ async fn list_messages_with_the_same_delay_keep_their_order() {
 
 #[tokio::test]
 async fn scheduling_an_id_again_warns_the_sender() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (_server, client) = fleet().await;
     let (topic, mut diagnostics) = (client.topic("t"), client.diagnostics());
     let first = within(topic.send(Message::new("old").delay(Duration::from_secs(3_600)))).await.unwrap();

@@ -11,7 +11,7 @@ use flota_tokio::config::Config;
 use flota_tokio::op::{Order, Settled};
 use flota_tokio::{Batch, Client, Error, Group, Job, Letters, Message};
 
-use crate::support::{PATIENCE, Redis, client_of, client_with, eventually, redis_is_there, stream, within};
+use crate::support::{PATIENCE, Redis, client_of, client_with, eventually, require_redis, stream, within};
 
 #[derive(Clone, Default)]
 struct Counter(Arc<AtomicU64>);
@@ -53,9 +53,7 @@ async fn fetched(client: &Client) -> u64 {
 
 #[tokio::test]
 async fn in_flight_follows_concurrency_in_every_pattern() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     for handlers in [1, 3, 300] {
         let (client, started, name) = (client_of(&servers).await, Counter::default(), format!("t{handlers}"));
@@ -79,9 +77,7 @@ async fn in_flight_follows_concurrency_in_every_pattern() {
 
 #[tokio::test]
 async fn a_stream_fetches_what_its_loop_asks_for() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     fill(&servers[0], "t", 100, "x").await;
@@ -97,9 +93,7 @@ async fn a_stream_fetches_what_its_loop_asks_for() {
 
 #[tokio::test]
 async fn a_busy_key_leaves_handlers_to_other_keys() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let (topic, started) = (client_of(&servers).await.topic("t"), Counter::default());
     topic.send_all((0..21).map(|n| Message::new("x").key((n / 20).to_string()))).await;
@@ -110,9 +104,7 @@ async fn a_busy_key_leaves_handlers_to_other_keys() {
 
 #[tokio::test]
 async fn prefetch_is_bounded_in_bytes() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let (client, started) = (client_of(&servers).await, Counter::default());
     fill(&servers[0], "t", 100, &"x".repeat(10_000)).await;
@@ -182,23 +174,19 @@ async fn loops_outlast(fail: fn(&mut Redis), recover: fn(&mut Redis)) {
 
 #[tokio::test]
 async fn loops_that_await_receipts_outlast_a_dead_broker() {
-    if redis_is_there() {
-        loops_outlast(Redis::kill, Redis::start_again).await;
-    }
+    require_redis!();
+    loops_outlast(Redis::kill, Redis::start_again).await;
 }
 
 #[tokio::test]
 async fn loops_that_await_receipts_outlast_a_frozen_broker() {
-    if redis_is_there() {
-        loops_outlast(|server| server.signal("STOP"), |server| server.signal("CONT")).await;
-    }
+    require_redis!();
+    loops_outlast(|server| server.signal("STOP"), |server| server.signal("CONT")).await;
 }
 
 #[tokio::test]
 async fn handlers_send_push_publish_and_call_while_the_client_closes() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let (client, started, finished) = (client_of(&servers).await, Counter::default(), Counter::default());
     fill(&servers[0], "t", 30, "x").await;
@@ -227,9 +215,7 @@ async fn handlers_send_push_publish_and_call_while_the_client_closes() {
 
 #[tokio::test]
 async fn the_close_report_counts_interrupted_handlers_and_unconfirmed_settlements() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut servers = [Redis::start()];
     let (client, started) = (client_of(&servers).await, Counter::default());
     fill(&servers[0], "t", 3, "x").await;
@@ -244,9 +230,7 @@ async fn the_close_report_counts_interrupted_handlers_and_unconfirmed_settlement
 
 #[tokio::test]
 async fn a_stopped_runner_reports_the_handlers_that_it_interrupts() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let (client, started) = (client_of(&servers).await, Counter::default());
     let mut diagnostics = client.diagnostics();
@@ -283,9 +267,7 @@ impl std::error::Error for ChargeFailed {
 
 #[tokio::test]
 async fn handler_failures_reach_diagnostics_and_dead_letters() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     let mut diagnostics = client.diagnostics();
@@ -336,9 +318,7 @@ async fn crashes_do_not_dead_letter_jobs_that_never_started() {
     if let Ok(settings) = std::env::var(WORKER) {
         return crashing_worker(&settings).await;
     }
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     for handlers in [1, 4, 0] {
         let servers = [Redis::start()];
         let client = client_of(&servers).await;

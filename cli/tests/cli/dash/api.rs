@@ -7,13 +7,11 @@ use serde_json::{Value, json};
 
 use super::http::Dash;
 use super::{add_dead_letters, create_group, send};
-use crate::support::{Redis, Running, redis_is_there};
+use crate::support::{Redis, Running, require_redis};
 
 #[test]
 fn a_group_without_consumers_is_stuck_until_one_starts() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     create_group(&redis, "orders", "billing");
     send(&redis, "orders", "a\nb\nc\n", &[]);
@@ -33,9 +31,7 @@ fn a_group_without_consumers_is_stuck_until_one_starts() {
 
 #[test]
 fn dead_letters_of_all_brokers_are_searched_newest_first_in_windows() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     // Three brokers with the same entry ids, so that a window's limit of 2,000 falls between equal ids.
     let brokers = [Redis::start(), Redis::start(), Redis::start()];
     for redis in &brokers {
@@ -63,16 +59,14 @@ fn dead_letters_of_all_brokers_are_searched_newest_first_in_windows() {
 
 #[test]
 fn responses_stay_small_with_many_topics_and_huge_messages() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     let topics = "for t = 1, 1000 do for p = 0, 7 do local key = 'stream:topic:t' .. t .. ':p:' .. p \
                   redis.call('XADD', key, '*', 'payload', 'x') redis.call('XGROUP', 'CREATE', key, 'g', '$') end end";
-    assert_eq!(redis.ask(&["EVAL", topics, "0"]), "");
+    assert_eq!(redis.text(&["EVAL", topics, "0"]), "");
     let huge = "x".repeat(300_000);
     let fields = ["id", &huge, "payload", &huge, "key", &huge, "dead-group", &huge, "dead-reason", &huge];
-    redis.ask(&[&["XADD", "stream:topic:t7:dlq", "1-0"], &fields[..]].concat());
+    redis.text(&[&["XADD", "stream:topic:t7:dlq", "1-0"], &fields[..]].concat());
     let dash = Dash::start(&redis.address(), &[]);
     dash.until("/api/brokers", |view| view["status"]["topics"] == 1_000);
 
@@ -91,7 +85,7 @@ fn responses_stay_small_with_many_topics_and_huge_messages() {
 
 /// The commands that the broker has run, without `INFO` from this function and the client's periodic `PING`.
 fn commands(redis: &Redis) -> u64 {
-    let stats = redis.ask(&["INFO", "commandstats"]);
+    let stats = redis.text(&["INFO", "commandstats"]);
     let calls = stats.lines().filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(":calls="));
     let counted = calls.filter(|(name, _)| !["info", "ping"].contains(name));
     counted.map(|(_, figures)| figures.split(',').next().unwrap().parse::<u64>().unwrap()).sum()
@@ -99,9 +93,7 @@ fn commands(redis: &Redis) -> u64 {
 
 #[test]
 fn broker_load_does_not_grow_with_the_number_of_viewers() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     for topic in ["a", "b"] {
         create_group(&redis, topic, "g");

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::http::Dash;
 use super::{add_dead_letters, create_group, send};
-use crate::support::{Redis, redis_is_there, run, stream_of};
+use crate::support::{Redis, require_redis, run, stream_of};
 
 fn selection(letters: &[(&Redis, &str)]) -> Value {
     let key = |(redis, entry): &(&Redis, &str)| json!({ "broker": redis.address(), "entry": entry });
@@ -12,15 +12,13 @@ fn selection(letters: &[(&Redis, &str)]) -> Value {
 }
 
 fn dead_entries(redis: &Redis) -> Vec<String> {
-    let all = redis.ask(&["XRANGE", "stream:topic:t:dlq", "-", "+"]);
+    let all = redis.text(&["XRANGE", "stream:topic:t:dlq", "-", "+"]);
     all.split(' ').filter(|word| word.ends_with("-0")).map(String::from).collect()
 }
 
 #[test]
 fn replay_and_drop_affect_only_the_selected_dead_letters() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     // Both brokers have the same message ids and entry ids, and the first has `id-2` for a second group too.
     let (first, second) = (Redis::start(), Redis::start());
     for redis in [&first, &second] {
@@ -28,14 +26,14 @@ fn replay_and_drop_affect_only_the_selected_dead_letters() {
         add_dead_letters(redis, "t", 3);
     }
     let other_group = ["id", "id-2", "payload", "order-2", "dead-group", "audit", "dead-partition", "0"];
-    first.ask(&[&["XADD", "stream:topic:t:dlq", "4-0"], &other_group[..]].concat());
+    first.text(&[&["XADD", "stream:topic:t:dlq", "4-0"], &other_group[..]].concat());
     let dash = Dash::start(&format!("{},{}", first.address(), second.address()), &["--allow-changes"]);
     dash.until("/api/dead-letters?topic=t", |view| view["matches"] == 7);
 
     let replayed = dash.post("/api/dead-letters/replay", &selection(&[(&first, "2-0"), (&first, "2-0")]));
     assert_eq!(replayed.json(), json!({ "replayed": 1, "gone": 0 }));
     assert_eq!(dead_entries(&first), ["1-0", "3-0", "4-0"]);
-    assert!(first.ask(&["XRANGE", &format!("{}:retry:g", stream_of("t")), "-", "+"]).contains("order-2"));
+    assert!(first.text(&["XRANGE", &format!("{}:retry:g", stream_of("t")), "-", "+"]).contains("order-2"));
     let log = dash.process.until_said("dashboard_change");
     assert!(log.contains(&format!("replay 1 dead letter of topic t ({}/2-0)", first.address())), "{log}");
 
@@ -57,9 +55,7 @@ fn replay_and_drop_affect_only_the_selected_dead_letters() {
 
 #[test]
 fn groups_are_paused_and_resumed_and_scheduled_messages_are_cancelled() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let redis = Redis::start();
     create_group(&redis, "t", "g");
     send(&redis, "t", "second\n", &["--delay", "2d"]);

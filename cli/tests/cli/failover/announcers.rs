@@ -1,12 +1,12 @@
 //! The announcer beside a replica, and beside a server whose role changes.
 
 use super::{Network, STORE_ID, follow, promote, replica_of, replicate, server, wait_for_info};
-use crate::support::{Redis, eventually, redis_is_there, run};
+use crate::support::{Redis, eventually, require_redis, run};
 
 /// Waits for enough redials that a stall would have been reported, which takes 5 s.
 pub(super) fn wait_for_redials(replica: &Redis) {
     let handshakes = || {
-        let stats = replica.ask(&["INFO", "commandstats"]);
+        let stats = replica.text(&["INFO", "commandstats"]);
         let calls = stats.split_once("cmdstat_time:calls=").and_then(|(_, rest)| rest.split_once(','));
         calls.map_or(0, |(calls, _)| calls.parse::<u32>().unwrap())
     };
@@ -16,9 +16,7 @@ pub(super) fn wait_for_redials(replica: &Redis) {
 
 #[test]
 fn a_replica_is_explained_once_and_announced_when_it_is_promoted() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, primary) = (Network::new(), server(&[]));
     let replica = replica_of(primary.address);
     let announcer = network.announce_replica(&replica, &[]);
@@ -26,11 +24,11 @@ fn a_replica_is_explained_once_and_announced_when_it_is_promoted() {
     wait_for_redials(&replica);
     assert!(!network.has_heard_of(&replica));
 
-    let store_id = primary.ask(&["GET", STORE_ID]);
+    let store_id = primary.text(&["GET", STORE_ID]);
     drop(primary);
     promote(&replica);
     network.wait_for("ready", &replica);
-    assert_eq!(replica.ask(&["GET", STORE_ID]), store_id);
+    assert_eq!(replica.text(&["GET", STORE_ID]), store_id);
     announcer.signal("TERM");
     let log = announcer.ended().succeeded().err;
     let (before, _) = log.split_once("\nannouncing").unwrap();
@@ -40,9 +38,7 @@ fn a_replica_is_explained_once_and_announced_when_it_is_promoted() {
 
 #[test]
 fn a_primary_that_is_demoted_without_closing_connections_is_withdrawn() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, old, new) = (Network::new(), server(&[]), server(&[]));
     let _announcer = network.announce(&old, &[]);
     network.wait_for("ready", &old);
@@ -52,9 +48,7 @@ fn a_primary_that_is_demoted_without_closing_connections_is_withdrawn() {
 
 #[test]
 fn a_demotion_is_not_reported_as_stranded_messages() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, old) = (Network::new(), server(&[]));
     let new = replica_of(old.address);
     run(&["send", "t", "m", "--broker", &old.address()], b"").succeeded();
@@ -63,7 +57,7 @@ fn a_demotion_is_not_reported_as_stranded_messages() {
     promote(&new);
     // Sentinel sends these two commands.
     follow(&old, new.address);
-    old.ask(&["CLIENT", "KILL", "TYPE", "normal"]);
+    old.text(&["CLIENT", "KILL", "TYPE", "normal"]);
     assert!(announcer.until_said("when last counted").contains("has become a replica"));
     announcer.signal("TERM");
     let log = announcer.ended().succeeded().err;
@@ -72,9 +66,7 @@ fn a_demotion_is_not_reported_as_stranded_messages() {
 
 #[test]
 fn drain_on_stop_leaves_a_replica_alone_and_fails_only_without_its_primary() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, primary, other) = (Network::new(), server(&[]), server(&[]));
     let replica = replica_of(primary.address);
     run(&["send", "t", "m", "--broker", &primary.address()], b"").succeeded();
@@ -90,14 +82,12 @@ fn drain_on_stop_leaves_a_replica_alone_and_fails_only_without_its_primary() {
     wait_for_info(&replica, "master_link_status:down");
     let failed = stop();
     assert!(failed.code() == 1 && failed.err.contains("keep the replica's data"), "{failed:?}");
-    assert_eq!(other.ask(&["KEYS", "stream:*"]), "");
+    assert_eq!(other.text(&["KEYS", "stream:*"]), "");
 }
 
 #[test]
 fn every_promotion_ends_a_drain_that_the_old_primary_began() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     const MARK: &str = "streaming:mq:draining";
     let (network, first, other) = (Network::new(), server(&[]), server(&[]));
     let announcer = network.announce(&first, &["-vv"]);
@@ -110,23 +100,21 @@ fn every_promotion_ends_a_drain_that_the_old_primary_began() {
     let draining = network.announce(&second, &["--drain-on-stop", "60s", "--broker", &other.address()]);
     network.wait_for("ready", &second);
     draining.signal("TERM");
-    eventually(|| first.ask(&["EXISTS", MARK]), |exists| exists == "1");
+    eventually(|| first.text(&["EXISTS", MARK]), |exists| exists == "1");
     drop((draining, second));
     promote(&first);
     announcer.until_said("back in service");
-    assert_eq!(first.ask(&["EXISTS", MARK]), "0");
+    assert_eq!(first.text(&["EXISTS", MARK]), "0");
 }
 
 #[test]
 fn an_empty_server_is_not_announced_until_it_has_the_replicas_that_it_requires() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, primary) = (Network::new(), server(&["--min-replicas-to-write", "1"]));
     let announcer = network.announce(&primary, &[]);
     announcer.until_said("fewer replicas than min-replicas-to-write");
     assert!(!network.has_heard_of(&primary));
     let _replica = replica_of(primary.address);
     network.wait_for("ready", &primary);
-    assert_eq!(primary.ask(&["EXISTS", STORE_ID]), "1");
+    assert_eq!(primary.text(&["EXISTS", STORE_ID]), "1");
 }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::delayed_link::DelayedLink;
 use super::{Network, STORE_ID, replica_of, server};
-use crate::support::{Folder, PATIENCE, Redis, Running, eventually, redis_is_there, run, stream_of};
+use crate::support::{Folder, PATIENCE, Redis, Running, eventually, require_redis, run, stream_of};
 
 const TOPIC: &str = "payments";
 const TASKS: usize = 64;
@@ -21,17 +21,15 @@ const REPLICATION_DELAY: Duration = Duration::from_millis(100);
 
 #[test]
 fn replicated_sends_survive_the_loss_of_the_primary_and_its_disk() {
-    if redis_is_there() {
-        let lost = confirmed_but_lost(1);
-        assert!(lost.is_empty(), "{} confirmed messages are lost, including {}", lost.len(), lost[0]);
-    }
+    require_redis!();
+    let lost = confirmed_but_lost(1);
+    assert!(lost.is_empty(), "{} confirmed messages are lost, including {}", lost.len(), lost[0]);
 }
 
 #[test]
 fn plain_sends_are_lost_with_the_primary_if_replication_lags() {
-    if redis_is_there() {
-        assert!(!confirmed_but_lost(0).is_empty());
-    }
+    require_redis!();
+    assert!(!confirmed_but_lost(0).is_empty());
 }
 
 /// Runs the failover, and returns the confirmed messages that a consumer does not receive afterwards.
@@ -46,13 +44,13 @@ fn confirmed_but_lost(replicas: u32) -> Vec<String> {
     let load = Load::start(&network, replicas);
     load.wait_for_more(10 * TASKS);
     eventually(|| length(&replica), |length| *length > 0);
-    let store_id = primary.ask(&["GET", STORE_ID]);
+    let store_id = primary.text(&["GET", STORE_ID]);
 
     // The primary must die with messages that the replica lacks, however the processes are scheduled. Either sends that
     // began after `hold` are confirmed, or the primary makes them wait.
     link.hold();
     let before = load.confirmed();
-    let is_waiting = || !primary.ask(&["INFO", "clients"]).contains("blocked_clients:0");
+    let is_waiting = || !primary.text(&["INFO", "clients"]).contains("blocked_clients:0");
     let is_ahead = || length(&primary) > length(&replica);
     eventually(|| is_ahead() && (load.confirmed() > before + 2 * TASKS || is_waiting()), |is_ahead| *is_ahead);
     drop(primary);
@@ -65,13 +63,13 @@ fn confirmed_but_lost(replicas: u32) -> Vec<String> {
     load.wait_for_more(10 * TASKS);
     let confirmed = load.stop();
 
-    assert_eq!(replica.ask(&["GET", STORE_ID]), store_id);
+    assert_eq!(replica.text(&["GET", STORE_ID]), store_id);
     let received = consume_all(&network);
     confirmed.into_iter().filter(|body| !received.contains(body)).collect()
 }
 
 fn length(server: &Redis) -> u64 {
-    server.ask(&["XLEN", &stream_of(TOPIC)]).parse().unwrap()
+    server.text(&["XLEN", &stream_of(TOPIC)]).parse().unwrap()
 }
 
 /// The bodies of all messages in the fleet, which has one broker and therefore delivers them in order.
@@ -93,16 +91,16 @@ impl Sentinel {
         let settings = format!("sentinel monitor m 127.0.0.1 {port} 1\nsentinel down-after-milliseconds m 600000\n");
         let sentinel = Redis::sentinel(&settings);
         // Sentinel suspends failovers for 30 s if it gets no processor time for 2 s. Redis 6.2 lacks this command.
-        sentinel.ask(&["SENTINEL", "DEBUG", "tilt-trigger", "600000"]);
-        eventually(|| sentinel.ask(&["SENTINEL", "REPLICAS", "m"]), |state| state.contains("master-link-status ok"));
+        sentinel.text(&["SENTINEL", "DEBUG", "tilt-trigger", "600000"]);
+        eventually(|| sentinel.text(&["SENTINEL", "REPLICAS", "m"]), |state| state.contains("master-link-status ok"));
         Self(sentinel)
     }
 
     fn detect_failure(&self) {
-        let set = |name, value| assert_eq!(self.0.ask(&["SENTINEL", "SET", "m", name, value]), "OK");
+        let set = |name, value| assert_eq!(self.0.text(&["SENTINEL", "SET", "m", name, value]), "OK");
         set("down-after-milliseconds", "2000");
         let has_noticed = |state: &String| state.contains("s_down") || !state.contains("config-epoch 0");
-        eventually(|| self.0.ask(&["SENTINEL", "MASTER", "m"]), has_noticed);
+        eventually(|| self.0.text(&["SENTINEL", "MASTER", "m"]), has_noticed);
         // An attempt that finds the replica unresponsive is repeated after twice this time.
         set("failover-timeout", "2000");
     }

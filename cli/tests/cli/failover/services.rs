@@ -2,13 +2,11 @@
 
 use super::announcers::wait_for_redials;
 use super::{Network, promote, replica_of, replicate, server};
-use crate::support::{Folder, Redis, Running, eventually, redis_is_there, run};
+use crate::support::{Folder, Redis, Running, eventually, require_redis, run};
 
 #[test]
 fn commands_treat_a_listed_replica_and_its_primary_as_one_broker() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let primary = server(&[]);
     let replica = replica_of(primary.address);
     // The replica knows its primary as 127.0.0.1, so with the second list only the store id relates them.
@@ -30,9 +28,7 @@ fn commands_treat_a_listed_replica_and_its_primary_as_one_broker() {
 
 #[test]
 fn a_replica_whose_primary_is_not_listed_makes_results_partial() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (primary, other) = (server(&[]), server(&[]));
     let replica = replica_of(primary.address);
     for server in [&primary, &other] {
@@ -48,9 +44,7 @@ fn a_replica_whose_primary_is_not_listed_makes_results_partial() {
 
 #[test]
 fn a_consumer_that_discovers_brokers_carries_on_at_the_promoted_replica() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (network, primary) = (Network::new(), server(&[]));
     let replica = replica_of(primary.address);
     let _announcers = [network.announce(&primary, &[]), network.announce_replica(&replica, &[])];
@@ -66,9 +60,7 @@ fn a_consumer_that_discovers_brokers_carries_on_at_the_promoted_replica() {
 
 #[test]
 fn a_consumer_with_both_addresses_carries_on_at_the_promoted_replica() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let primary = server(&[]);
     let replica = replica_of(primary.address);
     let both = format!("{},{}", primary.address, replica.address);
@@ -80,9 +72,7 @@ fn a_consumer_with_both_addresses_carries_on_at_the_promoted_replica() {
 
 #[test]
 fn a_service_does_not_warn_about_the_replica_of_a_ready_primary() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let primary = server(&[]);
     let replica = replica_of(primary.address);
     let both = format!("{},{}", primary.address, replica.address);

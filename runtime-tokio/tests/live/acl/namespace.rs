@@ -12,7 +12,7 @@ use flota_tokio::topic::When;
 use flota_tokio::{Client, Config, Letters, Message, Options, Request, connect_with};
 
 use super::refused;
-use crate::support::{Redis, eventually, has_run, redis_is_there, within};
+use crate::support::{Redis, eventually, has_run, require_redis, within};
 
 const SOON: Duration = Duration::from_millis(20);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -145,9 +145,7 @@ async fn drain_first(client: &Client, servers: &[Redis]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_pattern_stays_inside_the_namespace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = limited(&[]).await;
     use_every_pattern(&client).await;
     for pattern in ["shop:streaming:mq:store", "shop:streaming:mq:once:*", "shop:stream:topic:orders:dlq"] {
@@ -163,9 +161,7 @@ async fn every_pattern_stays_inside_the_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn probes_stay_inside_the_namespace_where_info_is_forbidden() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = limited(&["-info"]).await;
     let mut news = ok(client.subscribe("news")).await;
     ok(client.publish("news", "hi")).await;
@@ -176,9 +172,7 @@ async fn probes_stay_inside_the_namespace_where_info_is_forbidden() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_admin_call_stays_inside_the_namespace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = limited(&[]).await;
     leave_backlog(&client, &servers, "x").await;
     ok(client.publish("news", "hi")).await;
@@ -216,9 +210,7 @@ async fn every_admin_call_stays_inside_the_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_server_is_charged_and_trimmed_inside_the_namespace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = limited(&[]).await;
     let topic = client.topic("jobs");
     let mut jobs = ok(topic.group("g").subscribe()).await;
@@ -236,9 +228,7 @@ async fn a_full_server_is_charged_and_trimmed_inside_the_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_leases_are_recovered_only_inside_the_namespace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = limited(&[]).await;
     let foreign = "imq:mail:worker:1:pid:1:host:a:5";
     for (lease, body) in [(format!("shop:{foreign}"), "ours"), (foreign.into(), "theirs")] {
@@ -257,9 +247,7 @@ async fn expired_leases_are_recovered_only_inside_the_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn namespaces_on_one_server_do_not_list_move_or_delete_each_others_messages() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     let mut clients = Vec::new();
     for name in [None, Some("shop"), Some("shop:prod"), Some("shopping")] {
@@ -292,9 +280,7 @@ async fn namespaces_on_one_server_do_not_list_move_or_delete_each_others_message
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_mark_stops_only_the_sends_of_its_namespace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(2, &[]);
     servers[0].ask(&["SET", "shop:streaming:mq:draining", "1"]);
     servers[1].ask(&["SET", "streaming:mq:draining", "1"]);
@@ -312,9 +298,7 @@ async fn a_drain_mark_stops_only_the_sends_of_its_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_counts_only_in_its_own_namespace() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = Redis::several(1, &[]);
     let (plain, shop) = (client(config(&servers), None).await, client(config(&servers), Some("shop")).await);
     for (topic, consumer, other) in [("a", &plain, &shop), ("b", &shop, &plain)] {
@@ -330,9 +314,7 @@ async fn a_consumer_counts_only_in_its_own_namespace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warning_names_a_key_of_the_wrong_type_with_its_prefix() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = limited(&[]).await;
     servers[0].ask(&["SET", "shop:stream:topic:jobs:p:0", "text"]);
     let mut diagnostics = client.diagnostics();
@@ -348,9 +330,7 @@ async fn a_warning_names_a_key_of_the_wrong_type_with_its_prefix() {
 /// The server's own command table is the oracle: the ACL log names any key that the client left without its prefix.
 #[tokio::test(flavor = "multi_thread")]
 async fn raw_commands_have_every_key_prefixed() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (servers, client) = limited(&[]).await;
     let broker = client.fleet().iter().find(|broker| broker.address == servers[0].address.into()).unwrap().id;
     let raw = |words: &[&str]| Command::Raw(words.iter().map(|word| word.to_string().into()).collect());

@@ -10,7 +10,7 @@ use flota_test_certs::Authority;
 use flota_tokio::{Client, ConnectError, Options, Tls};
 
 use crate::connect::fixtures::{Secured, mutual_tls};
-use crate::support::{free_udp_port, redis_is_there};
+use crate::support::{free_udp_port, require_redis};
 
 #[derive(Clone, Copy)]
 enum Runtime {
@@ -82,14 +82,12 @@ impl Host for OverTls {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokio() {
-    if redis_is_there() {
-        conformance(&mut OverTls::start(Runtime::Tokio)).await.unwrap();
-    }
+    require_redis!();
+    conformance(&mut OverTls::start(Runtime::Tokio)).await.unwrap();
 }
 
 #[test]
 fn async_std() {
-    if redis_is_there() {
-        async_std::task::block_on(conformance(&mut OverTls::start(Runtime::AsyncStd))).unwrap();
-    }
+    require_redis!();
+    async_std::task::block_on(conformance(&mut OverTls::start(Runtime::AsyncStd))).unwrap();
 }

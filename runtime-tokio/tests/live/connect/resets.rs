@@ -18,7 +18,7 @@ use flota_tokio::config::Endpoint;
 use flota_tokio::{Error, Message, Tokio};
 
 use crate::connect::fixtures::{Secured, mutual_tls};
-use crate::support::{redis_is_there, stream, within};
+use crate::support::{require_redis, stream, within};
 
 /// How many more bytes of ciphertext pass before the reset; `None` once it has happened.
 type Budget = Arc<Mutex<Option<usize>>>;
@@ -70,9 +70,7 @@ impl Stream for Socket {
 
 #[tokio::test]
 async fn an_at_most_once_send_is_never_stored_twice() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let ca = Authority::new();
     let (server, budget) = (Secured::start(&ca), Budget::default());
     let mut options = server.options(mutual_tls(&ca));

@@ -13,7 +13,7 @@ use flota_tokio::{Client, Options, Tls, Tokio};
 use tokio::time::sleep;
 
 use crate::connect::fixtures::{NAME, Secured};
-use crate::support::{Redis, redis_is_there, within};
+use crate::support::{Redis, require_redis, within};
 
 /// Answers every lookup with `records` after `delay`.
 struct Dns {
@@ -60,9 +60,7 @@ const SLOW: Duration = Duration::from_millis(2_500);
 
 #[tokio::test]
 async fn a_slow_lookup_does_not_count_as_connect_time() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let mut server = Redis::start();
     let client = connect(Options::from_url(NAME).unwrap(), &[server.address], SLOW);
     within(client.until(|fleet| fleet.iter().any(|broker| broker.ready || broker.unready.is_some()))).await.unwrap();
@@ -87,9 +85,7 @@ async fn a_slow_failed_lookup_is_reported_as_such() {
 
 #[tokio::test]
 async fn every_server_behind_a_name_gets_the_settings_of_its_url() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let ca = Authority::new();
     let identity = ca.issue("server", &[NAME]);
     let servers = [(); 2].map(|()| Secured::with(&ca, &identity, &["--tls-auth-clients", "no", "--requirepass", "pw"]));
@@ -100,7 +96,7 @@ async fn every_server_behind_a_name_gets_the_settings_of_its_url() {
         .await
         .unwrap();
     for server in &servers {
-        let mut wire = server.redis.wire();
+        let mut wire = server.redis.connect();
         wire.ask(&["AUTH", "pw"]);
         let keyspace = wire.ask(&["INFO", "keyspace"]).remove(0);
         assert!(keyspace.contains("db2:") && !keyspace.contains("db0:"), "{keyspace}");

@@ -8,13 +8,11 @@ use flota_test_certs::Authority;
 use flota_tokio::{Options, Tls, connect_with};
 
 use crate::connect::fixtures::{NAME, Secured, mutual_tls, ready, refusal, reported};
-use crate::support::{Shout, discovery, free_udp_port, has_run, redis_is_there, within};
+use crate::support::{Broadcaster, discovery, free_udp_port, has_run, require_redis, within};
 
 #[tokio::test]
 async fn a_server_that_fails_verification_receives_no_command() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (ca, stranger) = (Authority::new(), Authority::new());
     let system_roots = Tls::new().server_name(NAME);
     for (identity, tls, expected) in [
@@ -40,9 +38,7 @@ async fn a_server_that_fails_verification_receives_no_command() {
 
 #[tokio::test]
 async fn a_refused_client_certificate_is_explained() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (ca, stranger) = (Authority::new(), Authority::new());
     let (expired, foreign) = (ca.issue_expired("expired", &[]), stranger.issue("foreign", &[]));
     for protocol in ["TLSv1.3", "TLSv1.2"] {
@@ -65,9 +61,7 @@ async fn a_refused_client_certificate_is_explained() {
 
 #[tokio::test]
 async fn plaintext_against_tls_gets_a_hint_in_both_directions() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let ca = Authority::new();
     let server = Secured::start(&ca);
     let why = refusal(Options::from_url(&server.tls.to_string()).unwrap()).await;
@@ -82,9 +76,7 @@ async fn plaintext_against_tls_gets_a_hint_in_both_directions() {
 
 #[tokio::test]
 async fn the_marker_of_an_announcement_does_not_switch_encryption() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let ca = Authority::new();
     let server = Secured::start(&ca);
     for (address, wrong_marker, tls) in
@@ -94,16 +86,14 @@ async fn the_marker_of_an_announcement_does_not_switch_encryption() {
         let options = tls.into_iter().fold(Options::from(discovery(port)), Options::tls);
         let client = connect_with(options).await.unwrap();
         let up = format!("imq-broker\t00000001-0000-4000-8000-000000000000\tup\t{address}\t60\t{wrong_marker}");
-        Shout::to(port).say(up.as_bytes());
+        Broadcaster::to(port).send(up.as_bytes());
         within(client.topic("t").send("a")).await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn new_connections_use_renewed_files() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (old, new) = (Authority::new(), Authority::new());
     let server = Secured::start(&old);
     let client = ready(server.options(mutual_tls(&old))).await;
@@ -134,9 +124,7 @@ async fn new_connections_use_renewed_files() {
 /// Before OpenSSL 3.2, `openssl x509 -req` without extensions issues X.509 version 1 certificates, which servers accept.
 #[tokio::test]
 async fn a_client_certificate_and_an_encrypted_rsa_key_from_openssl_work() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     if Command::new("openssl").arg("version").output().is_err() {
         return flota_test_support::report_skip("openssl is not installed");
     }

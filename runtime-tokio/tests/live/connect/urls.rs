@@ -7,13 +7,11 @@ use flota_test_certs::Authority;
 use flota_tokio::{Options, connect_url, connect_with};
 
 use crate::connect::fixtures::{Secured, mutual_tls, ready, refusal, reported};
-use crate::support::{Redis, announce, discovery, eventually, free_udp_port, redis_is_there, stream, within};
+use crate::support::{Redis, announce, discovery, eventually, free_udp_port, require_redis, stream, within};
 
 #[tokio::test]
 async fn each_broker_has_its_own_scheme_login_and_database() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let ca = Authority::new();
     let (plain, secured) = (Redis::with(&["--requirepass", "p#1/@"]), Secured::start(&ca));
     secured.redis.ask(&["ACL", "SETUSER", "app", "on", ">two", "~*", "&*", "+@all"]);
@@ -26,7 +24,7 @@ async fn each_broker_has_its_own_scheme_login_and_database() {
         held.push(within(jobs.next()).await.unwrap());
     }
     for (server, database) in [(&plain, "3"), (&secured.redis, "5")] {
-        let mut wire = server.wire();
+        let mut wire = server.connect();
         wire.ask(&["AUTH", "p#1/@"]);
         assert_eq!(wire.ask(&["DBSIZE"]), ["0"]);
         wire.ask(&["SELECT", database]);
@@ -38,9 +36,7 @@ async fn each_broker_has_its_own_scheme_login_and_database() {
 
 #[tokio::test]
 async fn a_database_that_does_not_exist_is_refused_before_anything_is_written() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::start();
     let why = refusal(Options::from_url(&format!("redis://{}/99", server.address)).unwrap()).await;
     assert!(why.detail.starts_with("cannot select database 99: "), "{why:?}");
@@ -49,9 +45,7 @@ async fn a_database_that_does_not_exist_is_refused_before_anything_is_written() 
 
 #[tokio::test]
 async fn a_list_consumer_listens_for_expiry_in_its_own_database() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::with(&["--notify-keyspace-events", "Ex"]);
     let client = connect_url(&format!("redis://{}/4", server.address)).await.unwrap();
     let _mails = within(client.list("l").subscribe()).await.unwrap();
@@ -60,9 +54,7 @@ async fn a_list_consumer_listens_for_expiry_in_its_own_database() {
 
 #[tokio::test]
 async fn a_discovered_broker_does_not_get_the_password_of_a_url() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let [fixed, announced] = [(); 2].map(|()| Redis::with(&["--requirepass", "pw"]));
     let port = free_udp_port();
     let url = format!("redis://:pw@{}", fixed.address).parse().unwrap();
@@ -74,9 +66,7 @@ async fn a_discovered_broker_does_not_get_the_password_of_a_url() {
 
 #[tokio::test]
 async fn a_password_is_not_repeated_from_a_servers_error() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let server = Redis::with(&["--rename-command", "HELLO", "", "--rename-command", "AUTH", ""]);
     let why = refusal(Options::from_url(&format!("redis://:secret@{}", server.address)).unwrap()).await;
     assert!(why.detail.contains("unknown command") && !why.detail.contains("secret"), "{why:?}");
@@ -84,9 +74,7 @@ async fn a_password_is_not_repeated_from_a_servers_error() {
 
 #[tokio::test]
 async fn a_password_file_is_read_again_while_it_is_rejected() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let (server, folder) = (Redis::with(&["--requirepass", "first"]), Authority::new());
     let file = folder.path("password");
     fs::write(&file, "\u{feff}first\r\n").unwrap();
@@ -95,7 +83,7 @@ async fn a_password_file_is_read_again_while_it_is_rejected() {
     options.config_mut().timing.backoff_cap = Duration::from_secs(3_600);
     let client = ready(options).await;
     let mut diagnostics = client.diagnostics();
-    let mut admin = server.wire();
+    let mut admin = server.connect();
     admin.ask(&["AUTH", "first"]);
     let mut rotate = |password| {
         admin.ask(&["CONFIG", "SET", "requirepass", password]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use flota_tokio::{Job, Letters};
 
-use crate::support::{Redis, client_of, redis_is_there, stream, within};
+use crate::support::{Redis, client_of, require_redis, stream, within};
 
 type Fields = Vec<(String, String)>;
 
@@ -35,9 +35,7 @@ fn assert_whole(job: &Job, fields: &Fields, attempt: u32) {
 
 #[tokio::test]
 async fn fields_survive_retries_dead_letters_and_replays() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     // Scripts fold the wide entry.
@@ -62,9 +60,7 @@ async fn fields_survive_retries_dead_letters_and_replays() {
 
 #[tokio::test]
 async fn a_claim_ignores_a_foreign_attempt_and_dead_letters_poison_whole() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let (server, client, fields, stream) = (&servers[0], client_of(&servers).await, order(0), stream("t", 0));
     server.ask(&["XGROUP", "CREATE", &stream, "g", "0", "MKSTREAM"]);
@@ -82,9 +78,7 @@ async fn a_claim_ignores_a_foreign_attempt_and_dead_letters_poison_whole() {
 
 #[tokio::test]
 async fn entries_that_share_a_foreign_id_are_not_duplicates() {
-    if !redis_is_there() {
-        return;
-    }
+    require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     let mut news = within(client.subscribe("news")).await.unwrap();

@@ -13,7 +13,7 @@ use flota_tokio::config::Announce;
 use flota_tokio::{BrokerInfo, Config, connect};
 
 use crate::support::versions::{self, Version};
-use crate::support::{Redis, eventually, stream, within};
+use crate::support::{Redis, eventually, require_redis, stream, within};
 
 #[test]
 fn missing_servers_are_reported() {
@@ -170,9 +170,7 @@ fn all_patterns(restriction: Restriction) {
 }
 
 fn on_each_server(test: impl AsyncFn(&Version) + Sync) {
-    if !crate::support::redis_is_there() {
-        return;
-    }
+    require_redis!();
     std::thread::scope(|scope| {
         for version in versions::installed() {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -66,7 +66,7 @@ fn a_model_that_lies_is_found_out() {
         flota_test_support::report_skip("no server is there");
         return;
     };
-    let server = Server::start(&executable, "lies");
+    let server = Server::start(&executable);
     for lie in Lie::ALL {
         let mut liar = Liar::new(Model::new(kind), lie);
         let mut bench = Bench::new(&server, &mut liar);
@@ -96,7 +96,7 @@ fn run(kind: Kind, subject: &mut dyn Subject, sequences: u64) {
         ));
         return;
     };
-    let server = Server::start(&executable, "real");
+    let server = Server::start(&executable);
     let mut bench = Bench::new(&server, subject);
     let mut tally = Tally::default();
     let only = number("FLOTA_DIFF_SEED");

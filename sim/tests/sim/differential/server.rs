@@ -1,19 +1,16 @@
 //! Real servers: where they are, how one is started, and a connection to it.
 
-use std::env;
-use std::fs;
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
+use flota_test_support::versions::{self, Version};
+use flota_test_support::{PATIENCE, Redis};
 
 use crate::differential::wire::{self, Wire};
 
-/// How long a server may take to answer at all.
-const PATIENCE: Duration = Duration::from_secs(10);
 /// How long one waits for a reply before one asks whether it will come: see [`Connection::settle`].
 const GLANCE: Duration = Duration::from_millis(50);
 
@@ -48,76 +45,36 @@ impl Kind {
 
     /// The three parts of the installed server's version number.
     pub(crate) fn number(self) -> Option<[u32; 3]> {
-        let text = version_of(&self.find()?)?;
-        let number = text.split_once("v=")?.1.split(' ').next()?;
+        let number = self.installed()?.name.split_once("v=")?.1;
         number.split('.').map(|part| part.parse().ok()).collect::<Option<Vec<u32>>>()?.try_into().ok()
     }
 
-    /// The executable: the first in `FLOTA_SERVERS`, one installation prefix per server, or on the path that is of this version.
+    /// The executable of the installed server.
     pub(crate) fn find(self) -> Option<PathBuf> {
-        let names = ["redis-server", "valkey-server"];
-        let folders = env::var_os("FLOTA_SERVERS").and_then(|root| fs::read_dir(root).ok()).into_iter().flatten();
-        let mut folders: Vec<PathBuf> = folders.filter_map(|entry| Some(entry.ok()?.path().join("bin"))).collect();
-        folders.sort();
-        folders.extend(env::var_os("PATH").iter().flat_map(env::split_paths));
-        let files = folders.iter().flat_map(|folder| names.map(|name| folder.join(name)));
-        files.into_iter().find(|file| version_of(file).is_some_and(|text| text.starts_with(self.version())))
+        Some(self.installed()?.program.clone())
+    }
+
+    fn installed(self) -> Option<&'static Version> {
+        versions::installed().iter().find(|version| version.name.starts_with(self.version()))
     }
 }
 
-fn version_of(file: &Path) -> Option<String> {
-    let output = if file.is_file() { Command::new(file).arg("--version").output().ok()? } else { return None };
-    String::from_utf8(output.stdout).ok()
-}
-
-/// A server that runs until this is dropped. It listens on a socket in a folder of its own and keeps nothing on disk.
+/// A server on a Unix socket. Dropping it kills the process.
 #[derive(Debug)]
-pub(crate) struct Server {
-    child: Child,
-    folder: PathBuf,
-}
+pub(crate) struct Server(Redis);
 
 impl Server {
-    /// Starts one and waits until it says that it accepts connections.
-    pub(crate) fn start(executable: &Path, label: &str) -> Self {
-        let folder = env::temp_dir().join(format!("flota-diff-{}-{label}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap_or_else(|error| panic!("creating {}: {error}", folder.display()));
-        let mut child = Command::new(executable)
-            .args(["--port", "0", "--save", "", "--appendonly", "no", "--hz", "100", "--loglevel", "notice"])
-            .arg("--unixsocket")
-            .arg(folder.join("socket"))
-            .arg("--dir")
-            .arg(&folder)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap_or_else(|error| panic!("starting {}: {error}", executable.display()));
-        let output = BufReader::new(child.stdout.take().expect("a pipe was asked for"));
-        let mut lines = output.lines();
-        let ready =
-            lines.any(|line| line.is_ok_and(|line| line.to_lowercase().contains("ready to accept connections")));
-        assert!(ready, "{} ended before it was ready", executable.display());
-        let server = Self { child, folder };
-        // Nobody reads its output from here on.
-        server.connect().ask(&["CONFIG", "SET", "loglevel", "warning"]);
-        server
+    /// Starts a server and waits until it accepts connections.
+    pub(crate) fn start(executable: &Path) -> Self {
+        Self(Redis::of(executable, &["--port", "0", "--hz", "100", "--unixsocket", "socket"]))
     }
 
     /// A new connection.
     pub(crate) fn connect(&self) -> Connection {
-        let socket = self.folder.join("socket");
+        let socket = self.0.folder().join("socket");
         let stream = UnixStream::connect(&socket).unwrap_or_else(|error| panic!("connecting to {socket:?}: {error}"));
         stream.set_read_timeout(Some(GLANCE)).expect("a timeout above zero");
         Connection { stream, buffer: Vec::new(), asynchronous: false }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        let _ = fs::remove_dir_all(&self.folder);
     }
 }
 

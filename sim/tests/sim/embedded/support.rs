@@ -1,14 +1,11 @@
-//! A client that knows as much of the protocol as tests need, and folders that go with their tests.
+//! A RESP3 client that keeps the types of replies, for tests of the protocol.
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
-/// Longer than anything here takes: what hangs fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) use flota_test_support::Folder;
+use flota_test_support::PATIENCE;
 
 /// A connection.
 pub(crate) struct Client {
@@ -100,28 +97,5 @@ impl fmt::Display for Reply {
                 write!(f, "{{{}}}", pairs.join(" "))
             }
         }
-    }
-}
-
-/// A folder that is removed with it.
-pub(crate) struct Folder(PathBuf);
-
-impl Folder {
-    pub(crate) fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("flota-embedded-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).unwrap();
-        Self(path)
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
     }
 }

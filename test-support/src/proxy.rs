@@ -1,4 +1,4 @@
-//! Between a client and its server: forwards, until it is told to misbehave.
+//! A TCP proxy that delays, cuts or freezes the connections between a client and a server.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// A proxy in front of one server. Its connections end with this value.
-pub(crate) struct Proxy {
-    pub(crate) address: SocketAddr,
+/// A proxy in front of one server. Dropping it closes its connections.
+pub struct Proxy {
+    /// The address that clients connect to.
+    pub address: SocketAddr,
     shared: Arc<Shared>,
 }
 
@@ -17,17 +18,17 @@ struct Shared {
     ended: AtomicBool,
     cut: Mutex<Option<Cut>>,
     delay: Mutex<Duration>,
-    /// How long the replies of reads were, cut or not.
+    /// The lengths of the replies that held messages, before any cut.
     replies: Mutex<Vec<usize>>,
     connections: Mutex<Vec<Arc<Connection>>>,
 }
 
-/// Where to end a connection, by how many bytes of answers are to pass before.
+/// Where to close a connection, as the number of reply bytes to forward first.
 #[derive(Clone, Copy)]
 enum Cut {
     /// In the next reply that brings messages.
     Read(usize),
-    /// In whatever else is answered from now on.
+    /// In the replies on a command connection.
     Answers(usize),
 }
 
@@ -47,8 +48,9 @@ impl Connection {
 }
 
 impl Proxy {
-    pub(crate) fn to(server: SocketAddr) -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, super::free_tcp_port())).unwrap();
+    /// Starts a proxy that forwards everything to `server`.
+    pub fn to(server: SocketAddr) -> Self {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, crate::free_tcp_port())).unwrap();
         let address = listener.local_addr().unwrap();
         let shared = Arc::new(Shared {
             ended: AtomicBool::new(false),
@@ -72,37 +74,37 @@ impl Proxy {
     }
 
     /// Waits this long before forwarding each chunk of replies.
-    pub(crate) fn delay_replies(&self, delay: Duration) {
+    pub fn delay_replies(&self, delay: Duration) {
         *self.shared.delay.lock().unwrap() = delay;
     }
 
     /// Cuts the connection of the next reply that brings messages after this many bytes of it.
-    pub(crate) fn cut_next_read(&self, after: usize) {
+    pub fn cut_next_read(&self, after: usize) {
         *self.shared.cut.lock().unwrap() = Some(Cut::Read(after));
     }
 
     /// Cuts a command connection after this many bytes of its answers from now on.
-    pub(crate) fn cut_answers(&self, after: usize) {
+    pub fn cut_answers(&self, after: usize) {
         *self.shared.cut.lock().unwrap() = Some(Cut::Answers(after));
     }
 
-    /// Whether the cut that was asked for has been made.
-    pub(crate) fn has_cut(&self) -> bool {
+    /// Whether the requested cut has been made.
+    pub fn has_cut(&self) -> bool {
         self.shared.cut.lock().unwrap().is_none()
     }
 
-    /// The lengths of the replies that brought messages since the last time.
-    pub(crate) fn replies(&self) -> Vec<usize> {
+    /// The lengths of the replies that brought messages since the last call.
+    pub fn replies(&self) -> Vec<usize> {
         std::mem::take(&mut self.shared.replies.lock().unwrap())
     }
 
-    /// From now on nothing comes through the connections there are, and nobody is told. New ones are not affected.
-    pub(crate) fn freeze(&self) {
+    /// Discards all data on the existing connections, and keeps them open. New connections are not affected.
+    pub fn freeze(&self) {
         self.shared.connections.lock().unwrap().iter().for_each(|c| c.frozen.store(true, Ordering::SeqCst));
     }
 
-    /// The same for those connections alone that have brought messages.
-    pub(crate) fn freeze_readers(&self) {
+    /// Like [`freeze`](Self::freeze), for the connections that have brought messages.
+    pub fn freeze_readers(&self) {
         let connections = self.shared.connections.lock().unwrap();
         connections
             .iter()
@@ -114,7 +116,7 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.ended.store(true, Ordering::SeqCst);
-        // Wakes the one that accepts.
+        // Wakes the accepting thread.
         let _ = TcpStream::connect(self.address);
         self.shared.connections.lock().unwrap().iter().for_each(|connection| connection.close());
     }
@@ -122,7 +124,7 @@ impl Drop for Proxy {
 
 impl Shared {
     fn forward(self: &Arc<Self>, client: TcpStream, server: SocketAddr) {
-        // A server that is not there is a connection that closes at once.
+        // If the server is down, the client's connection closes at once.
         let Ok(server) = TcpStream::connect(server) else { return };
         client.set_nodelay(true).unwrap();
         server.set_nodelay(true).unwrap();
@@ -164,7 +166,7 @@ impl Shared {
         }
     }
 
-    /// How much of this chunk of answers is to pass, if the connection is to end in it.
+    /// The number of bytes to forward, if the cut falls in this chunk of replies.
     fn cut_within(&self, connection: &Connection, chunk: &[u8]) -> Option<usize> {
         let mut cut = self.cut.lock().unwrap();
         if brings_messages(chunk) {

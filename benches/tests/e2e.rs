@@ -3,7 +3,7 @@
 use std::process::Command;
 
 #[test]
-fn every_row_is_measured_for_everybody() {
+fn every_row_is_measured_for_raw_redis_and_flota() {
     if !has_redis() {
         return;
     }

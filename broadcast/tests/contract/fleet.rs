@@ -116,7 +116,7 @@ async fn a_gap_is_reported_before_the_messages_that_follow_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn channels_are_those_of_the_flota_client() {
+async fn channels_interoperate_with_the_flota_client() {
     let rig = Redis::start().await;
     let client = flota_tokio::connect_url(&rig.url()).await.unwrap();
     soon("both brokers are ready", client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == 2))

@@ -16,7 +16,7 @@ fn bodies() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn through_send_and_exec() {
+fn bodies_pass_unchanged_through_send_and_exec() {
     require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
@@ -50,7 +50,7 @@ fn lines_are_messages_without_their_newline() {
 }
 
 #[test]
-fn everything_about_a_message_is_told() {
+fn message_metadata_appears_in_json_output_and_exec_variables() {
     require_redis!();
     let redis = Redis::start();
     let at = ["--broker", &redis.address()];

@@ -7,7 +7,7 @@ fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn what_is_published_is_printed_by_everybody_who_listens() {
+fn every_subscriber_prints_the_published_messages() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
@@ -34,7 +34,7 @@ fn what_is_published_is_printed_by_everybody_who_listens() {
 }
 
 #[test]
-fn silence_ends_it_and_so_does_a_signal() {
+fn subscribe_exits_on_idle_timeout_or_sigterm() {
     require_redis!();
     let server = Redis::start();
     let addresses = [server.address()];

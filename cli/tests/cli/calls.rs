@@ -3,7 +3,7 @@
 use crate::support::{Redis, Running, require_redis, run};
 
 #[test]
-fn a_command_answers_calls() {
+fn serve_replies_to_calls_with_the_output_of_its_command() {
     require_redis!();
     let redis = Redis::start();
     let at = redis.address();
@@ -25,7 +25,7 @@ fn a_command_answers_calls() {
 }
 
 #[test]
-fn what_nobody_answers_is_said() {
+fn an_unanswered_call_fails_with_no_answer_and_a_hint() {
     require_redis!();
     let redis = Redis::start();
     let said = run(&["call", "nobody", "x", "--timeout", "0.3", "--json", "--broker", &redis.address()], b"");

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::support::{Redis, announcement, broadcast, broadcast_address, free_udp_port, require_redis, run, stream_of};
 
 #[test]
-fn without_a_broker_it_says_what_it_listened_to_and_heard() {
+fn the_no_broker_error_names_the_listen_address_and_datagram_count() {
     let port = free_udp_port();
     let listen = format!("0.0.0.0:{port}");
     let said = run(&["send", "t", "x", "--discover", &listen, "--wait", "1"], b"");
@@ -21,7 +21,7 @@ fn without_a_broker_it_says_what_it_listened_to_and_heard() {
 }
 
 #[test]
-fn it_says_how_long_it_has_really_waited() {
+fn the_no_broker_error_reports_the_actual_wait_time() {
     let closed = format!("127.0.0.1:{}", crate::support::free_tcp_port());
     for (args, least) in [
         (&["call", "shop", "x", "--timeout", "0.5"][..], 0.5),
@@ -41,7 +41,7 @@ fn it_says_how_long_it_has_really_waited() {
 }
 
 #[test]
-fn what_was_heard_and_not_believed_is_counted() {
+fn rejected_announcements_are_counted_by_reason() {
     let port = free_udp_port();
     let listen = format!("0.0.0.0:{port}");
     let watch = crate::support::Running::start(&["watch", "--json", "--discover", &listen]);
@@ -66,7 +66,7 @@ fn what_was_heard_and_not_believed_is_counted() {
 }
 
 #[test]
-fn members_that_cannot_be_used_are_named() {
+fn the_no_broker_error_names_unready_brokers() {
     let port = free_udp_port();
     let listen = broadcast_address(port);
     let closed: SocketAddr = ([127, 0, 0, 1], crate::support::free_tcp_port()).into();
@@ -83,7 +83,7 @@ fn members_that_cannot_be_used_are_named() {
 }
 
 #[test]
-fn with_a_late_broker_it_arrives_once() {
+fn a_send_waits_for_a_late_broker_and_is_stored_once() {
     require_redis!();
     let port = free_udp_port();
     let send =

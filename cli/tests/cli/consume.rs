@@ -15,7 +15,7 @@ fn consumer(redis: &Redis, topic: &str, more: &[&str]) -> Running {
 }
 
 #[test]
-fn a_stopped_consumer_finishes_what_runs_and_leaves_nothing() {
+fn sigterm_lets_running_handlers_finish_and_leaves_nothing_pending() {
     require_redis!();
     let redis = Redis::start();
     for round in 0..5 {
@@ -36,7 +36,7 @@ fn a_stopped_consumer_finishes_what_runs_and_leaves_nothing() {
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once_with_all_it_started() {
+fn a_second_signal_kills_the_consumer_and_its_child_processes() {
     require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
@@ -60,7 +60,7 @@ fn is_alive(pid: &str) -> bool {
 }
 
 #[test]
-fn what_is_too_slow_is_killed_whole_and_tried_again() {
+fn a_timed_out_command_is_killed_with_its_children_and_retried() {
     require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
@@ -80,7 +80,7 @@ fn what_is_too_slow_is_killed_whole_and_tried_again() {
 const UNTIL_ITS_CONSUMER_IS_GONE: &str = "exec >/dev/null; while kill -0 $PPID; do sleep 0.1; done";
 
 #[test]
-fn what_a_killed_consumer_held_is_taken_over_when_it_is_due_and_not_before() {
+fn a_killed_consumers_messages_are_claimed_only_after_the_claim_time() {
     require_redis!();
     let redis = Redis::start();
     let after = Duration::from_secs(3);
@@ -111,7 +111,7 @@ fn what_a_killed_consumer_held_is_taken_over_when_it_is_due_and_not_before() {
 }
 
 #[test]
-fn what_kills_each_of_its_consumers_becomes_a_dead_letter_after_so_many() {
+fn a_message_that_kills_its_consumers_is_dead_lettered_after_max_deliveries() {
     require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();
@@ -133,7 +133,7 @@ fn what_kills_each_of_its_consumers_becomes_a_dead_letter_after_so_many() {
 }
 
 #[test]
-fn what_fails_is_tried_again_and_then_a_dead_letter_with_its_last_words() {
+fn a_failing_message_is_retried_then_dead_lettered_with_its_last_stderr_line() {
     require_redis!();
     let redis = Redis::start();
     run(&["send", "t", "bad", "--broker", &redis.address()], b"").succeeded();
@@ -152,7 +152,7 @@ fn what_fails_is_tried_again_and_then_a_dead_letter_with_its_last_words() {
 }
 
 #[test]
-fn a_closed_output_gives_back_what_was_not_printed() {
+fn a_closed_output_releases_unprinted_messages() {
     require_redis!();
     let redis = Redis::start();
     send_lines(&redis, "t", 100);

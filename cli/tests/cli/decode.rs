@@ -23,7 +23,7 @@ fn input(text: &str) -> String {
 }
 
 #[test]
-fn every_known_datagram() {
+fn decode_gives_the_expected_outcome_for_every_known_datagram() {
     let rows = rows();
     assert_eq!(rows.len(), 72);
     let lines: String = rows.iter().map(|(input, _)| format!("{input}\n")).collect();
@@ -35,7 +35,7 @@ fn every_known_datagram() {
 }
 
 #[test]
-fn the_same_in_hexadecimal() {
+fn decode_reads_hexadecimal_input() {
     let datagram = "imq-broker\t2cc7c345-3569-44bb-b57a-b72d729d7012\tdown\t10.0.4.12:6379";
     let hex: String = datagram.bytes().map(|byte| format!("{byte:02X}")).collect();
     let said = run(&["decode", "--hex"], format!("{hex}\n\n").as_bytes()).succeeded().text();
@@ -44,7 +44,7 @@ fn the_same_in_hexadecimal() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named_by_its_line() {
+fn invalid_input_is_reported_with_its_line_number() {
     let said = run(&["decode"], b"hello\n\\q\nhello\n");
     assert_eq!((said.code(), said.text().lines().count()), (1, 1), "{said:?}");
     assert!(said.err.contains("line 2 of standard input") && said.err.contains("hint:"), "{said:?}");

@@ -86,7 +86,7 @@ fn whole(name: &str, with: &[&str], server: Option<&str>) -> Value {
 }
 
 #[test]
-fn every_message_is_handled_whatever_dies_and_an_outsider_counts_the_same() {
+fn the_demo_handles_every_message_despite_crashes_and_an_external_count_agrees() {
     if server() {
         let report = whole("demo", &[], None);
         assert!(["redis-server", "valkey-server"].contains(&report["server"].as_str().unwrap()), "{report}");
@@ -94,7 +94,7 @@ fn every_message_is_handled_whatever_dies_and_an_outsider_counts_the_same() {
 }
 
 #[test]
-fn the_same_with_embedded_brokers_whose_logs_and_restarts_agree() {
+fn the_demo_handles_every_message_despite_crashes_with_embedded_brokers() {
     let report = whole("embedded", &["--embedded"], Some(env!("CARGO_BIN_EXE_flota")));
     assert_eq!(report["server"], "embedded");
 }
@@ -123,7 +123,7 @@ fn a_calm_demo_has_nothing_to_recover_from() {
 }
 
 #[test]
-fn what_cannot_work_is_said_before_anything_starts() {
+fn invalid_demo_options_are_refused_before_startup() {
     let output = flota(&["demo", "--messages", "10"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("--calm"));
@@ -175,7 +175,7 @@ fn stat(process: u32) -> Option<(char, u32)> {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn nothing_outlives_a_demo_that_is_interrupted() {
+fn an_interrupted_demo_leaves_no_process_behind() {
     if !server() {
         return;
     }
@@ -190,7 +190,7 @@ fn nothing_outlives_a_demo_that_is_interrupted() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn nothing_outlives_a_demo_that_is_killed() {
+fn a_killed_demo_leaves_no_process_behind() {
     if !server() {
         return;
     }

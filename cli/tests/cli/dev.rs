@@ -44,7 +44,7 @@ fn three_brokers_are_found_used_and_withdrawn() {
 }
 
 #[test]
-fn with_a_folder_data_and_addresses_stay_whether_it_ends_or_is_killed() {
+fn dev_with_a_dir_keeps_data_and_addresses_after_a_stop_or_a_kill() {
     let (port, folder) = (free_udp_port(), Folder::new());
     let dir = folder.path().join("fleet").display().to_string();
     let (first, addresses) = dev(port, &["--brokers", "2", "--dir", &dir]);
@@ -74,7 +74,7 @@ fn with_a_folder_data_and_addresses_stay_whether_it_ends_or_is_killed() {
 }
 
 #[test]
-fn any_client_can_talk_to_them() {
+fn dev_brokers_accept_a_plain_resp_client() {
     let (dev, addresses) = dev(free_udp_port(), &["--brokers", "1"]);
     let mut stream = TcpStream::connect(addresses[0].parse::<SocketAddr>().unwrap()).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();

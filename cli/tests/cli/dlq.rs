@@ -24,7 +24,7 @@ fn list(redis: &Redis) -> Vec<Value> {
 }
 
 #[test]
-fn they_are_listed_shown_replayed_and_dropped_by_id() {
+fn dead_letters_are_listed_shown_replayed_and_dropped_by_id() {
     require_redis!();
     let redis = Redis::start();
     let address = redis.address();
@@ -59,7 +59,7 @@ fn they_are_listed_shown_replayed_and_dropped_by_id() {
 }
 
 #[test]
-fn two_replays_at_once_bring_one_copy() {
+fn concurrent_replays_enqueue_a_dead_letter_once() {
     require_redis!();
     let redis = Redis::start();
     let address = redis.address();
@@ -127,7 +127,7 @@ fn topics_are_counted_per_broker_and_in_total() {
 }
 
 #[test]
-fn channels_and_list_queues_are_told_with_the_topics() {
+fn topics_also_lists_channels_and_list_queues() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     for address in servers.each_ref().map(Redis::address) {
@@ -155,7 +155,7 @@ fn channels_and_list_queues_are_told_with_the_topics() {
 }
 
 #[test]
-fn a_broker_that_cannot_be_asked_is_named() {
+fn an_unreachable_broker_is_named() {
     require_redis!();
     let redis = Redis::start();
     let closed = format!("127.0.0.1:{}", crate::support::free_tcp_port());
@@ -195,7 +195,7 @@ fn lay(redis: &Redis, count: usize) {
 }
 
 #[test]
-fn filters_say_which() {
+fn filters_select_the_dead_letters_to_list_replay_and_drop() {
     require_redis!();
     let redis = Redis::start();
     let address = redis.address();

@@ -7,7 +7,7 @@ fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn a_drain_says_what_does_not_go_by_itself_moves_it_if_asked_and_ends_when_the_broker_is_empty() {
+fn drain_reports_unconsumed_messages_moves_them_on_request_and_ends_when_empty() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
@@ -42,7 +42,7 @@ fn a_drain_says_what_does_not_go_by_itself_moves_it_if_asked_and_ends_when_the_b
 }
 
 #[test]
-fn what_is_kept_of_a_topic_is_said_once_for_everybody() {
+fn topic_retain_sets_the_retention_on_every_broker() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();

@@ -54,7 +54,7 @@ fn lines(member: &Running) -> Vec<Value> {
 }
 
 #[test]
-fn what_a_killed_owner_had_is_handled_by_another_within_a_lease_and_a_tick() {
+fn a_killed_owners_messages_are_taken_over_within_a_lease_and_a_tick() {
     require_redis!();
     let redis = Redis::start();
     send(&redis, 40);
@@ -86,7 +86,7 @@ echo "$FLOTA_FENCE" >"$row"; echo "$FLOTA_PARTITION $FLOTA_FENCE" >>"$TABLE.writ
 "#;
 
 #[test]
-fn a_suspended_owner_settles_nothing_when_it_goes_on_and_its_writes_are_refused() {
+fn a_suspended_owner_settles_nothing_after_resuming_and_its_writes_are_fenced() {
     require_redis!();
     let redis = Redis::start();
     let folder = Folder::new();

@@ -82,7 +82,7 @@ fn a_paused_owner_of_partitions_keeps_them() {
 }
 
 #[test]
-fn a_group_begins_anew_where_it_is_told() {
+fn reset_moves_a_group_to_the_given_position() {
     require_redis!();
     let redis = Redis::start();
     for body in ["one\n", "two\n", "three\n"] {

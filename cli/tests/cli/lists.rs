@@ -3,7 +3,7 @@
 use crate::support::{Redis, require_redis, run};
 
 #[test]
-fn what_is_pushed_is_popped_once() {
+fn a_pushed_message_is_popped_once() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let brokers: Vec<String> = servers.iter().flat_map(|server| ["--broker".to_string(), server.address()]).collect();
@@ -25,7 +25,7 @@ fn what_is_pushed_is_popped_once() {
 }
 
 #[test]
-fn a_message_for_programs_says_who_sent_it() {
+fn pop_json_includes_the_sender() {
     require_redis!();
     let server = Redis::start();
     let address = server.address();
@@ -36,14 +36,14 @@ fn a_message_for_programs_says_who_sent_it() {
 }
 
 #[test]
-fn a_name_that_is_none_is_said() {
+fn an_invalid_queue_name_is_reported() {
     let said = run(&["push", "a b", "x", "--broker", "127.0.0.1:1"], b"");
     assert_ne!(said.code(), 0);
     assert!(said.err.contains("invalid list queue name"), "{said:?}");
 }
 
 #[test]
-fn what_is_no_text_is_refused_and_not_changed() {
+fn push_refuses_input_that_is_not_utf8() {
     require_redis!();
     let server = Redis::start();
     let address = server.address();
@@ -58,7 +58,7 @@ fn what_is_no_text_is_refused_and_not_changed() {
 }
 
 #[test]
-fn what_is_cleared_is_said_first() {
+fn clear_shows_the_counts_and_deletes_only_with_yes() {
     require_redis!();
     let server = Redis::start();
     let address = server.address();

@@ -10,7 +10,7 @@ fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn a_key_has_one_broker_for_all_who_send() {
+fn all_producers_send_a_key_to_the_same_broker() {
     require_redis!();
     let servers = [Redis::start(), Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
@@ -26,14 +26,14 @@ fn a_key_has_one_broker_for_all_who_send() {
 }
 
 #[test]
-fn keys_that_never_move_need_a_fixed_fleet() {
+fn strict_placement_needs_a_fixed_fleet() {
     let said = run(&["send", "t", "x", "--key", "k", "--strict", "--discover"], b"");
     assert_ne!(said.code(), 0);
     assert!(said.err.contains("placement") && said.err.contains("fixed fleet"), "{said:?}");
 }
 
 #[test]
-fn what_has_expired_and_what_was_sent_twice_is_not_printed() {
+fn consume_skips_expired_and_duplicate_messages() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();

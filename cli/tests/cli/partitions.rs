@@ -11,7 +11,7 @@ fn lengths(server: &Redis, partitions: u32) -> Vec<String> {
 }
 
 #[test]
-fn the_first_number_holds_and_another_is_refused_with_both() {
+fn a_conflicting_partition_count_is_refused_and_the_error_names_both_counts() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
@@ -37,7 +37,7 @@ fn the_first_number_holds_and_another_is_refused_with_both() {
 }
 
 #[test]
-fn growth_begins_with_the_partitions_that_are_there() {
+fn grow_starts_from_the_current_partition_count() {
     require_redis!();
     let redis = Redis::start();
     let servers = [redis.address()];
@@ -49,7 +49,7 @@ fn growth_begins_with_the_partitions_that_are_there() {
 }
 
 #[test]
-fn it_grows_while_it_is_used_and_never_shrinks() {
+fn a_topic_grows_while_it_is_consumed_and_cannot_shrink() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();

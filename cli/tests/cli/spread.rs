@@ -17,7 +17,7 @@ fn each_has_a_third(servers: &[Redis]) {
 }
 
 #[test]
-fn over_a_fixed_fleet() {
+fn sends_spread_evenly_over_a_fixed_fleet() {
     require_redis!();
     let servers: Vec<Redis> = (0..3).map(|_| Redis::start()).collect();
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
@@ -28,7 +28,7 @@ fn over_a_fixed_fleet() {
 }
 
 #[test]
-fn over_an_announced_fleet() {
+fn sends_spread_evenly_over_an_announced_fleet() {
     require_redis!();
     let servers: Vec<Redis> = (0..3).map(|_| Redis::start()).collect();
     let port = free_udp_port();

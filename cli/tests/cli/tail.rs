@@ -32,7 +32,7 @@ fn messages_of_all_brokers_are_shown_and_not_consumed() {
 }
 
 #[test]
-fn a_topic_is_deleted_with_everything_and_nothing_else_is() {
+fn topic_delete_removes_all_keys_of_the_topic_and_no_others() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();

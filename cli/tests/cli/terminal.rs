@@ -37,7 +37,7 @@ fn shown(args: &[&str], variables: &[(&str, &str)], wanted: &[&str]) -> String {
 }
 
 #[test]
-fn watch_is_a_table_that_is_drawn_again() {
+fn watch_redraws_its_table_on_a_terminal() {
     require_redis!();
     let redis = Redis::start();
     let (ready, closed) = (redis.address(), format!("127.0.0.1:{}", free_tcp_port()));

@@ -43,24 +43,24 @@ fn fake(serve: impl Fn(TcpStream) + Send + Sync + Clone + 'static) -> SocketAddr
 }
 
 #[test]
-fn a_closed_port() {
+fn a_closed_port_is_reported_as_refused() {
     let closed = (Ipv4Addr::LOCALHOST, free_tcp_port()).into();
     assert_eq!(reason(closed, &[]).0, "refused");
 }
 
 #[test]
-fn a_black_hole() {
+fn a_silent_server_is_reported_as_timeout() {
     let hole = fake(|mut stream| while stream.read(&mut [0; 1024]).is_ok_and(|read| read > 0) {});
     assert_eq!(reason(hole, &[]).0, "timeout");
 }
 
 #[test]
-fn one_that_closes_at_once() {
+fn a_server_that_closes_at_once_is_reported_as_closed() {
     assert_eq!(reason(fake(drop), &[]).0, "closed");
 }
 
 #[test]
-fn a_web_server() {
+fn a_web_server_is_reported_as_not_redis() {
     let web = fake(|mut stream| {
         let _ = stream.read(&mut [0; 1024]);
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
@@ -69,7 +69,7 @@ fn a_web_server() {
 }
 
 #[test]
-fn one_that_is_loading() {
+fn a_loading_server_is_reported_as_loading() {
     let loading = fake(|stream| {
         let mut input = BufReader::new(stream.try_clone().unwrap());
         let mut output = stream;
@@ -110,7 +110,7 @@ fn command(input: &mut impl BufRead) -> Option<Vec<String>> {
 }
 
 #[test]
-fn a_replica() {
+fn a_replica_is_reported_as_replica() {
     require_redis!();
     let master = Redis::start();
     let replica = Redis::with(&["--replicaof", &format!("127.0.0.1 {}", master.address.port())]);
@@ -118,7 +118,7 @@ fn a_replica() {
 }
 
 #[test]
-fn a_wrong_password() {
+fn a_missing_or_wrong_password_is_reported_as_auth() {
     require_redis!();
     let redis = Redis::with(&["--requirepass", "right"]);
     assert_eq!(reason(redis.address, &[]).0, "auth");

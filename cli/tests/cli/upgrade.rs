@@ -30,7 +30,7 @@ fn redis_data_of_the_release_opens_whole() {
 }
 
 #[test]
-fn the_release_reads_what_this_build_writes() {
+fn the_release_reads_data_written_by_this_build() {
     let Some(released) = released() else { return };
     let server = Redis::start();
     Cli(CURRENT, &server.address()).write();

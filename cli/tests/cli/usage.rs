@@ -5,7 +5,7 @@ use std::process::Stdio;
 use crate::support::{flota, run};
 
 #[test]
-fn wrong_usage_is_2_and_says_what_is_wrong() {
+fn a_usage_error_exits_with_2_and_names_the_problem() {
     for (args, what) in [
         (&["send"][..], "<TOPIC>"),
         (&["send", "a:b", "x"], "a name must be"),
@@ -31,7 +31,7 @@ fn wrong_usage_is_2_and_says_what_is_wrong() {
 }
 
 #[test]
-fn the_environment_can_be_wrong_usage_as_well() {
+fn an_invalid_environment_variable_is_a_usage_error() {
     let output =
         flota(&["send", "t", "x"]).env("FLOTA_BROKERS", "127.0.0.1:99999").stdin(Stdio::null()).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
@@ -48,7 +48,7 @@ fn help_and_completion_are_no_errors() {
 }
 
 #[test]
-fn a_reader_that_leaves_ends_it_quietly() {
+fn a_closed_stdout_ends_the_command_without_an_error() {
     let mut child =
         flota(&["decode"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());

@@ -11,7 +11,7 @@ fn announcer(redis: &Redis, port: u16) -> Running {
 }
 
 #[test]
-fn announced_ready_withdrawn_and_expired() {
+fn watch_reports_announced_ready_withdrawn_and_expired_brokers() {
     require_redis!();
     let port = free_udp_port();
     let redis = Redis::start();
@@ -44,7 +44,7 @@ fn announced_ready_withdrawn_and_expired() {
 }
 
 #[test]
-fn a_server_that_dies_is_withdrawn_by_its_announcer_and_comes_back_as_another() {
+fn a_dead_server_is_withdrawn_by_its_announcer_and_returns_as_a_new_process() {
     require_redis!();
     let port = free_udp_port();
     let server_port = free_tcp_port();
@@ -76,7 +76,7 @@ fn an_announced_host_name_is_warned_of() {
 }
 
 #[test]
-fn who_is_there_already_is_said_first() {
+fn watch_lists_existing_brokers_first() {
     require_redis!();
     let redis = Redis::start();
     let watch = Running::start(&["watch", "--json", "--broker", &redis.address()]);
@@ -93,7 +93,7 @@ fn who_is_there_already_is_said_first() {
 }
 
 #[test]
-fn people_get_lines() {
+fn watch_prints_one_text_line_per_event_without_json() {
     let port = free_udp_port();
     let watch = Running::start(&["watch", "--discover", &broadcast_address(port)]);
     let lines_about = |server: std::net::SocketAddr, wanted: usize| {

@@ -30,13 +30,13 @@ fn run(program: &str, mut hears: impl FnMut(&str)) -> String {
 }
 
 #[test]
-fn a_loop_around_poll() {
+fn the_blocking_example_sends_and_handles_messages() {
     let said = run(env!("CARGO_BIN_EXE_blocking"), |_| {});
     assert!(said.ends_with("stored 100, handled 100\n"), "{said}");
 }
 
 #[test]
-fn somebody_elses_event_loop() {
+fn the_gateway_example_sends_from_its_own_event_loop() {
     let said = run(env!("CARGO_BIN_EXE_gateway"), |line| {
         if let Some(address) = line.strip_prefix("listening on ") {
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -49,7 +49,7 @@ fn somebody_elses_event_loop() {
 }
 
 #[test]
-fn any_executor() {
+fn the_smol_example_sends_and_handles_messages() {
     let said = run(env!("CARGO_BIN_EXE_smol"), |_| {});
     assert!(said.ends_with("stored 100, handled 100\n"), "{said}");
 }

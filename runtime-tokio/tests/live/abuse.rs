@@ -62,7 +62,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_an_operator_does_it_goes_on() {
+async fn clients_recover_from_flushes_killed_connections_and_restarts() {
     require_redis!();
     let mut scene = Scene::start().await;
     let ask = |words: &'static [&str]| move |server: &mut Redis| drop(server.ask(words));
@@ -79,7 +79,7 @@ async fn whatever_an_operator_does_it_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_lies_at_their_keys_they_go_on_once_it_is_gone() {
+async fn clients_recover_once_keys_of_the_wrong_type_are_deleted() {
     require_redis!();
     let mut scene = Scene::start().await;
     let server = &scene.server;
@@ -96,7 +96,7 @@ async fn whatever_lies_at_their_keys_they_go_on_once_it_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nobody_can_read_stops_nobody() {
+async fn malformed_messages_do_not_stop_consumers_or_servers() {
     require_redis!();
     let mut scene = Scene::start().await;
     let server = &scene.server;

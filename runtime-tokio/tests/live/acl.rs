@@ -56,7 +56,7 @@ fn refused(servers: &[Redis]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_and_channels_need_the_first_row() {
+async fn topics_and_channels_need_the_first_documented_acl_row() {
     require_redis!();
     let (servers, client) = fleet(1).await;
     let news = within(client.subscribe("news")).await.unwrap();
@@ -96,7 +96,7 @@ async fn topics_and_channels_need_the_first_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn list_queues_and_services_need_the_second_row_as_well() {
+async fn list_queues_and_services_also_need_the_second_documented_acl_row() {
     require_redis!();
     let (servers, client) = fleet(2).await;
     let letters = client.list("letters");
@@ -119,7 +119,7 @@ async fn list_queues_and_services_need_the_second_row_as_well() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_need_the_third_row_as_well() {
+async fn operators_also_need_the_third_documented_acl_row() {
     require_redis!();
     let (servers, client) = fleet(3).await;
     let orders = client.topic("orders");

@@ -43,7 +43,7 @@ fn bury(server: &Redis, id: usize) {
 }
 
 #[tokio::test]
-async fn who_waits_on_a_quiet_topic_counts_as_its_consumer() {
+async fn drain_counts_a_consumer_that_waits_on_a_quiet_topic() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -57,7 +57,7 @@ async fn who_waits_on_a_quiet_topic_counts_as_its_consumer() {
 }
 
 #[tokio::test]
-async fn two_who_drain_at_once_leave_a_broker_in_use() {
+async fn concurrent_drains_leave_one_broker_in_use() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -68,7 +68,7 @@ async fn two_who_drain_at_once_leave_a_broker_in_use() {
 }
 
 #[tokio::test]
-async fn who_has_nothing_but_retries_in_hand_counts_as_a_consumer() {
+async fn drain_counts_a_consumer_that_has_only_retries_in_flight() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -83,7 +83,7 @@ async fn who_has_nothing_but_retries_in_hand_counts_as_a_consumer() {
 }
 
 #[tokio::test]
-async fn the_backlog_of_a_group_that_knows_no_retry_streams_is_not_moved_to_one() {
+async fn drain_does_not_move_the_backlog_of_a_group_without_retry_streams() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -95,7 +95,7 @@ async fn the_backlog_of_a_group_that_knows_no_retry_streams_is_not_moved_to_one(
 }
 
 #[tokio::test]
-async fn a_copy_that_was_moved_is_still_known_as_one() {
+async fn a_moved_duplicate_is_still_deduplicated() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -114,7 +114,7 @@ async fn a_copy_that_was_moved_is_still_known_as_one() {
 }
 
 #[tokio::test]
-async fn a_backlog_is_moved_that_lies_behind_messages_that_are_gone() {
+async fn drain_moves_a_backlog_behind_trimmed_pending_entries() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let (client, only) = (client_of(&servers).await, client_of(&servers[..1]).await);
@@ -131,7 +131,7 @@ async fn a_backlog_is_moved_that_lies_behind_messages_that_are_gone() {
 }
 
 #[tokio::test]
-async fn who_is_moved_brings_along_a_reset_for_every_partition() {
+async fn drain_carries_a_group_reset_to_every_partition_of_the_target() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -158,7 +158,7 @@ async fn who_is_moved_brings_along_a_reset_for_every_partition() {
 
 #[cfg(feature = "lists")]
 #[tokio::test]
-async fn what_waits_in_a_list_queue_is_due_when_it_was_however_long_a_move_takes() {
+async fn a_slow_drain_keeps_the_due_time_of_delayed_list_messages() {
     use flota_tokio::topic::When;
     require_redis!();
     let servers = Redis::several(2, &[]);
@@ -179,7 +179,7 @@ async fn what_waits_in_a_list_queue_is_due_when_it_was_however_long_a_move_takes
 }
 
 #[tokio::test]
-async fn retries_that_a_reset_has_dropped_are_no_backlog_for_ever() {
+async fn retries_dropped_by_a_reset_do_not_count_as_lag() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;
@@ -200,7 +200,7 @@ async fn retries_that_a_reset_has_dropped_are_no_backlog_for_ever() {
 }
 
 #[tokio::test]
-async fn growth_settles_what_services_have_stated() {
+async fn grow_overrides_the_partition_counts_declared_by_services() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -219,7 +219,7 @@ async fn growth_settles_what_services_have_stated() {
 }
 
 #[tokio::test]
-async fn who_stops_waiting_for_a_tail_misses_nothing() {
+async fn a_cancelled_tail_read_loses_no_message() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -231,7 +231,7 @@ async fn who_stops_waiting_for_a_tail_misses_nothing() {
 }
 
 #[tokio::test]
-async fn dead_letters_go_on_where_they_were_interrupted() {
+async fn dead_letter_paging_resumes_after_a_cancelled_read() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;
@@ -245,7 +245,7 @@ async fn dead_letters_go_on_where_they_were_interrupted() {
 }
 
 #[tokio::test]
-async fn a_replay_that_was_refused_goes_on_with_what_was_refused() {
+async fn a_failed_replay_resumes_with_the_refused_dead_letter() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;
@@ -259,7 +259,7 @@ async fn a_replay_that_was_refused_goes_on_with_what_was_refused() {
 }
 
 #[tokio::test]
-async fn a_key_of_another_type_hides_nothing_else() {
+async fn a_key_of_the_wrong_type_does_not_hide_topics_from_the_report() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(from_ref(&server)).await;

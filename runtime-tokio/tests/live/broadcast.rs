@@ -14,7 +14,7 @@ const LISTENERS: usize = 10;
 
 /// One publisher, ten listeners and three brokers, one of which dies as a process dies and comes back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_listeners_hear_two_hundred_thousand_messages_once() {
+async fn ten_listeners_receive_two_hundred_thousand_messages_once() {
     require_redis!();
     let mut servers = Redis::several(3, &["--appendonly", "yes"]);
     let mut listening = Vec::new();
@@ -73,7 +73,7 @@ async fn hear_all(client: Client, mut listener: Listener) -> Duration {
 }
 
 #[tokio::test]
-async fn what_is_published_while_the_connections_are_lost_is_heard() {
+async fn messages_published_during_a_disconnect_are_received() {
     require_redis!();
     let servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;
@@ -88,7 +88,7 @@ async fn what_is_published_while_the_connections_are_lost_is_heard() {
 }
 
 #[tokio::test]
-async fn a_broker_that_the_publisher_knew_first_is_heard_from_its_first_message_on() {
+async fn a_broker_discovered_late_is_read_from_its_first_message() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let port = free_udp_port();
@@ -119,7 +119,7 @@ async fn missed(events: &mut FleetEvents, gaps: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn a_slow_listener_is_told_what_it_has_missed() {
+async fn a_slow_listener_is_notified_of_missed_messages() {
     require_redis!();
     const ALL: u64 = 5_000;
     let servers = Redis::several(1, &[]);
@@ -144,7 +144,7 @@ async fn a_slow_listener_is_told_what_it_has_missed() {
 }
 
 #[tokio::test]
-async fn nothing_of_a_listener_is_left_on_a_broker() {
+async fn a_listener_leaves_no_state_on_the_broker() {
     require_redis!();
     let servers = Redis::several(1, &[]);
     let addresses = [servers[0].address.to_string()];
@@ -164,7 +164,7 @@ async fn nothing_of_a_listener_is_left_on_a_broker() {
 }
 
 #[tokio::test]
-async fn many_channels_are_heard_on_one_connection_per_broker() {
+async fn many_channels_share_one_connection_per_broker() {
     require_redis!();
     const CHANNELS: usize = 50;
     let servers = Redis::several(2, &[]);
@@ -189,7 +189,7 @@ async fn many_channels_are_heard_on_one_connection_per_broker() {
 
 /// Whatever a broker still has when it is back: with an older copy, or with nothing at all, it is heard from there.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_comes_back_with_less_is_heard_from_there() {
+async fn a_listener_continues_after_a_broker_restarts_with_data_loss() {
     require_redis!();
     let mut servers = Redis::several(1, &[]);
     let client = client_of(&servers).await;

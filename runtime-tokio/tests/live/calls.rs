@@ -45,7 +45,7 @@ fn keys(server: &Redis) -> Vec<(String, i64)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_share_calls_and_say_what_went_wrong() {
+async fn servers_share_calls_and_failures_reach_the_caller() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let (caller, first, second) = (client_of(&servers).await, client_of(&servers).await, client_of(&servers).await);
@@ -184,7 +184,7 @@ async fn a_lost_broker_ends_its_calls_at_once_and_the_next_goes_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_stops_leaves_what_it_has_not_begun_to_others() {
+async fn a_stopping_server_releases_unstarted_requests_to_other_servers() {
     require_redis!();
     let servers = Redis::several(1, &[]);
     let (caller, first, second) = (client_of(&servers).await, client_of(&servers).await, client_of(&servers).await);

@@ -68,7 +68,7 @@ async fn cut_at_every_fourth_byte(server: SocketAddr, mut wire: Connection, firs
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_reply_cut_at_each_of_its_bytes_costs_no_message_and_is_taken_for_no_other() {
+async fn a_read_reply_cut_at_any_byte_loses_no_message_and_is_never_mismatched() {
     require_redis!();
     let server = Redis::start();
     let begun = Instant::now();
@@ -125,7 +125,7 @@ async fn cut_sends(server: SocketAddr, mut wire: Connection, first: usize, polic
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn answers_to_sends_cut_at_each_of_their_bytes_are_taken_for_no_others() {
+async fn send_replies_cut_at_any_byte_are_never_mismatched() {
     require_redis!();
     let server = Redis::start();
     let policies = [Policy::AtLeastOnce, Policy::AtMostOnce, Policy::AtLeastOnce, Policy::AtMostOnce];
@@ -167,7 +167,7 @@ async fn silence(freeze: impl Fn(&Proxy)) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_that_goes_silent_is_given_up_when_its_answer_is_overdue() {
+async fn a_silent_read_connection_is_dropped_when_its_reply_is_overdue() {
     require_redis!();
     let Timing { block, block_margin, .. } = Timing::default();
     let took = silence(Proxy::freeze_readers).await;
@@ -177,7 +177,7 @@ async fn a_read_that_goes_silent_is_given_up_when_its_answer_is_overdue() {
 /// What the lost read held is claimed by a command, so a silent command connection must be noticed too: a second after
 /// a fresh connection has been answered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_that_all_go_silent_are_given_up_once_a_fresh_one_is_answered() {
+async fn silent_connections_are_dropped_once_a_new_one_gets_a_reply() {
     require_redis!();
     let Timing { block, block_margin, identity, .. } = Timing::default();
     let took = silence(Proxy::freeze).await;
@@ -198,7 +198,7 @@ fn closes_at_once(begun: Instant) -> (SocketAddr, Arc<Mutex<Vec<Duration>>>) {
 }
 
 #[tokio::test]
-async fn those_who_close_at_once_are_dialled_a_dozen_times_in_half_a_minute_and_not_all_at_once() {
+async fn brokers_that_close_at_once_are_redialled_with_backoff_and_jitter() {
     let begun = Instant::now();
     let listeners: Vec<_> = (0..20).map(|_| closes_at_once(begun)).collect();
     let brokers = listeners.iter().map(|(address, _)| address.to_string());

@@ -38,7 +38,7 @@ impl Watched {
 }
 
 #[tokio::test]
-async fn a_dead_broker() {
+async fn a_dead_broker_is_reported_and_so_is_its_recovery() {
     require_redis!();
     let mut server = Redis::start();
     let mut watched = Watched::ready(&server).await;
@@ -52,7 +52,7 @@ async fn a_dead_broker() {
 }
 
 #[tokio::test]
-async fn full_memory() {
+async fn full_memory_is_reported_and_so_is_its_recovery() {
     require_redis!();
     let server = Redis::start();
     let mut watched = Watched::ready(&server).await;
@@ -67,7 +67,7 @@ async fn full_memory() {
 }
 
 #[tokio::test]
-async fn a_refused_read_connection() {
+async fn a_refused_read_connection_is_reported_as_a_read_stall() {
     require_redis!();
     let server = Redis::start();
     let mut watched = Watched::ready(&server).await;
@@ -83,7 +83,7 @@ async fn a_refused_read_connection() {
 }
 
 #[tokio::test]
-async fn a_forbidden_read_command() {
+async fn a_forbidden_read_command_is_reported_as_a_read_stall() {
     require_redis!();
     let server = Redis::start();
     let mut watched = Watched::ready(&server).await;
@@ -98,7 +98,7 @@ async fn a_forbidden_read_command() {
 }
 
 #[tokio::test]
-async fn no_announced_broker() {
+async fn an_empty_fleet_is_reported_until_a_broker_is_announced() {
     require_redis!();
     let (server, port) = (Redis::start(), free_udp_port());
     let mut watched = Watched::new(discovery(port)).await;
@@ -109,7 +109,7 @@ async fn no_announced_broker() {
 }
 
 #[tokio::test]
-async fn a_failed_announcement() {
+async fn a_failed_announcement_is_reported() {
     require_redis!();
     let server = Redis::start();
     let announce = Announce {
@@ -125,7 +125,7 @@ async fn a_failed_announcement() {
 }
 
 #[tokio::test]
-async fn the_first_stream_misses_nothing() {
+async fn the_first_diagnostics_stream_gets_earlier_events() {
     let config = Config::brokers([format!("127.0.0.1:{}", crate::support::free_tcp_port())]).unwrap();
     let client = connect_with(config).await.unwrap();
     within(client.until(|fleet| fleet.iter().any(|broker| broker.unready.is_some()))).await.unwrap();

@@ -125,7 +125,7 @@ async fn a_broker_is_emptied_while_messages_flow_and_nothing_is_lost_or_handled_
 }
 
 #[tokio::test]
-async fn a_broker_goes_back_into_use_and_the_last_one_stays() {
+async fn a_drain_can_be_cancelled_and_the_last_broker_cannot_be_drained() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -204,7 +204,7 @@ async fn a_message_stays_if_its_copy_reached_a_broker_that_may_have_been_found_e
 /// What waits in list queues counts, and is moved when nobody takes it.
 #[cfg(feature = "lists")]
 #[tokio::test]
-async fn list_queues_count_and_are_moved_when_nobody_takes_from_them() {
+async fn drain_counts_and_moves_list_queues_without_consumers() {
     use flota_tokio::topic::When;
     require_redis!();
     let servers = Redis::several(2, &[]);

@@ -64,7 +64,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_connections() {
+async fn a_consumer_recovers_from_killed_connections() {
     require_redis!();
     let mut scene = Scene::start().await;
     for (what, blocked) in [("the reader killed", true), ("the command connection killed", false)] {
@@ -87,7 +87,7 @@ async fn killed_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forgotten_scripts() {
+async fn a_consumer_recovers_from_script_flush() {
     require_redis!();
     let mut scene = Scene::start().await;
     let flush = async |server: &mut Redis| drop(server.ask(&["SCRIPT", "FLUSH"]));
@@ -100,7 +100,7 @@ async fn forgotten_scripts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deleted_partition() {
+async fn a_consumer_recovers_from_a_deleted_partition() {
     require_redis!();
     let mut scene = Scene::start().await;
     let delete = async |server: &mut Redis| drop(server.ask(&["DEL", &stream("work", 1)]));
@@ -108,7 +108,7 @@ async fn a_deleted_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flushed_server() {
+async fn a_consumer_recovers_from_flushall() {
     require_redis!();
     let mut scene = Scene::start().await;
     let flush = async |server: &mut Redis| drop(server.ask(&["FLUSHALL"]));
@@ -116,7 +116,7 @@ async fn a_flushed_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_with_nothing_left() {
+async fn a_consumer_recovers_from_an_empty_restart() {
     require_redis!();
     let mut scene = Scene::start().await;
     let restart = async |server: &mut Redis| {

@@ -55,13 +55,13 @@ async fn three_hundred_messages() {
 }
 
 #[tokio::test]
-async fn three_hundred_messages_over_three_announced_brokers() {
+async fn messages_flow_over_three_announced_brokers_on_one_thread() {
     require_redis!();
     three_hundred_messages().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_same_on_two_workers() {
+async fn messages_flow_over_three_announced_brokers_on_two_threads() {
     require_redis!();
     three_hundred_messages().await;
 }
@@ -93,7 +93,7 @@ async fn a_host_name_is_resolved_at_the_dial() {
 
 /// More than a runtime's budget for one task: all of them are heard before the first one's time is up.
 #[tokio::test]
-async fn a_large_fleet_is_heard_at_once() {
+async fn a_large_fleet_is_discovered_at_once() {
     const FLEET: u16 = 500;
     let port = free_udp_port();
     let client = connect(discovery(port)).await.unwrap();
@@ -120,7 +120,7 @@ async fn a_dead_broker_is_seen_at_once() {
 }
 
 #[tokio::test]
-async fn the_announcement_port_cannot_be_had() {
+async fn connect_fails_if_the_announcement_address_cannot_be_bound() {
     let mut config = discovery(free_udp_port());
     if let Some(discovery) = &mut config.discovery {
         discovery.listen.set_ip(Ipv4Addr::new(192, 0, 2, 1).into());

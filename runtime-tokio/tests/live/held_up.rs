@@ -29,7 +29,7 @@ async fn dials(client: &Client) -> u64 {
 }
 
 #[tokio::test]
-async fn what_arrives_while_the_only_thread_is_busy_is_read_before_time_passes() {
+async fn input_that_arrives_while_the_thread_is_blocked_is_read_before_timers_fire() {
     require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
@@ -42,8 +42,8 @@ async fn what_arrives_while_the_only_thread_is_busy_is_read_before_time_passes()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_was_stopped_reads_before_time_passes() {
-    require_redis!(is_own_process("held_up::a_process_that_was_stopped_reads_before_time_passes"));
+async fn a_suspended_process_reads_its_sockets_before_timers_fire() {
+    require_redis!(is_own_process("held_up::a_suspended_process_reads_its_sockets_before_timers_fire"));
     let servers = [Redis::start()];
     let client = client_of(&servers).await;
     let _jobs = waiting(&client).await;

@@ -150,7 +150,7 @@ const VARIANTS: [Variant; 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_message_of_a_service_arrives() {
+async fn flota_receives_every_message_from_an_imqueue_service() {
     require_redis!(has_node());
     let fleet = Fleet::start().await;
     for (variant, options) in VARIANTS {
@@ -175,7 +175,7 @@ async fn every_message_of_a_service_arrives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_message_reaches_a_service() {
+async fn an_imqueue_service_receives_every_message_from_flota() {
     require_redis!(has_node());
     let fleet = Fleet::start().await;
     for (variant, options) in VARIANTS {
@@ -195,7 +195,7 @@ async fn every_message_reaches_a_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_to_wait_comes_in_time_whoever_has_sent_it() {
+async fn delayed_messages_work_in_both_directions() {
     require_redis!(has_node());
     let fleet = Fleet::start().await;
     let mut mails = within(fleet.client.list("Later").subscribe()).await.unwrap();
@@ -240,7 +240,7 @@ async fn a_service_with_the_namespace_in_its_prefix_shares_the_queues() {
 /// What services of `@imqueue/rpc` make of list queues: a request says where its answer is to go, and the answer which
 /// request it is for.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_with_methods_answers() {
+async fn flota_calls_an_imqueue_rpc_service() {
     require_redis!(has_node());
     let fleet = Fleet::start().await;
     let _greeter = fleet.program("rpc.mjs", "serve", "Greeter", 0, &[]);
@@ -261,7 +261,7 @@ async fn a_service_with_methods_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_methods_is_answered() {
+async fn flota_serves_an_imqueue_rpc_client() {
     require_redis!(has_node());
     let fleet = Fleet::start().await;
     let client = fleet.client.clone();

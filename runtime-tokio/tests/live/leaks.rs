@@ -48,8 +48,8 @@ impl Left {
 
 /// Counts the open files of the whole process, so it runs alone.
 #[tokio::test]
-async fn nothing_is_left_of_what_is_dropped_at_any_point() {
-    require_redis!(is_own_process("leaks::nothing_is_left_of_what_is_dropped_at_any_point"));
+async fn dropping_a_future_at_any_point_leaks_nothing() {
+    require_redis!(is_own_process("leaks::dropping_a_future_at_any_point_leaks_nothing"));
     let server = Redis::start();
     drop_everywhere(&server, consume).await;
     drop_everywhere(&server, listen).await;

@@ -20,7 +20,7 @@ fn put_aside(server: &Redis, queue: &str, n: usize, delay: Duration) -> Instant 
 
 /// Each is asked for at once, not with the next look.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_notifies_tells_what_is_due() {
+async fn keyspace_notifications_speed_up_delayed_messages() {
     require_redis!();
     const TIMES: usize = 15;
     let mut typical = Vec::new();
@@ -66,7 +66,7 @@ async fn a_queue_is_counted_and_cleared_on_all_brokers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_belongs_to_others_is_left_alone() {
+async fn keys_and_settings_of_other_clients_are_left_unchanged() {
     require_redis!();
     let servers = Redis::several(1, &["--notify-keyspace-events", "KEA"]);
     let server = &servers[0];

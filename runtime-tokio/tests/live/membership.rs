@@ -88,7 +88,7 @@ impl Flow {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newcomer_takes_messages_at_once_and_one_that_says_goodbye_takes_none_and_loses_none() {
+async fn a_new_broker_gets_sends_at_once_and_a_withdrawn_one_gets_none_and_loses_none() {
     require_redis!();
     let servers = Redis::several(4, &[]);
     let port = free_udp_port();
@@ -249,7 +249,7 @@ fn flood(broadcaster: &Broadcaster, truth: &str, is_over: impl Fn(u64) -> bool) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_lies_changes_nothing_for_those_who_are_there() {
+async fn a_flood_of_forged_announcements_does_not_affect_existing_members() {
     const FLOOD: u64 = 100_000;
     require_redis!();
     let servers = Redis::several(2, &[]);

@@ -27,7 +27,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn brokers_with_a_module_are_found_and_heard_when_they_leave() {
+async fn brokers_with_a_module_are_discovered_and_withdrawn() {
     require_redis!();
     let Some(_server) = Redis::at(PORT) else {
         let why = format!("port {PORT} is taken, and the announcements name it");

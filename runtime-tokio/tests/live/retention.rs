@@ -26,7 +26,7 @@ async fn dropped(events: &mut FleetEvents) -> (String, u64) {
 }
 
 #[tokio::test]
-async fn a_topic_that_nobody_consumes_keeps_within_its_cap_by_whoever_sends() {
+async fn producers_trim_an_unconsumed_topic_to_its_cap() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;
@@ -39,7 +39,7 @@ async fn a_topic_that_nobody_consumes_keeps_within_its_cap_by_whoever_sends() {
 }
 
 #[tokio::test]
-async fn a_cap_removes_what_is_done_with_first_and_says_what_it_took_from_whom() {
+async fn a_cap_trims_handled_messages_first_and_reports_drops_per_group() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;
@@ -61,7 +61,7 @@ async fn a_cap_removes_what_is_done_with_first_and_says_what_it_took_from_whom()
 }
 
 #[tokio::test]
-async fn an_administrators_word_counts_for_everybody_and_of_services_that_which_loses_less() {
+async fn operator_retention_overrides_services_and_among_services_the_longer_wins() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;
@@ -87,7 +87,7 @@ async fn an_administrators_word_counts_for_everybody_and_of_services_that_which_
 }
 
 #[tokio::test]
-async fn what_was_removed_unread_is_no_backlog_for_ever() {
+async fn messages_trimmed_unread_do_not_count_as_lag() {
     require_redis!();
     let server = Redis::start();
     let client = client_of(std::slice::from_ref(&server)).await;

@@ -92,7 +92,7 @@ async fn in_use(client: &Client, brokers: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_listens_hears_everything_once() {
+async fn a_listener_receives_every_message_once_while_the_fleet_changes() {
     require_redis!();
     let fleet = Fleet::start();
     let (publisher, client) = (fleet.client().await, fleet.client().await);

@@ -45,7 +45,7 @@ async fn three_brokers_take_the_same_share_and_one_consumer_gets_all() {
 }
 
 #[tokio::test]
-async fn one_in_flight_over_sixty_four_brokers_is_one() {
+async fn an_in_flight_limit_of_one_holds_across_sixty_four_brokers() {
     const MESSAGES: usize = 640;
     require_redis!();
     let servers = Redis::several(64, &[]);
@@ -96,7 +96,7 @@ async fn one_in_flight_over_sixty_four_brokers_is_one() {
 }
 
 #[tokio::test]
-async fn five_rounds_of_a_consumer_leave_no_name_and_nothing_pending() {
+async fn closed_consumers_leave_no_consumer_name_and_nothing_pending() {
     require_redis!();
     let servers = Redis::several(2, &[]);
     let client = client_of(&servers).await;
@@ -175,7 +175,7 @@ async fn bodies_arrive_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn a_fleet_that_is_not_there_takes_nothing() {
+async fn a_send_fails_if_no_broker_is_reachable() {
     let closed = crate::support::free_tcp_port();
     let client = connect(Config::brokers([format!("127.0.0.1:{closed}")]).unwrap()).await.unwrap();
     let error = within(client.topic("nowhere").wait(Duration::from_millis(200)).send("lost")).await.unwrap_err();

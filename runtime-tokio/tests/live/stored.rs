@@ -22,7 +22,7 @@ fn number(body: &[u8]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_memory_makes_sends_wait_and_room_lets_them_go_on() {
+async fn sends_wait_while_memory_is_full_and_resume_when_it_is_freed() {
     require_redis!();
     let servers = Redis::several(1, &["--maxmemory-policy", "noeviction"]);
     let server = &servers[0];
@@ -85,7 +85,7 @@ async fn full_memory_makes_sends_wait_and_room_lets_them_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_stored_survives_a_kill_when_the_server_writes_it_down() {
+async fn stored_messages_survive_a_kill_with_appendfsync_always() {
     const MESSAGES: usize = 3_000;
     require_redis!();
     let mut server = Redis::with(&["--appendonly", "yes", "--appendfsync", "always"]);

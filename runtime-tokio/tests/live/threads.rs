@@ -12,7 +12,7 @@ const THREADS: usize = 8;
 const MESSAGES: usize = if cfg!(debug_assertions) { 20_000 } else { 200_000 };
 
 #[test]
-fn what_eight_threads_send_is_stored_once_and_in_the_order_of_each() {
+fn sends_from_eight_threads_are_stored_once_and_in_per_thread_order() {
     require_redis!();
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let servers = [Redis::start()];

@@ -15,7 +15,7 @@ async fn fleet() -> (Redis, Client) {
 }
 
 #[tokio::test]
-async fn a_retry_is_the_groups_own_and_says_which_attempt_it_is() {
+async fn a_retry_reaches_only_its_group_and_carries_its_attempt_number() {
     require_redis!();
     let (server, client) = fleet().await;
     let orders = client.topic("orders");
@@ -85,7 +85,7 @@ async fn scheduled_messages_come_when_they_are_due_to_every_group_and_can_be_can
 
 /// However much is due at once, no command keeps the server busy for long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_thousand_that_are_due_at_once_hold_nobody_up() {
+async fn a_hundred_thousand_messages_due_at_once_do_not_block_the_server() {
     const COUNT: usize = 100_000;
     require_redis!();
     let (server, client) = fleet().await;

@@ -76,7 +76,7 @@ async fn in_flight_follows_concurrency_in_every_pattern() {
 }
 
 #[tokio::test]
-async fn a_stream_fetches_what_its_loop_asks_for() {
+async fn a_stream_fetches_only_as_many_messages_as_its_loop_requests() {
     require_redis!();
     let servers = [Redis::start()];
     let client = client_of(&servers).await;

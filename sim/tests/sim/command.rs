@@ -25,7 +25,7 @@ fn file(name: &str) -> PathBuf {
 }
 
 #[test]
-fn seeds_have_a_line_each_in_order_and_a_last_one() {
+fn run_prints_one_line_per_seed_in_order_and_a_summary() {
     let output = flota_sim("run calm --seeds 3..7 --minutes 0.1 --json");
     let lines = lines(&output);
     assert_eq!(code(&output), 0, "{lines:?}");
@@ -49,7 +49,7 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-fn the_driver_runs_as_well() {
+fn the_full_flag_runs_the_driver_too() {
     let output = flota_sim("run calm --seed 1 --minutes 0.1 --full --json");
     assert_eq!((code(&output), lines(&output)[0]["ok"].as_bool()), (0, Some(true)));
     assert_ne!(lines(&output)[0]["hash"], lines(&flota_sim("run calm --seed 1 --minutes 0.1 --json"))[0]["hash"]);
@@ -73,7 +73,7 @@ fn a_saved_plan_is_the_same_run() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn a_failure_says_how_to_reproduce_it_and_that_does() {
+fn a_failure_prints_commands_that_reproduce_it() {
     let output = flota_sim("run calm --seeds 0..2 --minutes 0.1 --mutant ack-at-delivery");
     assert_eq!(code(&output), 1);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -143,7 +143,7 @@ fn a_run_is_drawn_as_an_image() {
 }
 
 #[test]
-fn wrong_usage_says_so() {
+fn wrong_usage_is_reported() {
     for words in [
         "",
         "run",

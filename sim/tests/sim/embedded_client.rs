@@ -35,7 +35,7 @@ async fn a_message_is_sent_and_handled() {
 }
 
 #[tokio::test]
-async fn a_message_that_fails_comes_again_and_one_that_is_refused_is_a_dead_letter() {
+async fn a_failed_message_is_retried_and_a_rejected_one_is_dead_lettered() {
     let flota = embedded::client().await.unwrap();
     let orders = flota.topic("orders");
     within(orders.send("bad")).await.unwrap();
@@ -52,7 +52,7 @@ async fn a_message_that_fails_comes_again_and_one_that_is_refused_is_a_dead_lett
 }
 
 #[tokio::test]
-async fn three_hundred_messages_over_three_brokers() {
+async fn messages_spread_over_three_brokers_and_are_all_delivered() {
     let fleet = Fleet::start(3).unwrap();
     let client = within(fleet.client()).await.unwrap();
     let topic = client.topic("orders");

@@ -75,22 +75,22 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-fn everything_holds_in_the_swarm() {
+fn invariants_hold_in_the_swarm_scenario() {
     all_hold("swarm", SEEDS);
 }
 
 #[test]
-fn everything_holds_under_churn() {
+fn invariants_hold_under_churn() {
     all_hold("churn", SEEDS);
 }
 
 #[test]
-fn everything_holds_when_processes_crash() {
+fn invariants_hold_when_processes_crash() {
     all_hold("crash", SEEDS);
 }
 
 #[test]
-fn everything_holds_through_partitions() {
+fn invariants_hold_through_network_partitions() {
     all_hold("partition", SEEDS);
 }
 

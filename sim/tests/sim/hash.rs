@@ -31,11 +31,11 @@ fn the_same_plan_has_the_same_hash() {
 }
 
 #[test]
-fn an_answer_that_is_awaited_a_millisecond_longer_shows() {
+fn a_millisecond_more_response_timeout_changes_the_hash() {
     assert!(changed(10, |plan| plan.knobs.response_ms += 1) >= 9);
 }
 
 #[test]
-fn a_survey_that_comes_a_millisecond_later_shows() {
+fn a_millisecond_more_claim_period_changes_the_hash() {
     assert!(changed(10, |plan| plan.knobs.claim_period_ms += 1) >= 9);
 }

@@ -9,7 +9,7 @@ use flota_sim::invariants::CHECK;
 use flota_sim::sim::search;
 
 #[test]
-fn a_memory_that_dies_with_its_process_is_found_out() {
+fn a_handler_that_deduplicates_only_in_memory_is_caught() {
     let found = hunt(20).expect("a seed");
     let failure = found.run.failure().expect("a failure");
     assert_eq!(failure.invariant, CHECK, "{found}");

@@ -80,16 +80,16 @@ host!(OnTokio, flota_tokio::connect, tokio::time::sleep);
 host!(OnAsyncStd, flota_async_std::connect, async_std::task::sleep);
 
 #[tokio::test]
-async fn tokio_on_one_thread() {
+async fn tokio_conforms_on_one_thread() {
     conformance(&mut OnTokio(Brokers::start())).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokio_on_several_threads() {
+async fn tokio_conforms_on_several_threads() {
     conformance(&mut OnTokio(Brokers::start())).await.unwrap();
 }
 
 #[test]
-fn async_std() {
+fn async_std_conforms() {
     async_std::task::block_on(conformance(&mut OnAsyncStd(Brokers::start()))).unwrap();
 }

@@ -31,14 +31,14 @@ fn first_failure(mutant: Mutant, plans: impl Iterator<Item = Plan>) -> (Plan, Pl
 }
 
 #[test]
-fn a_message_is_enough_to_see_it_acknowledged_too_early() {
+fn an_early_acknowledgement_shrinks_to_a_plan_without_faults() {
     let (_, small) = first_failure(Mutant::AckAtDelivery, (0..20).map(|seed| Scenario::Swarm.draw(seed, 30_000)));
     assert!(small.items() <= 10, "{small:?}");
     assert!(small.faults.is_empty());
 }
 
 #[test]
-fn a_fault_and_what_it_hits_are_enough() {
+fn an_ignored_down_shrinks_to_a_plan_with_one_fault() {
     let (_, small) = first_failure(Mutant::DownIgnored, (0..20).map(|seed| Scenario::Churn.draw(seed, 30_000)));
     assert!(small.items() <= 10, "{small:?}");
     assert_eq!(small.faults.len(), 1, "{:?}", small.faults);

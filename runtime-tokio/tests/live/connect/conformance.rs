@@ -81,13 +81,13 @@ impl Host for OverTls {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokio() {
+async fn tokio_conforms_over_tls() {
     require_redis!();
     conformance(&mut OverTls::start(Runtime::Tokio)).await.unwrap();
 }
 
 #[test]
-fn async_std() {
+fn async_std_conforms_over_tls() {
     require_redis!();
     async_std::task::block_on(conformance(&mut OverTls::start(Runtime::AsyncStd))).unwrap();
 }

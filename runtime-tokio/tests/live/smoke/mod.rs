@@ -28,52 +28,52 @@ fn missing_servers_are_reported() {
 }
 
 #[test]
-fn unrestricted() {
+fn all_patterns_work_unrestricted() {
     all_patterns(Restriction::default());
 }
 
 #[test]
-fn without_dangerous_commands() {
+fn all_patterns_work_without_dangerous_commands() {
     all_patterns(Restriction::acl("~* &* +@all -@dangerous"));
 }
 
 #[test]
-fn client_forbidden() {
+fn all_patterns_work_with_client_forbidden() {
     all_patterns(Restriction::acl("~* &* +@all -client"));
 }
 
 #[test]
-fn info_forbidden() {
+fn all_patterns_work_with_info_forbidden() {
     all_patterns(Restriction::acl("~* &* +@all -info"));
 }
 
 #[test]
-fn config_forbidden() {
+fn all_patterns_work_with_config_forbidden() {
     all_patterns(Restriction::acl("~* &* +@all -config"));
 }
 
 #[test]
-fn client_renamed() {
+fn all_patterns_work_with_client_renamed() {
     all_patterns(Restriction::default().without(&["CLIENT"]));
 }
 
 #[test]
-fn info_renamed() {
+fn all_patterns_work_with_info_renamed() {
     all_patterns(Restriction::default().without(&["INFO"]));
 }
 
 #[test]
-fn config_renamed() {
+fn all_patterns_work_with_config_renamed() {
     all_patterns(Restriction::default().without(&["CONFIG"]));
 }
 
 #[test]
-fn idle_timeout() {
+fn all_patterns_work_with_an_idle_timeout() {
     all_patterns(Restriction::default().with_idle_timeout());
 }
 
 #[test]
-fn all_restrictions_at_once() {
+fn all_patterns_work_with_all_restrictions_at_once() {
     let restriction = Restriction::acl("~* &* +@all -@dangerous").without(&["CLIENT", "INFO", "CONFIG"]);
     all_patterns(restriction.with_idle_timeout());
 }

@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_near_and_what_stands_beside_them_is_equal() {
+    fn timestamps_compare_approximately_and_other_values_exactly() {
         let mut known = Known::default();
         let mut same = |a: &str, b: &str| Rule::Exact.same(&bulk(a), &bulk(b), &mut known);
         assert!(same("1700000000000", "1700000000001"));
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sorted_still_counts() {
+    fn sorted_comparison_ignores_order_but_not_content() {
         let list = |items: &[&str]| Wire::Array(items.iter().map(|item| bulk(item)).collect());
         let same = |rule: Rule, a: &[&str], b: &[&str]| rule.same(&list(a), &list(b), &mut Known::default());
         assert!(same(Rule::Sorted, &["a", "b"], &["b", "a"]));

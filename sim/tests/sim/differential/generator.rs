@@ -362,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_a_sequence_and_another_is_another() {
+    fn the_seed_determines_the_command_sequence() {
         let text = |seed| format!("{:?}", sequence(seed));
         assert_eq!(text(7), text(7));
         assert_ne!(text(7), text(8));

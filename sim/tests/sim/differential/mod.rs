@@ -60,7 +60,7 @@ fn the_model_is_like_valkey_9_1() {
 
 /// What the comparison would not notice proves nothing by its silence.
 #[test]
-fn a_model_that_lies_is_found_out() {
+fn a_deliberately_wrong_model_is_detected() {
     let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let Some((kind, executable)) = Kind::ALL.into_iter().find_map(|kind| Some((kind, kind.find()?))) else {
         flota_test_support::report_skip("no server is there");
@@ -76,7 +76,7 @@ fn a_model_that_lies_is_found_out() {
 }
 
 #[test]
-fn some_server_is_there_if_required() {
+fn a_server_is_installed_if_required() {
     let found: Vec<_> = Kind::ALL.into_iter().filter(|kind| kind.find().is_some()).collect();
     let required = env::var_os("FLOTA_REQUIRE_REDIS").is_some_and(|value| value == "1");
     assert!(!required || !found.is_empty(), "no server found: run sim/servers.sh FOLDER and set FLOTA_SERVERS=FOLDER");

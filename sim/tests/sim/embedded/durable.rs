@@ -100,7 +100,7 @@ fn a_broker_that_was_killed_has_its_data_at_its_address() {
 }
 
 #[test]
-fn what_was_answered_is_in_the_log_when_the_answer_is_there() {
+fn a_write_is_logged_before_its_reply_is_sent() {
     let folder = Folder::new();
     let broker = Embedded::start(options(&folder)).unwrap();
     let mut client = Client::connect(broker.address());

@@ -21,7 +21,7 @@ fn texts(items: &[&str]) -> Vec<Reply> {
 }
 
 #[test]
-fn it_says_which_server_it_is_like_and_that_it_is_none() {
+fn info_reports_the_emulated_version_and_the_embedded_marker() {
     let broker = start();
     let mut client = Client::connect(broker.address());
     assert_eq!(client.ask("PING"), Reply::Text("PONG".to_string()));
@@ -32,7 +32,7 @@ fn it_says_which_server_it_is_like_and_that_it_is_none() {
 }
 
 #[test]
-fn a_hundred_commands_in_one_go_are_answered_in_order() {
+fn a_hundred_pipelined_commands_are_answered_in_order() {
     let broker = start();
     let mut client = Client::connect(broker.address());
     let all: Vec<u8> = (0..100).flat_map(|_| request(&["INCR", "n"])).collect();
@@ -46,7 +46,7 @@ fn a_hundred_commands_in_one_go_are_answered_in_order() {
 }
 
 #[test]
-fn more_than_the_system_buffers_goes_through_in_both_directions() {
+fn data_larger_than_the_socket_buffers_passes_in_both_directions() {
     let broker = start();
     let mut client = Client::connect(broker.address());
     let large = "x".repeat(300_000);
@@ -63,7 +63,7 @@ fn more_than_the_system_buffers_goes_through_in_both_directions() {
 }
 
 #[test]
-fn what_is_no_request_is_answered_and_ends_the_connection() {
+fn a_protocol_error_is_reported_and_closes_the_connection() {
     let broker = start();
     let mut client = Client::connect(broker.address());
     client.stream.write_all(b"*1\r\n$4\r\nPING\r\n*1\r\n+PING\r\n").unwrap();
@@ -74,7 +74,7 @@ fn what_is_no_request_is_answered_and_ends_the_connection() {
 }
 
 #[test]
-fn whoever_waits_for_a_list_is_served_and_what_is_behind_it_waits() {
+fn a_blocked_blpop_is_served_before_the_commands_behind_it() {
     let broker = start();
     let (mut waiting, mut other) = (Client::connect(broker.address()), Client::connect(broker.address()));
     waiting.send("BLPOP list 0");
@@ -88,7 +88,7 @@ fn whoever_waits_for_a_list_is_served_and_what_is_behind_it_waits() {
 }
 
 #[test]
-fn whoever_waits_in_vain_is_told_when_the_time_is_over() {
+fn a_blocking_command_returns_nil_at_its_timeout() {
     let broker = start();
     let mut client = Client::connect(broker.address());
     client.ask("XGROUP CREATE s g $ MKSTREAM");
@@ -101,7 +101,7 @@ fn whoever_waits_in_vain_is_told_when_the_time_is_over() {
 }
 
 #[test]
-fn whoever_waits_for_a_stream_is_served() {
+fn a_blocked_xreadgroup_is_served_by_xadd() {
     let broker = start();
     let (mut waiting, mut other) = (Client::connect(broker.address()), Client::connect(broker.address()));
     other.ask("XGROUP CREATE s g $ MKSTREAM");
@@ -112,7 +112,7 @@ fn whoever_waits_for_a_stream_is_served() {
 }
 
 #[test]
-fn whoever_went_away_while_waiting_is_given_nothing() {
+fn a_client_that_disconnects_while_blocked_consumes_nothing() {
     let broker = start();
     let mut other = Client::connect(broker.address());
     let mut gone = Client::connect(broker.address());
@@ -141,7 +141,7 @@ fn a_connection_is_closed_when_it_is_killed() {
 }
 
 #[test]
-fn what_is_published_reaches_subscribers_of_both_protocols() {
+fn published_messages_reach_subscribers_of_both_protocols() {
     let broker = start();
     let (mut two, mut three) = (Client::connect(broker.address()), Client::connect(broker.address()));
     let mut other = Client::connect(broker.address());
@@ -190,7 +190,7 @@ fn an_address_that_is_taken_is_an_error_that_names_it() {
 }
 
 #[test]
-fn a_stock_client_can_talk_to_it() {
+fn redis_cli_works_against_an_embedded_broker() {
     let broker = start();
     let port = broker.address().port().to_string();
     let cli = |words: &[&str]| Command::new("redis-cli").args(["-3", "-p", &port]).args(words).output();

@@ -100,7 +100,7 @@ fn shares_are_even_soon_after_a_change_and_nothing_moves_needlessly() {
 }
 
 #[test]
-fn nobody_believes_in_what_somebody_else_believes_in() {
+fn two_members_never_hold_a_valid_lease_on_one_partition() {
     let sum = run_all(Family::Storm);
     // What never happens proves nothing.
     let least = sum.runs / 100;
@@ -108,7 +108,7 @@ fn nobody_believes_in_what_somebody_else_believes_in() {
 }
 
 #[test]
-fn what_was_found_once_holds() {
+fn regression_seeds_pass() {
     for seed in REMEMBERED {
         let outcome = run(&Schedule::draw(Family::Storm, seed), Ask::default());
         assert_eq!(outcome.broken, None, "seed {seed}");
@@ -116,7 +116,7 @@ fn what_was_found_once_holds() {
 }
 
 #[test]
-fn every_planted_fault_is_noticed() {
+fn every_lease_mutant_is_caught() {
     const SEEDS: u64 = 300;
     let mut missed = Vec::new();
     for mutant in Mutant::ALL.iter().copied().filter(|mutant| mutant.is_in_lease()) {
@@ -132,7 +132,7 @@ fn every_planted_fault_is_noticed() {
 
 /// The bound on clocks is there for a reason: one that runs ten percent slow outlives the server's patience.
 #[test]
-fn a_clock_that_is_too_slow_makes_two_believers() {
+fn a_clock_that_is_too_slow_allows_two_lease_holders() {
     const SEEDS: u64 = 300;
     let slow = |seed: &u64| {
         let mut schedule = Schedule::draw(Family::Storm, *seed);
@@ -169,7 +169,7 @@ fn starts_and_stops_leave_nothing_behind() {
 }
 
 #[test]
-fn what_a_restart_forgot_is_kept_by_its_holder_whoever_comes_first() {
+fn holders_keep_their_leases_after_a_restart_with_data_loss_despite_a_newcomer() {
     // The copy is from before the second member, which has its share when the server dies.
     let faults = |newcomer: u64| {
         vec![
@@ -210,7 +210,7 @@ fn a_flush_moves_nothing_unless_a_newcomer_comes_first() {
 }
 
 #[test]
-fn a_schedule_is_the_whole_of_a_run() {
+fn the_schedule_determines_the_run() {
     for family in [Family::Calm, Family::Storm] {
         for seed in 0..5 {
             let tell = || run(&Schedule::draw(family, seed), Ask { tell: true, ..Ask::default() }).story;

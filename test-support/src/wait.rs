@@ -1,7 +1,7 @@
 //! Waits that fail when progress stops. A slow machine only makes them longer.
 
 use std::fmt::Debug;
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -21,9 +21,14 @@ pub async fn within<T>(future: impl Future<Output = T>) -> T {
 
 /// Polls `look` until `wanted` accepts the state. Fails, showing the state, if it does not change for [`PATIENCE`].
 pub async fn eventually<T: Debug>(look: impl Fn() -> T, wanted: impl Fn(&T) -> bool) -> T {
+    eventually_async(|| ready(look()), wanted).await
+}
+
+/// Like [`eventually`], for a state that takes a request to read.
+pub async fn eventually_async<T: Debug, F: Future<Output = T>>(look: impl Fn() -> F, wanted: impl Fn(&T) -> bool) -> T {
     let mut deadline = Deadline::new();
     loop {
-        let state = look();
+        let state = within(look()).await;
         if wanted(&state) {
             return state;
         }
@@ -98,7 +103,7 @@ impl Deadline {
     pub async fn run<T>(mut self, future: impl Future<Output = T>) -> T {
         let (mut future, mut timer) = (pin!(future), pin!(tokio::time::sleep(self.remaining())));
         poll_fn(|context| {
-            // Checked first, because a poll may block the thread for long, and is then progress.
+            // Read before the poll, because the time that the future itself runs is no stall.
             let has_expired = self.remaining().is_zero();
             if let Poll::Ready(output) = future.as_mut().poll(context) {
                 return Poll::Ready(output);
@@ -126,5 +131,28 @@ impl Deadline {
 impl Default for Deadline {
     fn default() -> Self {
         Self::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHORT: Duration = Duration::from_millis(20);
+
+    #[tokio::test]
+    #[should_panic(expected = "without progress")]
+    async fn a_future_that_is_never_woken_fails() {
+        Deadline::after(SHORT).run(std::future::pending::<()>()).await;
+    }
+
+    #[test]
+    #[should_panic(expected = "the last state was 2")]
+    fn a_state_may_change_slowly_but_must_change() {
+        let mut deadline = Deadline { limit: LIVELOCK, ..Deadline::after(10 * SHORT) };
+        for state in [0, 1, 2, 2] {
+            deadline.observe(state);
+            std::thread::sleep(11 * SHORT);
+        }
     }
 }

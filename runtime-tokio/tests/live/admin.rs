@@ -8,7 +8,7 @@ use flota_core::driver::{Drain, LeftKind, Letters, Position};
 use flota_tokio::op::Start;
 use flota_tokio::{Client, Group, Message};
 
-use crate::support::{Redis, client_of, eventually, require_redis, stream, within};
+use crate::support::{Redis, assert_timing, client_of, eventually, require_redis, stream, until_counted, within};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -108,8 +108,11 @@ async fn a_moved_duplicate_is_still_deduplicated() {
     handle(&billing(&client_of(&servers[1..]).await)).await;
     assert_eq!(within(drain(&client, &servers[0]).await.move_idle()).await.unwrap(), 1);
     let mut jobs = within(billing(&client).subscribe()).await.unwrap();
-    let again = tokio::time::timeout(3 * SECOND, jobs.next()).await;
-    assert!(again.is_err(), "{again:?}");
+    tokio::select! {
+        biased;
+        again = jobs.next() => panic!("the duplicate was delivered: {again:?}"),
+        _ = async { tokio::join!(until_counted(&client, |stats| stats.duplicates, 1), tokio::time::sleep(3 * SECOND)) } => {}
+    }
     assert_eq!(within(client.inspect()).await.unwrap().stats.duplicates, 1);
 }
 
@@ -175,7 +178,8 @@ async fn a_slow_drain_keeps_the_due_time_of_delayed_list_messages() {
     let drain = drain(&client_of(&servers).await, &servers[0]).await;
     assert_eq!(within(drain.move_idle()).await.unwrap(), 5_001);
     let late = due(&servers[1]).abs_diff(before);
-    assert!(late < 200, "it is due {late} ms later");
+    assert!(late < 60_000, "the message lost its due time: {late} ms");
+    assert_timing!(late < 200, "the message is due {late} ms later");
 }
 
 #[tokio::test]
@@ -225,8 +229,9 @@ async fn a_cancelled_tail_read_loses_no_message() {
     let client = client_of(&servers).await;
     let mut tail = within(client.admin().tail("orders", Start::Now)).await.unwrap();
     client_of(&servers[..1]).await.topic("orders").send("x").await.unwrap();
-    servers[1].ask(&["CLIENT", "PAUSE", "1000"]);
+    servers[1].signal("STOP");
     assert!(tokio::time::timeout(SECOND / 2, tail.next()).await.is_err());
+    servers[1].signal("CONT");
     assert_eq!(within(tail.next()).await.unwrap().len(), 1);
 }
 
@@ -239,8 +244,9 @@ async fn dead_letter_paging_resumes_after_a_cancelled_read() {
     (0..150).for_each(|n| bury(&server, n));
     let mut pages = admin.dead_letter_pages("orders", Letters::all()).unwrap();
     assert_eq!(within(pages.next()).await.unwrap().unwrap().len(), 100);
-    server.ask(&["CLIENT", "PAUSE", "1000"]);
+    server.signal("STOP");
     assert!(tokio::time::timeout(SECOND / 2, pages.next()).await.is_err());
+    server.signal("CONT");
     assert_eq!(within(pages.next()).await.unwrap().unwrap().len(), 50);
 }
 

@@ -10,7 +10,7 @@ use flota_tokio::{CallError, Client, Content, Error, Request};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::support::{Redis, client_of, require_redis, within};
+use crate::support::{Redis, assert_timing, client_of, eventually, require_redis, until_counted, within};
 
 /// Answers in capitals, until the test ends.
 fn serve_capitals(client: &Client, service: &str) -> JoinHandle<Result<(), Error>> {
@@ -132,17 +132,17 @@ async fn five_thousand_calls_are_under_way_at_once() {
             async move { gate.acquire().await.map(|_| request.body().to_string()) }
         }
     };
-    let _serving = tokio::spawn(server.service("slow").in_flight(CALLS as u32).serve(wait));
-    let service = caller.service("slow").timeout(Duration::from_secs(30));
+    let _serving = tokio::spawn(
+        server.service("slow").handler_timeout(Duration::from_secs(600)).in_flight(CALLS as u32).serve(wait),
+    );
+    let service = caller.service("slow").timeout(Duration::from_secs(600));
     let mut calls = JoinSet::new();
     for n in 0..CALLS {
         let service = service.clone();
         calls.spawn(async move { (n, service.call(n.to_string()).await) });
     }
     // All of them are in the hands of handlers.
-    while server.inspect().await.unwrap().stats.delivered < CALLS as u64 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_counted(&server, |stats| stats.delivered, CALLS as u64).await;
     let stats = caller.inspect().await.unwrap().stats;
     assert_eq!((stats.calls, stats.calls_ended), (CALLS as u64, 0));
     for server in &servers {
@@ -166,15 +166,19 @@ async fn a_lost_broker_ends_its_calls_at_once_and_the_next_goes_elsewhere() {
         let nobody = caller.service("nobody");
         calls.spawn(async move { (n, nobody.call("hello").await, Instant::now()) });
     }
-    while caller.inspect().await.unwrap().stats.calls < 10 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let requests = |server: &Redis| {
+        server.ask(&["KEYS", "req:nobody:*"]).iter().map(|key| server.count(&["LLEN", key])).sum::<u64>()
+    };
+    let stored = || [requests(&servers[0]), requests(&servers[1])];
+    let [lost, kept] = eventually(stored, |[lost, kept]| lost + kept == 10).await;
+    assert!(lost > 0 && kept > 0, "{lost} and {kept} requests");
+    assert_timing!(lost == 5, "{lost} of 10 requests");
     let killed = Instant::now();
     servers[0].kill();
-    for _ in 0..5 {
+    for _ in 0..lost {
         let (_, result, at) = within(calls.join_next()).await.unwrap().unwrap();
         assert!(matches!(result, Err(Error::Call(CallError::Ambiguous(_)))), "{result:?}");
-        assert!(at - killed < Duration::from_secs(2), "after {:?}", at - killed);
+        assert_timing!(at - killed < Duration::from_secs(2), "after {:?}", at - killed);
     }
     for _ in 0..10 {
         assert_eq!(within(caller.call("capitals", "x")).await.unwrap().content.body, "X");
@@ -197,9 +201,7 @@ async fn a_stopping_server_releases_unstarted_requests_to_other_servers() {
         let caller = caller.clone();
         calls.spawn(async move { caller.call("capitals", format!("x{n}")).await });
     }
-    while first.inspect().await.unwrap().stats.delivered < 10 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until_counted(&first, |stats| stats.delivered, 10).await;
     let _serving = serve_capitals(&second, "capitals");
     stopper.stop();
     within(running).await.unwrap().unwrap();

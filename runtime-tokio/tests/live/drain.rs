@@ -10,7 +10,8 @@ use flota_core::driver::{Drained, LeftKind};
 use flota_tokio::{Client, Message};
 
 use crate::support::{
-    Announcer, Redis, client_of, client_with, discovery, eventually, free_udp_port, require_redis, stream, within,
+    Announcer, Deadline, PATIENCE, Redis, assert_timing, client_of, client_with, discovery, eventually, free_udp_port,
+    require_redis, stream, within,
 };
 
 /// Everything that a group has handled, and how often.
@@ -85,15 +86,16 @@ async fn a_broker_is_emptied_while_messages_flow_and_nothing_is_lost_or_handled_
     let drain = within(admin.drain(&leaves)).await.unwrap();
     assert_eq!(within(admin.draining()).await.unwrap(), std::slice::from_ref(&leaves));
     let first = within(drain.look()).await.unwrap();
-    assert!(first.unheard > Duration::from_secs(5) && !first.is_empty(), "{first:?}");
-    let mut moved = 0;
+    assert!(first.unheard.is_zero() || !first.is_empty(), "{first:?}");
+    assert_timing!(first.unheard > Duration::from_secs(5), "{first:?}");
+    let (mut moved, mut deadline) = (0, Deadline::after(2 * PATIENCE));
     let last = loop {
         moved += within(drain.move_idle()).await.unwrap();
         let now = within(drain.look()).await.unwrap();
         if now.is_empty() {
             break now;
         }
-        assert!(begun.elapsed() < 2 * crate::support::PATIENCE, "{now:?}");
+        deadline.observe(&now);
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
     assert_eq!(count(&last, LeftKind::Backlog), 0);

@@ -1,14 +1,15 @@
 //! Exclusive partitions on real servers: who has which, and what becomes of messages when that changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use flota_tokio::topic::Message;
 use flota_tokio::{Client, Subscription};
 use tokio::task::JoinHandle;
+use tokio::time::MissedTickBehavior;
 
-use crate::support::{Redis, client_of, eventually, require_redis, within};
+use crate::support::{PATIENCE, Redis, client_of, eventually, require_redis, within};
 
 const PARTITIONS: u32 = 12;
 const TOPIC: &str = "ledger";
@@ -66,8 +67,8 @@ impl Member {
     async fn leave(self) {
         self.stop.send(()).unwrap();
         let jobs = within(self.work).await.unwrap();
-        within(jobs.close(Duration::from_secs(5))).await.unwrap();
-        within(self.client.close(Duration::from_secs(5))).await.unwrap();
+        within(jobs.close(PATIENCE)).await.unwrap();
+        within(self.client.close(PATIENCE)).await.unwrap();
     }
 }
 
@@ -104,6 +105,8 @@ async fn members_come_and_go_under_load_and_nothing_is_lost_or_overtaken() {
     let load = tokio::spawn(async move {
         let topic = sender.topic(TOPIC).partitions(PARTITIONS);
         let mut pace = tokio::time::interval(Duration::from_millis(20));
+        // Catching up on missed ticks would starve the members on a slow machine.
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut sent = 0;
         while ended.try_recv().is_err() {
             pace.tick().await;
@@ -114,7 +117,7 @@ async fn members_come_and_go_under_load_and_nothing_is_lost_or_overtaken() {
             }
             sent += 1;
         }
-        within(sender.close(Duration::from_secs(5))).await.unwrap();
+        within(sender.close(PATIENCE)).await.unwrap();
         sent
     });
 
@@ -132,9 +135,8 @@ async fn members_come_and_go_under_load_and_nothing_is_lost_or_overtaken() {
     let sent: u64 = within(load).await.unwrap();
 
     let all = usize::try_from(40 * sent).unwrap();
-    let distinct =
-        || book.lock().unwrap().iter().map(|one| (one.key.clone(), one.number)).collect::<BTreeSet<_>>().len();
-    eventually(distinct, |handled| *handled == all).await;
+    // The members share this thread, so the poll must be cheap. The order check below finds any loss or duplicate.
+    eventually(|| book.lock().unwrap().len(), |handled| *handled >= all).await;
     for member in members {
         member.leave().await;
     }

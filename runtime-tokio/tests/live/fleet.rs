@@ -11,7 +11,7 @@ use flota_tokio::topic::{Message, TopicSpec};
 use flota_tokio::{BrokerInfo, Client, FleetEvent, connect};
 use tokio::task::JoinSet;
 
-use crate::support::{Redis, announce, discovery, free_udp_port, require_redis, within};
+use crate::support::{Redis, announce, assert_timing, discovery, free_udp_port, require_redis, within};
 
 fn ready(fleet: &[BrokerInfo]) -> usize {
     fleet.iter().filter(|broker| broker.ready).count()
@@ -45,7 +45,7 @@ async fn three_hundred_messages() {
     assert_eq!(by_broker.values().sum::<i64>(), 300);
     for broker in client.fleet().iter() {
         assert_eq!(within(count(&client, broker, topic.partitions()[0].as_str())).await, by_broker[&broker.id]);
-        assert!(by_broker[&broker.id] > 50, "{by_broker:?}");
+        assert_timing!(by_broker[&broker.id] > 50, "{by_broker:?}");
     }
     let inspection = within(client.inspect()).await.unwrap();
     assert_eq!(inspection.stats.stored, 300);

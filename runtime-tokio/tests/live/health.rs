@@ -7,19 +7,14 @@ use std::time::Duration;
 
 use flota_tokio::{Client, Config, Health, HealthStatus, Job, Options, connect_with};
 
-use crate::support::{PATIENCE, Redis, client_of, eventually, require_redis, stream, within};
+use crate::support::{Redis, client_of, eventually, eventually_async, require_redis, stream, within};
 
 /// Waits for a status whose worst reason has this code, which is empty for no reason.
 async fn expect(client: &Client, status: HealthStatus, code: &str) -> Health {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    loop {
-        let health = client.health().await;
-        if (health.status(), health.reasons().first().map_or("", |reason| reason.code())) == (status, code) {
-            return health;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "expected {status} {code}, got {health}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let is_expected = |health: &Health| {
+        (health.status(), health.reasons().first().map_or("", |reason| reason.code())) == (status, code)
+    };
+    eventually_async(|| client.health(), is_expected).await
 }
 
 async fn impatient_client(server: &Redis) -> Client {

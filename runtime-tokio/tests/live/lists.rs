@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use flota_tokio::topic::When;
 
-use crate::support::{Redis, client_of, require_redis, within};
+use crate::support::{Redis, assert_timing, client_of, require_redis, within};
 
 /// Puts a message aside as other clients do, and says when it is due.
 fn put_aside(server: &Redis, queue: &str, n: usize, delay: Duration) -> Instant {
@@ -39,11 +39,11 @@ async fn keyspace_notifications_speed_up_delayed_messages() {
         late.sort();
         println!("{options:?}: {late:?}");
         typical.push(late[TIMES / 2]);
-        assert!(late[TIMES - 1] < Duration::from_secs(3), "{late:?}");
+        assert_timing!(late[TIMES - 1] < Duration::from_secs(3), "{late:?}");
     }
     // The server itself looks for expired keys ten times a second; others are looked for once.
-    assert!(typical[0] < Duration::from_millis(300), "{typical:?}");
-    assert!(typical[1] > typical[0], "{typical:?}");
+    assert_timing!(typical[0] < Duration::from_millis(300), "{typical:?}");
+    assert_timing!(typical[1] > typical[0], "{typical:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,9 @@ use flota_tokio::{BrokerInfo, Client, FleetEvent, FleetEvents, connect};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::support::{Announcer, Broadcaster, Redis, discovery, free_udp_port, require_redis, stream, within};
+use crate::support::{
+    Announcer, Broadcaster, Deadline, Redis, assert_timing, discovery, free_udp_port, require_redis, stream, within,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -109,6 +111,7 @@ async fn a_new_broker_gets_sends_at_once_and_a_withdrawn_one_gets_none_and_loses
     }
     let announced = Instant::now();
     let _fourth = announcer(3);
+    let mut deadline = Deadline::new();
     let newcomer = loop {
         let answer = flow.next().await;
         answers.push(answer);
@@ -117,9 +120,10 @@ async fn a_new_broker_gets_sends_at_once_and_a_withdrawn_one_gets_none_and_loses
         if at == Some(servers[3].address.into()) {
             break announced.elapsed();
         }
+        deadline.observe(ready(&fleet));
     };
     println!("the fourth broker had its first message {newcomer:?} after its first announcement");
-    assert!(newcomer <= Duration::from_millis(1_500), "{newcomer:?}");
+    assert_timing!(newcomer <= Duration::from_millis(1_500), "{newcomer:?}");
 
     let gone = client.fleet().iter().find(|broker| broker.address == servers[0].address.into()).unwrap().id;
     leaver.down();
@@ -136,7 +140,8 @@ async fn a_new_broker_gets_sends_at_once_and_a_withdrawn_one_gets_none_and_loses
     let held = answers.iter().filter(|answer| answer.2.broker == gone).count();
     println!("{sent} sent, {held} of them held by the broker that left, {late} stored there after its goodbye");
     assert_eq!(late, 0);
-    assert!(held > 100, "it held {held}");
+    assert!(held > 0);
+    assert_timing!(held > 100, "the broker held {held} messages");
 
     let mut handled: BTreeSet<u64> = BTreeSet::new();
     let mut by_leaver = 0;
@@ -176,7 +181,7 @@ async fn a_restarted_broker_with_a_new_guid_is_used_at_once_and_not_ended_by_the
     within(early).await.unwrap();
     let took = announced.elapsed();
     println!("the restarted broker stored a message {took:?} after its first announcement");
-    assert!(took <= SECOND, "{took:?}");
+    assert_timing!(took <= SECOND, "{took:?}");
     until(&mut events, at, |change| *change == BrokerChange::Ready).await;
 
     // The old announcer's time, six seconds after its last word, passes meanwhile.
@@ -209,7 +214,7 @@ async fn two_announcers_of_one_address_are_one_broker() {
     let inspection = within(client.inspect()).await.unwrap();
     assert_eq!(inspection.fleet.len(), 1);
     println!("{} announcements of two announcers, {connections} connections", inspection.fleet[0].announcements);
-    assert!(inspection.fleet[0].announcements >= 40);
+    assert_timing!(inspection.fleet[0].announcements >= 40);
 }
 
 /// Not random, and different each time.

@@ -49,8 +49,9 @@ async fn a_message_that_is_stored_on_two_brokers_is_handled_once_by_all_consumer
     let servers = Redis::several(2, &[]);
     let (one, other) = (client_of(&servers).await, client_of(&servers).await);
     let payments = one.topic("payments");
-    for _ in 0..4 {
-        within(payments.send(Message::new("request 17").unique("17"))).await.unwrap();
+    for server in servers.chunks(1).cycle().take(4) {
+        let copy = Message::new("request 17").unique("17");
+        within(client_of(server).await.topic("payments").send(copy)).await.unwrap();
     }
     let stored = servers.iter().map(|server| server.count(&["XLEN", &crate::support::stream("payments", 0)]));
     assert_eq!(stored.collect::<Vec<_>>(), [2, 2]);
@@ -102,13 +103,13 @@ async fn an_expired_message_is_not_handled_unless_it_is_a_replayed_dead_letter()
     let offers = client.topic("offers");
     within(offers.send(Message::new("old").expires(Duration::from_secs(1)))).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1_100)).await;
-    within(offers.send(Message::new("new").expires(Duration::from_secs(2)))).await.unwrap();
     let mut jobs = within(offers.group("all").subscribe()).await.unwrap();
+    within(offers.send(Message::new("new").expires(Duration::from_secs(5)))).await.unwrap();
     let job = within(jobs.next()).await.unwrap();
     assert_eq!(job.body(), b"new");
     within(job.reject("too dear")).await.unwrap();
     assert_eq!(within(client.inspect()).await.unwrap().stats.expired, 1);
-    tokio::time::sleep(Duration::from_millis(2_100)).await;
+    tokio::time::sleep(Duration::from_millis(5_100)).await;
     within(client.admin().replay("offers", Letters::all())).await.unwrap();
     let job = within(jobs.next()).await.unwrap();
     assert_eq!(job.body(), b"new");

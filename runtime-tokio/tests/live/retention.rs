@@ -45,9 +45,11 @@ async fn a_cap_trims_handled_messages_first_and_reports_drops_per_group() {
     let client = client_of(std::slice::from_ref(&server)).await;
     let mut events = client.events();
     let orders = client.topic("orders").retention(Retention::acked().and_max_len(300));
-    let jobs = within(orders.group("slow").subscribe()).await.unwrap();
-    let mut quick = within(orders.group("quick").in_flight(256).subscribe()).await.unwrap();
-    // It has 64 in hand, and handles none.
+    // Consumers trim with their claim scans. Without those, only the thousandth send causes a trim.
+    let group = |name| orders.group(name).claim_period(Duration::from_secs(3_600));
+    let jobs = within(group("slow").subscribe()).await.unwrap();
+    let mut quick = within(group("quick").in_flight(256).subscribe()).await.unwrap();
+    // The slow group fetches messages, and acknowledges none.
     send(&client, "orders", Some(Retention::acked().and_max_len(300)), 999).await;
     for _ in 0..999 {
         within(within(quick.next()).await.unwrap().done()).await.unwrap();

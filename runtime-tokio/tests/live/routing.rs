@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use flota_tokio::topic::Message;
-use flota_tokio::{BrokerId, Config, Diagnostic, Diagnostics, Topic};
+use flota_tokio::{BrokerId, Config, Diagnostics, Topic};
 
-use crate::support::{Proxy, Redis, client_with, require_redis, within};
+use crate::support::{Proxy, Redis, assert_timing, client_with, eventually_async, require_redis, within};
 
-/// Sends one message after another until a diagnostic with `code` arrives.
-async fn send_until(topic: &Topic, diagnostics: &mut Diagnostics, code: &str) -> Diagnostic {
+/// Sends one message after another until a diagnostic with `code` about `broker` arrives.
+async fn send_until(topic: &Topic, diagnostics: &mut Diagnostics, code: &str, broker: &str) {
     let sending = async {
         loop {
             topic.send("x").await.unwrap();
@@ -18,18 +18,21 @@ async fn send_until(topic: &Topic, diagnostics: &mut Diagnostics, code: &str) ->
     let reported = async {
         loop {
             let diagnostic = diagnostics.next().await.unwrap();
-            if diagnostic.code() == code {
-                return diagnostic;
+            let is_false_alarm =
+                diagnostic.code() == "broker_slow" && diagnostic.broker().unwrap().to_string() != broker;
+            assert_timing!(!is_false_alarm, "{diagnostic}");
+            if diagnostic.code() == code && diagnostic.broker().is_some_and(|named| named.to_string() == broker) {
+                return;
             }
         }
     };
     within(async {
         tokio::select! {
             never = sending => never,
-            diagnostic = reported => diagnostic,
+            () = reported => {}
         }
     })
-    .await
+    .await;
 }
 
 /// How many of 60 sequential sends go to `broker`.
@@ -55,19 +58,22 @@ async fn a_slow_broker_is_reported_keeps_its_keys_and_regains_its_share() {
     let client = client_with(Config::brokers(addresses.clone()).unwrap()).await;
     let slow = client.fleet().iter().find(|broker| broker.address.to_string() == addresses[0]).unwrap().id;
     let (topic, mut diagnostics) = (client.topic("t"), client.diagnostics());
-    assert_eq!(share(&topic, slow).await, 20);
+    let fair = share(&topic, slow).await;
+    assert_timing!(fair == 20, "{fair}");
     let before = homes(&topic).await;
     assert!(before.contains(&slow));
 
     proxy.delay_replies(Duration::from_millis(250));
-    let warning = send_until(&topic, &mut diagnostics, "broker_slow").await;
-    assert_eq!(warning.broker().unwrap().to_string(), addresses[0]);
-    assert!(share(&topic, slow).await <= 2, "only probes go to the slow broker");
+    send_until(&topic, &mut diagnostics, "broker_slow", &addresses[0]).await;
+    let probes = share(&topic, slow).await;
+    assert!(probes < 20, "the slow broker kept its share: {probes}");
+    assert_timing!(probes <= 2, "only probes go to the slow broker: {probes}");
     assert_eq!(homes(&topic).await, before);
 
     proxy.delay_replies(Duration::ZERO);
-    let recovery = send_until(&topic, &mut diagnostics, "broker_fast_again").await;
-    assert_eq!(recovery.broker(), warning.broker());
+    send_until(&topic, &mut diagnostics, "broker_fast_again", &addresses[0]).await;
+    let regained = share(&topic, slow).await;
     // The last send of `send_until` may still be unconfirmed, which can cost its broker a turn.
-    assert!(share(&topic, slow).await.abs_diff(20) <= 1);
+    assert_timing!(regained.abs_diff(20) <= 1, "{regained}");
+    eventually_async(|| share(&topic, slow), |share| *share > 2).await;
 }

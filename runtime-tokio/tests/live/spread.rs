@@ -11,7 +11,7 @@ use flota_tokio::topic::Message;
 use flota_tokio::{Client, Job, connect};
 use tokio::sync::Semaphore;
 
-use crate::support::{PATIENCE, Redis, client_of, require_redis, stream, within};
+use crate::support::{PATIENCE, Redis, assert_timing, client_of, require_redis, stream, within};
 
 async fn send_numbers(client: &Client, topic: &str, messages: usize) {
     let sends = client.topic(topic);
@@ -28,7 +28,8 @@ async fn three_brokers_take_the_same_share_and_one_consumer_gets_all() {
     send_numbers(&client, "shares", 300).await;
     let lengths: Vec<_> = servers.iter().map(|server| server.count(&["XLEN", &stream("shares", 0)])).collect();
     println!("300 messages over three brokers: {lengths:?}");
-    assert!(lengths.iter().all(|length| length.abs_diff(100) <= 1), "{lengths:?}");
+    assert!(!lengths.contains(&0), "{lengths:?}");
+    assert_timing!(lengths.iter().all(|length| length.abs_diff(100) <= 1), "{lengths:?}");
     assert_eq!(lengths.iter().sum::<u64>(), 300);
     within(client.close(Duration::from_secs(5))).await.unwrap();
 
@@ -54,7 +55,9 @@ async fn an_in_flight_limit_of_one_holds_across_sixty_four_brokers() {
     for n in 0..MESSAGES {
         within(client.topic("few").send(n.to_string())).await.unwrap();
     }
-    assert!(lengths("few").iter().all(|length| *length == 10), "{:?}", lengths("few"));
+    let few = lengths("few");
+    assert!(!few.contains(&0), "{few:?}");
+    assert_timing!(few == [10; 64], "{few:?}");
 
     // What is sent together leaves together, and nobody is left out for it in the long run.
     send_numbers(&client, "many", 20 * MESSAGES).await;
@@ -62,7 +65,7 @@ async fn an_in_flight_limit_of_one_holds_across_sixty_four_brokers() {
     println!("{} messages at once over 64 brokers: {many:?}", 20 * MESSAGES);
     assert_eq!(many.iter().sum::<u64>(), 20 * MESSAGES as u64);
     // A server that the system does not schedule for a while loses turns. The simulator checks the exact bound.
-    assert!(many.iter().filter(|length| length.abs_diff(200) <= 64).count() >= 48, "{many:?}");
+    assert_timing!(many.iter().filter(|length| length.abs_diff(200) <= 64).count() >= 48, "{many:?}");
     assert!(!many.contains(&0), "{many:?}");
 
     let (held, most, handled) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)), Semaphore::new(0));
@@ -85,10 +88,12 @@ async fn an_in_flight_limit_of_one_holds_across_sixty_four_brokers() {
     });
     let stopper = run.stopper();
     let run = tokio::spawn(run);
-    let all = handled.acquire_many(u32::try_from(MESSAGES).unwrap());
-    tokio::time::timeout(4 * PATIENCE, all).await.expect("it takes too long").unwrap().forget();
+    for _ in 0..MESSAGES {
+        within(handled.acquire()).await.unwrap().forget();
+    }
     let took = begun.elapsed();
     println!("{MESSAGES} messages one at a time over 64 brokers: {took:?}");
+    assert_timing!(took < 4 * PATIENCE, "{took:?}");
     stopper.stop();
     within(run).await.unwrap().unwrap();
     assert_eq!(most.load(Ordering::SeqCst), 1);

@@ -7,7 +7,7 @@ use flota_tokio::config::Config;
 use flota_tokio::op::Settled;
 use tokio::task::JoinSet;
 
-use crate::support::{Redis, client_of, client_with, require_redis, stream, within};
+use crate::support::{Redis, assert_timing, client_of, client_with, require_redis, stream, within};
 
 const LARGE: usize = 64 << 10;
 
@@ -50,7 +50,7 @@ async fn sends_wait_while_memory_is_full_and_resume_when_it_is_freed() {
     assert!(stored.len() > 50, "{}", stored.len());
     let next = refused[0] + 1;
     let waiting = tokio::spawn({
-        let topic = topic.clone();
+        let topic = topic.clone().wait(Duration::from_secs(600));
         async move { topic.send(large(next)).await }
     });
 
@@ -70,8 +70,8 @@ async fn sends_wait_while_memory_is_full_and_resume_when_it_is_freed() {
     }
     let half_done = Instant::now();
     // What is done with is removed by the consumer itself, within fifteen seconds.
-    tokio::time::timeout(Duration::from_secs(18), waiting).await.expect("no room was made").unwrap().unwrap();
-    println!("half of it handled: the one that waited was stored {:?} later", half_done.elapsed());
+    within(waiting).await.unwrap().unwrap();
+    assert_timing!(half_done.elapsed() < Duration::from_secs(18), "{:?}", half_done.elapsed());
     stored.push(next);
 
     while handled.len() < stored.len() {

@@ -2,7 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-pub(crate) use flota_test_support::wait::{eventually, within};
+use flota_core::stats::Stats;
+pub(crate) use flota_test_support::wait::{Deadline, eventually, eventually_async, within};
 pub(crate) use flota_test_support::*;
 use flota_tokio::config::{Config, Discovery};
 use flota_tokio::{Client, connect};
@@ -47,6 +48,11 @@ pub(crate) fn assert_all_short(server: &Redis, calls: &Calls, slow_us: u64) {
     assert_timing!(calls.mean_us < slow_us / 10, "{calls:?}");
     // A slow command is slow on every call. The margin allows for a preempted server.
     assert_timing!(slow <= calls.count / 1_000, "{slow} commands took longer than {slow_us} us: {calls:?}");
+}
+
+/// Waits until one of the client's counters has reached `count`.
+pub(crate) async fn until_counted(client: &Client, counter: fn(&Stats) -> u64, count: u64) {
+    eventually_async(async || counter(&client.inspect().await.unwrap().stats), |now| *now >= count).await;
 }
 
 /// Listens for announcements on this port.

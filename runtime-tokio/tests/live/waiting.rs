@@ -57,22 +57,21 @@ async fn scheduled_messages_come_when_they_are_due_to_every_group_and_can_be_can
     let orders = client.topic("orders");
     let mut one = within(orders.group("one").subscribe()).await.unwrap();
     let mut two = within(orders.group("two").subscribe()).await.unwrap();
+    let far = SystemTime::now() + Duration::from_secs(3_600);
+    let sent = within(orders.send_all((0..3).map(|n| Message::new(n.to_string()).at(far)))).await;
+    let later: Vec<MessageId> = sent.iter().map(|stored| stored.as_ref().unwrap().id).collect();
+    // An id is scheduled only once.
+    let again = within(orders.send(Message::new("x").id(later[0]).delay(Duration::from_secs(9)))).await.unwrap();
+    assert_eq!(again.due, sent[0].as_ref().unwrap().due);
+    let scheduled = async || within(client.admin().topics(Some("orders"))).await.unwrap()[0].scheduled;
+    assert_eq!(scheduled().await, 3);
+    assert_eq!(within(client.admin().cancel("orders", &later[..2])).await.unwrap(), 2);
+    assert_eq!(within(client.admin().cancel("orders", &later[..2])).await.unwrap(), 0);
+    assert_eq!(scheduled().await, 1);
+
     let began = Instant::now();
     let stored = within(orders.send(Message::new("x").delay(Duration::from_secs(2)))).await.unwrap();
     assert!(stored.due.is_some());
-    // The same id waits once, and what is cancelled does not come.
-    let again = within(orders.send(Message::new("x").id(stored.id).delay(Duration::from_secs(9)))).await.unwrap();
-    assert_eq!(again.due, stored.due);
-    let far = SystemTime::now() + Duration::from_secs(3_600);
-    let later: Vec<MessageId> = {
-        let sent = within(orders.send_all((0..3).map(|n| Message::new(n.to_string()).at(far)))).await;
-        sent.into_iter().map(|stored| stored.unwrap().id).collect()
-    };
-    let scheduled = async || within(client.admin().topics(Some("orders"))).await.unwrap()[0].scheduled;
-    assert_eq!(scheduled().await, 4);
-    assert_eq!(within(client.admin().cancel("orders", &later[..2])).await.unwrap(), 2);
-    assert_eq!(within(client.admin().cancel("orders", &later[..2])).await.unwrap(), 0);
-    assert_eq!(scheduled().await, 2);
     for jobs in [&mut one, &mut two] {
         let job = within(jobs.next()).await.unwrap();
         assert_eq!((job.body(), job.id(), job.attempt()), (&b"x"[..], stored.id.to_string().as_str(), 1));

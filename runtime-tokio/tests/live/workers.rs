@@ -11,7 +11,9 @@ use flota_tokio::config::Config;
 use flota_tokio::op::{Order, Settled};
 use flota_tokio::{Batch, Client, Error, Group, Job, Letters, Message};
 
-use crate::support::{PATIENCE, Redis, client_of, client_with, eventually, require_redis, stream, within};
+use crate::support::{
+    Deadline, PATIENCE, Redis, assert_timing, client_of, client_with, eventually, require_redis, stream, within,
+};
 
 #[derive(Clone, Default)]
 struct Counter(Arc<AtomicU64>);
@@ -327,8 +329,9 @@ async fn crashes_do_not_dead_letter_jobs_that_never_started() {
         worker.args(["crashes_do_not_dead_letter_jobs_that_never_started", "--nocapture"]).stdin(Stdio::null());
         worker.env(WORKER, format!("{} {handlers}", servers[0].address));
         let mut started = String::new();
+        let mut deadline = Deadline::after(2 * PATIENCE);
         for life in 0.. {
-            assert!(life < 100, "the backlog is never finished");
+            assert_timing!(life < 100, "the backlog is never finished");
             let output = worker.output().unwrap();
             started += std::str::from_utf8(&output.stdout).unwrap();
             let distinct = started.lines().filter_map(|line| line.split_once("job=")).map(|(_, id)| id);
@@ -338,6 +341,7 @@ async fn crashes_do_not_dead_letter_jobs_that_never_started() {
             if distinct == 600 && dead.len() >= 6 {
                 break;
             }
+            deadline.observe((distinct, dead.len()));
         }
     }
 }

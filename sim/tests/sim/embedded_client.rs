@@ -6,13 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use flota_sim::embedded::{self, Embedded, Fleet, Options};
+use flota_test_support::wait::within;
+use flota_test_support::{Folder, free_tcp_port};
 use flota_tokio::topic::Message;
 use flota_tokio::{BrokerInfo, Client, Config, Letters, Subscription, connect};
-
-/// What hangs fails.
-async fn within<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(30), work).await.expect("in time")
-}
 
 #[tokio::test(flavor = "current_thread")]
 async fn a_new_client_is_ready_on_a_current_thread_runtime() {
@@ -92,10 +89,9 @@ async fn a_client_of_a_hundred_idle_brokers_is_woken_by_its_timers_only() {
 
 #[tokio::test]
 async fn a_broker_that_was_killed_comes_back_with_its_messages() {
-    let folder = std::env::temp_dir().join(format!("flota-embedded-client-{}", std::process::id()));
-    let options = Options { dir: Some(folder.clone()), ..Options::default() };
+    let (folder, address) = (Folder::new(), ([127, 0, 0, 1], free_tcp_port()).into());
+    let options = Options { address, dir: Some(folder.path().into()), ..Options::default() };
     let broker = Embedded::start(options.clone()).unwrap();
-    let address = broker.address();
     let client = connect(Config::brokers([address.to_string()]).unwrap()).await.unwrap();
     let topic = client.topic("orders");
     for n in 0..10 {
@@ -103,7 +99,7 @@ async fn a_broker_that_was_killed_comes_back_with_its_messages() {
     }
     broker.kill();
     within(client.until(|fleet| fleet.iter().all(|broker| !broker.ready))).await.unwrap();
-    let broker = Embedded::start(Options { address, ..options }).unwrap();
+    let _broker = Embedded::start(options).unwrap();
     let mut jobs = within(topic.group("billing").subscribe()).await.unwrap();
     let mut seen = Vec::new();
     while seen.len() < 10 {
@@ -112,8 +108,6 @@ async fn a_broker_that_was_killed_comes_back_with_its_messages() {
         drop(job.done());
     }
     assert_eq!(seen, (0..10).map(|n| n.to_string()).collect::<Vec<_>>());
-    drop(broker);
-    std::fs::remove_dir_all(folder).unwrap();
 }
 
 /// Waits until the client sees exactly `count` ready brokers.

@@ -1,13 +1,14 @@
 //! Every runtime makes the same of a client: the conformance suite on each, with embedded brokers.
 
 use std::future::Future;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use flota_core::config::{Config, Endpoint};
 use flota_core::driver::conformance::{Host, conformance};
 use flota_core::driver::{Client, ConnectError};
 use flota_sim::embedded::{Embedded, Options};
+use flota_test_support::{free_tcp_port, free_udp_port};
 
 /// Two brokers.
 struct Brokers {
@@ -19,9 +20,11 @@ struct Brokers {
 
 impl Brokers {
     fn start() -> Self {
-        let [first, second] = [(); 2].map(|()| Embedded::start(Options::default()).unwrap());
-        // Free when it is asked for; who is given one by the system gets others first.
-        let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let [first, second] = [(); 2].map(|()| {
+            let address = ([127, 0, 0, 1], free_tcp_port()).into();
+            Embedded::start(Options { address, ..Options::default() }).unwrap()
+        });
+        let port = ([127, 0, 0, 1], free_udp_port()).into();
         Self { addresses: [first.address(), second.address()], port, first: Some(first), _second: second }
     }
 

@@ -6,7 +6,7 @@ use flota_core::output::Unready;
 use flota_test_certs::{Authority, Identity};
 use flota_tokio::{Client, Diagnostic, Diagnostics, Options, Tls, connect_with};
 
-use crate::support::{Redis, free_tcp_port, within};
+use crate::support::{Redis, eventually, free_tcp_port, within};
 
 /// The name in the servers' certificate. It does not resolve.
 pub(crate) const NAME: &str = "broker.invalid";
@@ -42,11 +42,7 @@ pub(crate) fn mutual_tls(ca: &Authority) -> Tls {
 /// A client whose brokers are all ready.
 pub(crate) async fn ready(options: Options) -> Client {
     let client = connect_with(options).await.unwrap();
-    let all = client.until(|fleet| !fleet.is_empty() && fleet.iter().all(|broker| broker.ready));
-    tokio::time::timeout(crate::support::PATIENCE, all)
-        .await
-        .unwrap_or_else(|_| panic!("{:?}", client.fleet()))
-        .unwrap();
+    eventually(|| client.fleet(), |fleet| !fleet.is_empty() && fleet.iter().all(|broker| broker.ready)).await;
     client
 }
 

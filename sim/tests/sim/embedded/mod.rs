@@ -10,6 +10,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use flota_sim::embedded::{Embedded, Options};
+use flota_test_support::wait::Deadline;
+use flota_test_support::{assert_timing, report_missing};
 use support::{Client, Reply, request};
 
 fn start() -> Embedded {
@@ -96,7 +98,8 @@ fn a_blocking_command_returns_nil_at_its_timeout() {
         let begun = Instant::now();
         assert_eq!(client.ask(command), Reply::Nil, "{command}");
         let took = begun.elapsed().as_millis();
-        assert!((99..2_000).contains(&took), "{command}: {took} ms");
+        assert!(took >= 99, "{command}: {took} ms");
+        assert_timing!(took < 2_000, "{command}: {took} ms");
     }
 }
 
@@ -195,9 +198,7 @@ fn redis_cli_works_against_an_embedded_broker() {
     let port = broker.address().port().to_string();
     let cli = |words: &[&str]| Command::new("redis-cli").args(["-3", "-p", &port]).args(words).output();
     let Ok(first) = cli(&["SET", "k", "v"]) else {
-        assert!(std::env::var_os("FLOTA_REQUIRE_REDIS").is_none(), "redis-cli is not installed");
-        flota_test_support::report_skip("redis-cli is not installed");
-        return;
+        return report_missing("redis-cli is not installed", "FLOTA_REQUIRE_REDIS");
     };
     assert_eq!(String::from_utf8_lossy(&first.stdout), "OK\n");
     assert_eq!(String::from_utf8_lossy(&cli(&["GET", "k"]).unwrap().stdout), "v\n");
@@ -208,8 +209,8 @@ fn redis_cli_works_against_an_embedded_broker() {
 /// Asks until so many connections wait.
 fn until_blocked(client: &mut Client, count: usize) {
     let wanted = format!("blocked_clients:{count}\r\n");
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let mut deadline = Deadline::after(Duration::from_secs(10));
     while !client.ask("INFO clients").to_string().contains(&wanted) {
-        assert!(Instant::now() < deadline, "no {wanted:?} in {}", client.ask("INFO clients"));
+        deadline.observe(client.ask("INFO clients"));
     }
 }

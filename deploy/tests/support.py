@@ -16,12 +16,34 @@ ROOT = Path(__file__).resolve().parents[2]
 FLOTA = str(Path(os.environ.get("FLOTA_BIN", ROOT / "target/debug/flota")).resolve())
 # Settings of the developer's shell must not reach the programs under test.
 SETTINGS = ("FLOTA_", "IMQ_", "REDIS_", "KUBE", "DEPLOYMENT_ENV", "SELECTED_INTERFACES", "RUST_LOG")
+# Upper time bounds hold only on an idle machine. The nightly step `timing` sets the variable.
+CHECKS_TIMING = os.environ.get("FLOTA_TIMING") == "1"
+# Below the ports of the browser tests, the Rust tests and outgoing connections.
+PORT_BLOCKS = range(10_000, 11_500, 100)
 
 
 def free_port(kind=socket.SOCK_STREAM):
-    with socket.socket(socket.AF_INET, kind) as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    """Returns a port that no other test gets, in this process or another."""
+    for port in _ports:
+        with socket.socket(socket.AF_INET, kind) as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
+    raise AssertionError(f"no free port from {PORT_BLOCKS.start} to {PORT_BLOCKS.stop}")
+
+
+def _reserved_ports():
+    """A process reserves a block by keeping its first port bound."""
+    with contextlib.ExitStack() as locks:
+        for first in PORT_BLOCKS:
+            lock = locks.enter_context(socket.socket())
+            try:
+                lock.bind(("127.0.0.1", first))
+            except OSError:
+                continue
+            yield from range(first + 1, first + PORT_BLOCKS.step)
+
+
+_ports = _reserved_ports()
 
 
 def environment(**variables):
@@ -29,14 +51,28 @@ def environment(**variables):
     return inherited | {name: str(value) for name, value in variables.items()}
 
 
-def wait_for(condition, what, seconds=60):
-    """Returns the first true result of `condition`. `what` is the text of the failure, or a function that builds it."""
-    deadline = time.monotonic() + seconds
+def wait_for(condition, what, seconds=60, remaining=lambda: 0):
+    """Returns the first true result of `condition`. `what` is the text of the failure, or a function that builds it.
+
+    A wait for many events passes `remaining`, which counts them. The `seconds` start again at each new minimum.
+    """
+    deadline, fewest = time.monotonic() + seconds, remaining()
     while not (result := condition()):
-        if time.monotonic() > deadline:
+        if (count := remaining()) < fewest:
+            deadline, fewest = time.monotonic() + seconds, count
+        elif time.monotonic() > deadline:
             raise AssertionError(f"timed out after {seconds} s: {what() if callable(what) else what}")
         time.sleep(0.05)
     return result
+
+
+def wait_for_all(expected, found, what):
+    """Waits until `found()` returns every item of `expected`. Fails when no further item arrives."""
+
+    def missing():
+        return len(set(expected).difference(found()))
+
+    wait_for(lambda: not missing(), lambda: f"{missing()} {what} are missing", remaining=missing)
 
 
 def json_lines(text):
@@ -46,6 +82,8 @@ def json_lines(text):
 
 class Process:
     """A program in its own process group, with its output in files."""
+
+    started = []
 
     def __init__(self, folder, args, env=None, stdin=subprocess.DEVNULL):
         logs = Path(tempfile.mkdtemp(dir=folder))
@@ -59,6 +97,7 @@ class Process:
                 stderr=err,
                 start_new_session=True,
             )
+        Process.started.append(self)
 
     def stdout(self):
         return self._out.read_text(errors="replace")
@@ -81,6 +120,18 @@ class Process:
             self.popen.wait()
 
 
+def _stop_all(number, _frame):
+    """A signal to the tests' process group does not reach the programs, which have their own."""
+    for process in Process.started:
+        if process.popen.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.popen.pid, signal.SIGKILL)
+    os._exit(128 + number)
+
+
+signal.signal(signal.SIGTERM, _stop_all)
+
+
 class TestCase(unittest.TestCase):
     """Gives each test a temporary folder, and kills the processes that it started."""
 
@@ -92,6 +143,11 @@ class TestCase(unittest.TestCase):
         process = Process(self.folder, args, **options)
         self.addCleanup(process.kill)
         return process
+
+    def assert_faster(self, seconds, limit):
+        """Checks an upper time bound, if FLOTA_TIMING is 1."""
+        if CHECKS_TIMING:
+            self.assertLess(seconds, limit)
 
     def start_redis(self, *args):
         """Starts a server on loopback and returns its address as (host, port)."""

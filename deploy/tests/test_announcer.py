@@ -67,8 +67,8 @@ class NewPods(ClusterCase):
     def slowest_new_pod(self, kubeconfig, ready):
         """Starts three brokers and five pods. Returns the longest time until a pod had heard every broker."""
         first = self.pod("first", "127.0.1.1")
-        # With this interval, a pod would not hear in time if it had to wait for the next regular announcement.
-        announcers = [self.announce(kubeconfig, "--selector", "flota-fleet=flota", interval="30s") for _ in range(3)]
+        # The interval outlasts the listener's wait, so a pod that needs the next regular announcement fails the test.
+        announcers = [self.announce(kubeconfig, "--selector", "flota-fleet=flota", interval="300s") for _ in range(3)]
         first.wait(brokers=3)
         for announcer in announcers:
             self.logged(announcer, ready)
@@ -86,15 +86,15 @@ class NewPods(ClusterCase):
         self.assertEqual([status for status, _ in listener.take()].count("down"), 9)
         return max(times)
 
-    def test_a_new_pod_hears_every_broker_within_two_seconds(self):
+    def test_a_new_pod_hears_every_broker_at_once(self):
         seconds = self.slowest_new_pod(self.install(), "found 1 of")
         print(f"\nwatching: the slowest of 5 new pods heard all 3 brokers after {seconds:.3f} s")
-        self.assertLess(seconds, 2)
+        self.assert_faster(seconds, 2)
 
     def test_a_role_that_grants_only_list_is_polled(self):
         seconds = self.slowest_new_pod(self.install("--set", "rbac.watch=false"), "polling the pods every 1 s")
         print(f"\npolling: the slowest of 5 new pods heard all 3 brokers after {seconds:.3f} s")
-        self.assertLess(seconds, 20, "the pods had to wait for a regular announcement")
+        self.assert_faster(seconds, 20)
 
     def test_a_pod_that_starts_during_a_drain_hears_the_broker(self):
         kubeconfig, first = self.install(), self.pod("first", "127.0.1.1")

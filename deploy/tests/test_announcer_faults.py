@@ -159,8 +159,10 @@ class Faults(AnnouncerCase):
         announcer = self.announce(self.kubeconfig, "--to", f"{fixed.ip}:{self.port}", REDIS_BROADCAST_PODS_TIMEOUT=60)
         self.requests("list", 1)
         fixed.wait_rounds(3)
+        start = time.monotonic()
         announcer.terminate()
-        self.assertEqual(announcer.wait(30), 0)
+        self.assertEqual(announcer.wait(), 0)
+        self.assert_faster(time.monotonic() - start, 30)
         self.assertEqual([status for status, _ in fixed.take()].count("down"), 3)
 
     def test_unusable_credentials_are_an_error_that_shows_no_secret(self):

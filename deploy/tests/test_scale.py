@@ -16,7 +16,7 @@ from collections import Counter
 from pathlib import Path
 
 from cluster import Cluster
-from support import FLOTA, ROOT, TestCase, answers, environment, free_port, json_lines, redis, wait_for
+from support import FLOTA, ROOT, TestCase, answers, environment, free_port, json_lines, redis, wait_for, wait_for_all
 
 NAMESPACE = "shop"
 LABEL = {"flota-fleet": "flota"}
@@ -179,9 +179,8 @@ class ScaleTest(TestCase):
         for name, producer in producers.items():
             self.assertEqual(producer.stop(), 0, f"{name}: {producer.process.stderr()}")
             self.assertEqual(json_lines(producer.process.stdout())[-1]["failed"], 0, name)
-        orders, broken = set(producers["orders"].bodies), set(producers["broken"].bodies)
-        wait_for(lambda: orders <= set(BODY.findall(live.stdout())), "the group live has not received every order")
-        wait_for(lambda: broken <= set(self.stored(last, "*:broken:dlq")), "some dead letters are missing")
+        wait_for_all(producers["orders"].bodies, lambda: BODY.findall(live.stdout()), "orders of the group live")
+        wait_for_all(producers["broken"].bodies, lambda: self.stored(last, "*:broken:dlq"), "dead letters")
         for consumer in [live, *failing]:
             consumer.terminate()
             self.assertEqual(consumer.wait(), 0, consumer.stderr())

@@ -146,7 +146,7 @@ test('the page says when its server hangs or is gone, and recovers', async (t) =
   const lab = new Lab(t);
   await lab.broker();
   lab.run(['send', 'orders'], lines(3));
-  const { url, child } = await lab.dash();
+  const { url, child } = await lab.dash('--listen', `127.0.0.1:${await freePort()}`);
   const page = await lab.open(browser, `${url}#/topics`);
   await becomes(() => column(page, 'Topics', 'Stored'), ['3']);
 

@@ -10,8 +10,12 @@ import { delimiter, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
 
-/** Longer than anything here takes on a loaded machine. */
+/** How long a wait may go without progress. */
 const PATIENCE_MS = 60_000;
+/** Ends a wait for a value that keeps changing, such as an age. */
+const LONGEST_WAIT_MS = 10 * PATIENCE_MS;
+/** Between the ports of the deployment tests and those of the Rust tests, and below those of outgoing connections. */
+const PORTS = { first: 11_500, end: 12_000, perBlock: 50 };
 const FLOTA = process.env.FLOTA_BIN;
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(FLOTA_|REDIS|IMQ_|RUST_LOG)/.test(name)));
 
@@ -24,14 +28,18 @@ export function launchBrowser() {
   return chromium.launch({ executablePath, args });
 }
 
-/** Calls `look` until it stops throwing, and returns its result. */
+/** Calls `look` until it stops throwing, and returns its result. A failed assertion with a new actual value is progress. */
 export async function eventually(look) {
-  const deadline = Date.now() + PATIENCE_MS;
+  const [began, seen] = [Date.now(), new Set()];
+  let progressed = began;
   for (;;) {
     try {
       return await look();
     } catch (error) {
-      if (Date.now() > deadline) throw error;
+      const actual = JSON.stringify(error.actual);
+      if (!seen.has(actual)) progressed = Date.now();
+      seen.add(actual);
+      if (Date.now() > Math.min(progressed + PATIENCE_MS, began + LONGEST_WAIT_MS)) throw error;
     }
     await sleep(100);
   }
@@ -57,12 +65,31 @@ export function lines(count, format = String) {
   return Array.from({ length: count }, (_, index) => `${format(index)}\n`).join('');
 }
 
+const ports = reservedPorts();
+
+/** Returns a port that no other test gets, in this process or another. */
 export async function freePort() {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address();
-  await once(server.close(), 'close');
-  return port;
+  const { value } = await ports.next();
+  assert(value, `no free port from ${PORTS.first} to ${PORTS.end}`);
+  return value;
+}
+
+/** A process reserves a block by listening on its first port until it exits. */
+async function* reservedPorts() {
+  for (let first = PORTS.first; first < PORTS.end; first += PORTS.perBlock) {
+    if (!(await tryListen(first))) continue;
+    for (let port = first + 1; port < first + PORTS.perBlock; port++) {
+      const probe = await tryListen(port);
+      if (!probe) continue;
+      await once(probe.ref().close(), 'close');
+      yield port;
+    }
+  }
+}
+
+function tryListen(port) {
+  const server = createServer().listen(port, '127.0.0.1');
+  return once(server, 'listening').then(() => server.unref(), () => null);
 }
 
 /** The processes, files and pages of one test. */

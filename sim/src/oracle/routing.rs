@@ -85,12 +85,18 @@ impl Oracle for Routing {
                 if let Some((broker, accepted_at)) = scene.lines.get(*line).and_then(|wire| send(wire, word, scene)) {
                     sender.fairness.on_written(broker, accepted_at);
                 }
+                if let Some(broker) = scene.lines.get(*line).and_then(|wire| registration(wire, word, scene)) {
+                    sender.fairness.on_registration_written(broker, seen.at);
+                }
                 sender.note_room(service, *line, scene, verdict);
             }
             News::Answered(line, word) => {
                 sender.read_after += usize::from(sender.dealt_before);
                 if let Some((broker, accepted_at)) = scene.lines.get(*line).and_then(|wire| send(wire, word, scene)) {
                     sender.fairness.on_ended(broker, accepted_at, seen.at);
+                }
+                if let Some(broker) = scene.lines.get(*line).and_then(|wire| registration(wire, word, scene)) {
+                    sender.fairness.on_registration_ended(broker, false, seen.at);
                 }
                 match word {
                     Word::Add(Some(item)) => sender.wants(*item, scene),
@@ -103,6 +109,9 @@ impl Oracle for Routing {
                 for word in wire.unanswered.iter() {
                     if let Some((broker, accepted_at)) = send(wire, word, scene) {
                         sender.fairness.on_ended(broker, accepted_at, seen.at);
+                    }
+                    if let Some(broker) = registration(wire, word, scene) {
+                        sender.fairness.on_registration_ended(broker, true, seen.at);
                     }
                     if let Word::Add(Some(item)) = word {
                         self.unloaded.remove(item);
@@ -351,6 +360,11 @@ fn send(wire: &Wire, word: &Word, scene: &Scene<'_>) -> Option<(u32, u64)> {
     let Word::Add(Some(item)) = word else { return None };
     let (accepted_at, _) = scene.ledger.items.get(item.0 as usize)?.accepted?;
     Some((broker_of(wire.to, scene.plan)?, accepted_at))
+}
+
+/// If `word` is a registration, returns its broker.
+fn registration(wire: &Wire, word: &Word, scene: &Scene<'_>) -> Option<u32> {
+    is_registration(word).then(|| broker_of(wire.to, scene.plan))?
 }
 
 pub(super) fn broker_of(address: Address, plan: &Plan) -> Option<u32> {

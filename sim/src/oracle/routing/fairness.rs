@@ -34,8 +34,10 @@ struct Share {
     late_at: Option<u64>,
     /// The most lost turns that the broker may still make up.
     owed: u64,
-    /// The sends that passed the broker while it had yet to answer a registration. They become `owed` if the sends that
-    /// waited for the reply show that the broker was behind.
+    /// When each unanswered registration was written.
+    registrations: VecDeque<u64>,
+    /// The sends that passed the broker while it had yet to answer a registration. They become `owed` if the reply is
+    /// late or lost, or if the sends that waited for it show that the broker was behind.
     passed_while_asked: u64,
     /// The unkeyed sends since the count began, without those that may have made up for a lost turn.
     received: u64,
@@ -76,6 +78,20 @@ impl Fairness {
             share.late_at = Some(now);
         } else {
             share.late_at.take_if(|late_at| *late_at < accepted_at);
+        }
+    }
+
+    pub(super) fn on_registration_written(&mut self, broker: u32, now: u64) {
+        self.brokers.entry(broker).or_default().registrations.push_back(now);
+    }
+
+    /// Records the reply to a registration, or the loss of its connection. Sends that waited for a late or lost reply
+    /// count as unconfirmed, although they may fail or go to another broker without ever being written to this one.
+    pub(super) fn on_registration_ended(&mut self, broker: u32, is_lost: bool, now: u64) {
+        let share = self.brokers.entry(broker).or_default();
+        let is_late = share.registrations.pop_front().is_some_and(|written_at| now - written_at > PROMPT_US);
+        if is_late || is_lost {
+            share.owed += std::mem::take(&mut share.passed_while_asked);
         }
     }
 

@@ -23,7 +23,8 @@ pub(crate) struct Progress {
     full: Vec<Option<u64>>,
 }
 
-/// The last times at which a consumer had a reason not to fetch.
+/// The last times at which a consumer had a reason not to fetch. A congested command connection counts as `held` and
+/// `full`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Busy {
     /// It had a message in flight.
@@ -95,6 +96,10 @@ impl Progress {
         let stalled = if self.full.iter().any(Option::is_some) { stalled(scene) } else { BTreeMap::new() };
         for (who, consumer) in scene.ledger.hands.open() {
             let busy = self.busy.entry(who).or_default();
+            // A claim reserves the free credit until its reply arrives, so a congested connection to one broker can
+            // hold up the others. With the real driver, a claim is not observable until the socket accepts it.
+            let congested_at = self.quiet.congested_at(who.service);
+            (busy.held, busy.full) = (busy.held.max(congested_at), busy.full.max(congested_at));
             if consumer.held > 0 || consumer.stopping {
                 busy.held = scene.at;
             }

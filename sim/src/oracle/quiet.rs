@@ -29,6 +29,8 @@ struct Links {
     unsent: BTreeSet<Line>,
     /// The connections that have carried a read.
     readers: BTreeSet<Line>,
+    /// The last time at which the socket of a command connection was full.
+    congested_at: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +94,11 @@ impl Quiet {
         commands > 0 && readers > 0
     }
 
+    /// Returns the last time at which the socket of one of the service's command connections was full.
+    pub(crate) fn congested_at(&self, service: u32) -> u64 {
+        self.links.get(service as usize).map_or(0, |links| links.congested_at)
+    }
+
     /// Returns each read connection without a command in progress: its service, its broker and the time of its last
     /// reply.
     pub(crate) fn idle_readers(&self) -> impl Iterator<Item = (u32, u32, u64)> {
@@ -131,7 +138,16 @@ impl Quiet {
                 *since = at;
             }
         };
+        // A full socket delays every command on it.
+        let congest = |link: &Link| {
+            disturb(link.broker);
+            if link.commands {
+                links.congested_at = at;
+            }
+        };
         match what {
+            What::Turn { .. } => links.unsent.iter().filter_map(|line| self.open.get(line.0)).for_each(congest),
+            What::Stuck(line) => self.open.get(line.0).into_iter().for_each(congest),
             What::Born(_) | What::Died(_) | What::Paused | What::Resumed | What::Warned(_) => {
                 if let Some(since) = self.services.get_mut(service as usize) {
                     *since = at;
@@ -178,16 +194,6 @@ impl Quiet {
                     if link.unsent == 0 {
                         links.unsent.remove(line);
                     }
-                }
-            }
-            What::Turn { .. } => {
-                // A full socket delays every command on it.
-                let stuck = links.unsent.iter().filter_map(|line| self.open.get(line.0));
-                stuck.for_each(|link| disturb(link.broker));
-            }
-            What::Stuck(line) => {
-                if let Some(link) = self.open.get(line.0) {
-                    disturb(link.broker);
                 }
             }
             What::Closed { line, .. } | What::HungUp(line) => {

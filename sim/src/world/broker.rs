@@ -327,6 +327,11 @@ impl BrokerHost {
 
     /// Sees that the next step is on its way.
     pub(crate) fn wake(&mut self, k: &mut Kernel) {
+        if k.capped_us(self.index).is_some() {
+            // A connection can be queued more often than it has commands. A step that began without a command would
+            // execute the next one in less than the capped time.
+            self.waiting.retain(|line| k.net.get(*line).is_some_and(|conn| !conn.inbox.is_empty()));
+        }
         if self.stepping || self.waiting.is_empty() || !self.up || self.paused {
             return;
         }

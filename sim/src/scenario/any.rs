@@ -60,6 +60,9 @@ pub enum AnyScenario {
     /// | 71 | A slow broker with a backlog delivers a message at least every 1.5 s |
     /// | 71 | At most 8% of calls take as long as the slow broker's replies |
     ///
+    /// Fewer brokers use a consumer's credit less well, so 90% of the rate that the healthy brokers would give alone is
+    /// also enough for invariant 71 (80% if only one is healthy).
+    ///
     /// Each workload has a fixed length of at most [`usual_ms`](Self::usual_ms). A longer duration does not extend it.
     Unequal,
     /// Each broker has a replica that lags and sometimes freezes, and most sends wait for it. Primaries lose their disks

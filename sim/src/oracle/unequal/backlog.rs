@@ -1,8 +1,8 @@
 //! Invariant 71: a slow broker does not hold up consumption from the healthy ones, and its own backlog still drains.
 //!
 //! The oracle compares the rates of delivery before and during a slowdown, while every healthy broker has a backlog. It
-//! expects one group or list, and one delivery per message. If only one broker is healthy, the reference is at most the
-//! rate of a single broker.
+//! expects one group or list, and one delivery per message. The minimum is also limited by the rate that the healthy
+//! brokers would give without the slow ones, because fewer brokers use the same credit less well.
 
 use super::{NOTICE_MS, clearly_slow};
 use crate::oracle::track::seconds;
@@ -12,6 +12,9 @@ use crate::seen::{Host, Seen, What, Word};
 
 /// The part of their rate that consumers must keep, in percent. One credit per slow broker is exempt.
 const KEPT_PERCENT: u64 = 80;
+/// The part of the healthy brokers' own rate that is always enough, in percent. A single healthy broker needs only
+/// [`KEPT_PERCENT`], because no broker gets more than three quarters of the credit.
+const ALONE_PERCENT: u64 = 90;
 /// A rate is not measured over a shorter time, in microseconds.
 const LEAST_US: u64 = 300_000;
 /// How long a slow broker with a backlog may go without a delivery, in microseconds.
@@ -60,13 +63,14 @@ impl Backlog {
         }
     }
 
-    /// The deliveries per second that a single broker is sure to give. Its reads do not overlap with those of another
-    /// broker, so a credit can take two round trips to return.
-    fn rate_alone(&self, plan: &Plan) -> u64 {
+    /// The deliveries per second that `healthy` brokers give alone. Each has one read outstanding, so the credit that a
+    /// verdict frees waits for the next reply: one round trip, divided by the number of brokers.
+    fn rate_alone(&self, healthy: u64, plan: &Plan) -> u64 {
         let topics = plan.services.iter().flat_map(|service| &service.consumes).map(|consume| consume.handler_us);
         let lists = plan.services.iter().flat_map(|service| &service.takes).map(|takes| takes.handler_us);
         let round_trip_us = 2 * (plan.network.latency_us + plan.network.jitter_us);
-        self.limit * 1_000_000 / (2 * round_trip_us + topics.chain(lists).max().unwrap_or(0)).max(1)
+        let cycle_us = round_trip_us + topics.chain(lists).max().unwrap_or(0) + round_trip_us / healthy;
+        self.limit * 1_000_000 / cycle_us.max(1)
     }
 
     /// Accounts for the time since the last observation, in which `delivered` messages were delivered.
@@ -122,9 +126,10 @@ impl Oracle for Backlog {
 
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let (Some(before), Some(during)) = (self.before.per_second(), self.during.per_second()) else { return };
-        let before =
-            if self.brokers.len() == self.slow.len() + 1 { before.min(self.rate_alone(scene.plan)) } else { before };
-        let least = before * self.limit.saturating_sub(self.slow.len() as u64) / self.limit * KEPT_PERCENT / 100;
+        let healthy = self.brokers.len().saturating_sub(self.slow.len()).max(1) as u64;
+        let alone = self.rate_alone(healthy, scene.plan) * if healthy == 1 { KEPT_PERCENT } else { ALONE_PERCENT };
+        let kept = (before * KEPT_PERCENT).min(alone) / 100;
+        let least = kept * self.limit.saturating_sub(self.slow.len() as u64) / self.limit;
         if during >= least {
             return verdict.mark("a backlog was consumed beside a slow broker");
         }

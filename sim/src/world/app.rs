@@ -1,4 +1,4 @@
-//! What applications say and do: bodies that name their message, and the fate of each message in a handler's hands.
+//! Application behaviour for both fidelities: message bodies that identify their message, and handler outcomes.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::seen::{Given, Item, Missed, Owned};
 pub fn body(item: Item, work: &Work) -> Bytes {
     let mut body = tag(item);
     let length = (work.bytes as usize).max(body.len());
-    // Every byte value turns up, the ones that end lines in RESP among them.
+    // The filler covers every byte value, including RESP's CR and LF.
     let filler = (body.len()..length).map(|at| (at as u32).wrapping_mul(37).wrapping_add(item.0) as u8);
     if work.list {
-        // In JSON it is a text that needs no escapes.
+        // List bodies are JSON strings, so use only letters, which need no escaping.
         body.extend(filler.map(|byte| b'a' + byte % 26));
         return body.into();
     }
@@ -36,7 +36,7 @@ pub fn item_of(body: &[u8]) -> Option<Item> {
     std::str::from_utf8(digits).ok()?.parse().ok().map(Item)
 }
 
-/// The message that is pushed to a list queue: by itself, or in an envelope.
+/// Identifies a message that is pushed to a list queue, with or without an envelope.
 #[must_use]
 pub(crate) fn item_pushed(body: &[u8]) -> Option<Item> {
     const MESSAGE: &[u8] = br#""message":""#;
@@ -44,33 +44,33 @@ pub(crate) fn item_pushed(body: &[u8]) -> Option<Item> {
     item_of(body.get(at.unwrap_or(0)..)?)
 }
 
-/// The name of a service.
+/// The name of the request-reply service with this number.
 pub(crate) fn service(number: u8) -> String {
     format!("s{number}")
 }
 
-/// The number of a call, among all lives of its process.
+/// A call number that is unique across the incarnations of a process.
 pub(crate) fn call_number(life: u32, made: u32) -> u64 {
     u64::from(life) << 32 | u64::from(made)
 }
 
-/// What is asked: who asks, in which call, and whether the server is to fail.
+/// The body of a request: the caller's index, the call number, and whether the handler must fail.
 pub(crate) fn call_body(service: u32, number: u64, fails: bool) -> String {
     format!("{service}/{number}/{}", if fails { "fail" } else { "\u{e4}\"\\" })
 }
 
-/// The call that a request or an answer is about.
+/// Parses the caller's index and the call number from the body of a request or reply.
 pub(crate) fn call_of(body: &str) -> Option<(u32, u64)> {
     let mut parts = body.split('/');
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// What a server answers: the same, or that it failed.
+/// The server's reply to a request: its own body, or an error if the request asks for one.
 pub(crate) fn answer(body: &str) -> Result<Content, String> {
     if body.ends_with("/fail") { Err("as it was told".to_string()) } else { Ok(body.into()) }
 }
 
-/// How long the handler of a message of a list queue takes that usually takes so long, in microseconds.
+/// The duration of a list queue handler in microseconds: `usual_us`, unless the fate is [`Fate::Hold`].
 pub(crate) fn mail_us(fate: Fate, usual_us: u64) -> u64 {
     if fate == Fate::Hold { HOLD_MS * 1_000 } else { usual_us }
 }
@@ -82,7 +82,7 @@ pub fn item_in(words: &[Bytes]) -> Option<Item> {
     item_of(words.get(at + 1)?)
 }
 
-/// What a member says of a partition.
+/// Converts a change of partition ownership into an observation.
 #[must_use]
 pub(crate) fn owned(event: &PartitionEvent, brokers: usize) -> Owned {
     let (mine, token) = match event.change {
@@ -93,7 +93,7 @@ pub(crate) fn owned(event: &PartitionEvent, brokers: usize) -> Owned {
     Owned { topic, group, broker: broker_at(&event.broker, brokers), partition: event.partition, token, mine }
 }
 
-/// What a listener is told that it has missed.
+/// Converts a gap that is reported to a listener into an observation.
 #[must_use]
 pub(crate) fn missed(gap: &Gap, plan: &Plan, service: u32) -> Missed {
     let listens = plan.services.get(service as usize).map(|service| &service.listens);
@@ -108,20 +108,20 @@ pub(crate) fn missed(gap: &Gap, plan: &Plan, service: u32) -> Missed {
     }
 }
 
-/// What a handler does.
+/// The outcome of a handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deed {
-    /// Settles so, after so many times the usual duration.
+    /// Settles with this verdict, after this multiple of the usual duration.
     Settle(Given, u64),
-    /// Settles so, and once more.
+    /// Settles twice with this verdict.
     SettleTwice(Given),
-    /// Ends its process.
+    /// Crashes the process.
     Crash,
-    /// Does not end by itself.
+    /// Never returns.
     Hang,
 }
 
-/// What a handler of a group does with a message that has been delivered so many times.
+/// The outcome of a handler in `group` for this attempt at a message.
 #[must_use]
 pub(crate) fn deed(fate: Fate, group: u8, attempt: u32) -> Deed {
     match fate {
@@ -138,33 +138,33 @@ pub(crate) fn deed(fate: Fate, group: u8, attempt: u32) -> Deed {
     }
 }
 
-/// An application that is not the plan's: it has bodies and handlers of its own. *Fast fidelity only.*
+/// A user-supplied application, whose bodies and handlers replace the plan's. *Fast fidelity only.*
 pub(crate) trait Application {
-    /// The body of a message as it is stored: [`tag`] and the application's own bytes.
+    /// The stored body of a message: [`tag`], followed by the application's bytes.
     fn body(&self, item: Item) -> Option<Bytes>;
 
-    /// A handler does what it does, somewhere between its start and its end; and how it will end.
+    /// Runs the user's handler, at some instant of its simulated duration, and returns its outcome.
     fn act(&mut self, call: &Call, body: &Bytes) -> Deed;
 
-    /// What it has found wrong, once.
+    /// Takes the failure that the application has detected, if any. Each failure is returned once.
     fn complaint(&mut self) -> Option<String>;
 }
 
-/// A handler at work on a message.
+/// One invocation of a handler.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
-    /// True time.
+    /// The true time of the invocation.
     pub(crate) at: Duration,
     pub(crate) service: u32,
-    /// The start of its process.
+    /// The incarnation of the service's process.
     pub(crate) life: u32,
-    /// The consumer's place in `ServicePlan::consumes`.
+    /// The consumer's index in `ServicePlan::consumes`.
     pub(crate) sub: u32,
     pub(crate) item: Item,
     pub(crate) attempt: u32,
 }
 
-/// What a stored body begins with, whoever wrote the rest: it names the message.
+/// The prefix that identifies the message in every stored body, including user-supplied ones.
 #[must_use]
 pub(crate) fn tag(item: Item) -> Vec<u8> {
     format!("m{:010}.", item.0).into_bytes()

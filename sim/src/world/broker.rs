@@ -1,4 +1,4 @@
-//! A broker in the world: the model with a process, a clock, a disk and an announcer around it.
+//! A simulated broker host: the Redis model with its process, clock, disk and announcer.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -18,54 +18,54 @@ use crate::plan::{BrokerPlan, Persistence};
 use crate::seen::{Host, Line, What, Word};
 use crate::wire::ProtocolError;
 
-/// A broker.
+/// One broker's machine and process.
 pub(crate) struct BrokerHost {
     pub(crate) index: u32,
     pub(crate) model: Broker,
     pub(crate) up: bool,
-    /// Its process's starts so far.
+    /// The incarnation: how many times the process has started.
     pub(crate) life: u32,
-    /// The whole machine is gone: nobody even refuses.
+    /// The machine is down, so connection attempts get no response, not even a refusal.
     pub(crate) machine_down: bool,
-    /// Accepts no further connections.
+    /// The broker refuses new connections.
     pub(crate) crowded: bool,
-    /// Refuses read connections at their handshake.
+    /// The broker refuses read connections at their handshake.
     pub(crate) refuses_reads: bool,
-    /// Stays down when the other faults heal.
+    /// The broker stays down when the other faults heal.
     pub(crate) never_restarts: bool,
-    /// Whether its operator wants it to be emptied; none if that was never asked for.
+    /// Whether the operator wants the broker marked as draining. `None` if no drain was ever requested.
     drains: Option<bool>,
-    /// Stands still; what arrives waits.
+    /// The process is suspended. Incoming commands are queued.
     pub(crate) paused: bool,
-    /// Commands take so many times as long.
+    /// The factor by which commands are slowed down.
     pub(crate) slow: u32,
-    /// Its clock's distance from true time.
+    /// The offset of the broker's clock from true time.
     pub(crate) offset_us: i64,
     pub(crate) announcer: Announcer,
-    /// What changed, with the true time: what a crash can forget.
+    /// The write log, with the true time of each write. A crash can lose its tail.
     disk: Vec<(u64, Logged)>,
     replica: Replica,
-    /// Connections with commands to execute, in the order of their arrival.
+    /// Connections with commands to execute, in order of arrival.
     waiting: VecDeque<Line>,
     stepping: bool,
     ticking_at: Option<u64>,
     out: Vec<Out>,
-    /// Answers to the connection whose commands are executed that leave together, in bytes.
+    /// The connection being served and the bytes of its buffered replies, if replies are sent in one write.
     unsent: Option<(Line, u64)>,
     gaps: usize,
 }
 
-/// Who announces a broker.
+/// The state of a broker's announcer.
 pub(crate) struct Announcer {
-    /// Speaks at all.
+    /// The announcer sends nothing.
     pub(crate) silent: bool,
-    /// A second announcer with a GUID of its own.
+    /// A second announcer runs, with its own GUID.
     pub(crate) twice: bool,
-    /// The interval it promises, in milliseconds.
+    /// The announced interval, in milliseconds.
     pub(crate) interval_ms: u64,
-    /// Announces the second address instead.
+    /// The announcer advertises the broker's second address.
     pub(crate) moved: bool,
-    /// Datagrams of an older voice are no longer sent.
+    /// The generation of the announcement timer. Events of older generations are ignored.
     pub(crate) voice: u32,
 }
 
@@ -102,9 +102,9 @@ impl BrokerHost {
         ServerTime(u64::try_from(us).unwrap_or(0))
     }
 
-    // ---- its process ----
+    // ---- process ----
 
-    /// Starts, with what its disk holds.
+    /// Starts the process with the data on its disk.
     pub(crate) fn start(&mut self, k: &mut Kernel) {
         if self.up || self.never_restarts {
             return;
@@ -119,11 +119,11 @@ impl BrokerHost {
         if self.announcer.interval_ms > 0 {
             self.speak_anew(k);
         }
-        // What the disk kept may be of before.
+        // The restored data may predate the last change of the draining mark.
         self.mark_again(k);
     }
 
-    /// An operator marks it as one that is emptied for good, or takes that back.
+    /// Sets or clears the draining mark, as an operator would.
     pub(crate) fn mark(&mut self, k: &mut Kernel, drains: bool) {
         self.drains = Some(drains);
         let key = flota_core::key::DRAINING.as_bytes();
@@ -134,14 +134,14 @@ impl BrokerHost {
         }
     }
 
-    /// An operator who was refused does not leave it at that.
+    /// Repeats the operator's last change of the draining mark, which the broker may have refused or lost.
     pub(crate) fn mark_again(&mut self, k: &mut Kernel) {
         if let Some(drains) = self.drains {
             self.mark(k, drains);
         }
     }
 
-    /// Is killed. What the disk had not yet is forgotten, and with its machine it does not even say that it is gone.
+    /// Kills the process and loses unpersisted writes. If `machine` fails too, clients are not notified.
     pub(crate) fn crash(&mut self, k: &mut Kernel, machine: bool) {
         if !self.up {
             return;
@@ -154,7 +154,7 @@ impl BrokerHost {
         self.forget(k, machine);
     }
 
-    /// Ends in order: says goodbye, keeps everything.
+    /// Shuts down gracefully: announces `down` and keeps all data.
     pub(crate) fn stop(&mut self, k: &mut Kernel) {
         if !self.up {
             return;
@@ -201,7 +201,7 @@ impl BrokerHost {
                 self.replace(k, forgotten, u64::MAX);
                 return;
             }
-            // A process that dies alone leaves what it wrote with the system.
+            // If only the process dies, its writes survive in the operating system's cache.
             Persistence::EverySecond if !machine => return,
             Persistence::EverySecond => k.hosts.below(2_000_000),
         };
@@ -224,7 +224,7 @@ impl BrokerHost {
         self.replace(k, rebuilt, forgotten as u64);
     }
 
-    /// The data set is another one now: the old one is gone, the new one is told from its beginning.
+    /// Replaces the store. Observers see the old streams and hashes deleted, then the new contents created.
     pub(super) fn replace(&mut self, k: &mut Kernel, by: Broker, forgotten: u64) {
         let host = Host::Broker(self.index);
         k.see(host, What::Forgot(forgotten));
@@ -256,9 +256,9 @@ impl BrokerHost {
         self.model.set_condition(condition);
     }
 
-    // ---- its connections ----
+    // ---- connections ----
 
-    /// A connection is there.
+    /// Accepts a connection, or sends an error and closes it if the broker refuses the client.
     pub(crate) fn accept(&mut self, k: &mut Kernel, line: Line) {
         k.see(Host::Broker(self.index), What::Accepted(line));
         let at = self.clock(k.at);
@@ -276,7 +276,7 @@ impl BrokerHost {
         k.part(line, Toward::Service, false);
     }
 
-    /// A connection is gone.
+    /// Closes the broker's end of a connection and discards its queued commands.
     pub(crate) fn learn_closed(&mut self, k: &mut Kernel, line: Line) {
         let Some(conn) = k.net.get_mut(line) else { return };
         if !conn.server_open {
@@ -291,13 +291,13 @@ impl BrokerHost {
         self.waiting.retain(|waits| *waits != line);
     }
 
-    /// Bytes have arrived.
+    /// Receives a connection's bytes up to stream offset `upto`, and queues the complete commands.
     pub(crate) fn receive(&mut self, k: &mut Kernel, line: Line, upto: u64) {
         let Some(conn) = k.net.get_mut(line) else { return };
         let before = conn.up.arrived;
         conn.up.arrived = before.max(upto);
         if !conn.server_open {
-            // Nobody listens to it any more: whoever still writes is told, if there is a machine to tell.
+            // The broker's end is closed. A client that still writes gets a reset, unless the machine is down.
             if !self.machine_down && conn.client_open {
                 k.part(line, Toward::Service, true);
             }
@@ -315,7 +315,7 @@ impl BrokerHost {
         self.wake(k);
     }
 
-    /// What arrived is no command: the connection is closed. No engine's driver may ever write such a thing.
+    /// Closes a connection after a protocol error and reports it: a driver must never write invalid RESP.
     fn refuse_bytes(&mut self, k: &mut Kernel, line: Line, error: ProtocolError) {
         k.see(Host::Broker(self.index), What::Gap(format!("patience for what is no command: {error}")));
         let Some(conn) = k.net.get_mut(line) else { return };
@@ -325,7 +325,7 @@ impl BrokerHost {
         k.part(line, Toward::Service, false);
     }
 
-    /// Sees that the next step is on its way.
+    /// Schedules the next step if commands are queued and the broker is running.
     pub(crate) fn wake(&mut self, k: &mut Kernel) {
         if k.capped_us(self.index).is_some() {
             // A connection can be queued more often than it has commands. A step that began without a command would
@@ -341,7 +341,7 @@ impl BrokerHost {
         k.after(us, Event::BrokerStep { broker: self.index, life: self.life });
     }
 
-    /// Executes what one connection has sent.
+    /// Executes a batch of commands from the next waiting connection.
     pub(crate) fn step(&mut self, k: &mut Kernel, life: u32) {
         if life != self.life || !self.up || self.paused {
             self.stepping = false;
@@ -368,7 +368,7 @@ impl BrokerHost {
         self.wake(k);
     }
 
-    /// Time is over for some that are blocked.
+    /// Times out the blocked commands whose deadline has passed.
     pub(crate) fn tick(&mut self, k: &mut Kernel, life: u32) {
         if life != self.life || !self.up {
             return;
@@ -386,7 +386,7 @@ impl BrokerHost {
         self.wake(k);
     }
 
-    /// A command of an operator on the broker itself.
+    /// Executes an operator's command directly on the broker, bypassing the network.
     pub(crate) fn operate(&mut self, k: &mut Kernel, words: &[&[u8]]) {
         if !self.up {
             return;
@@ -401,7 +401,7 @@ impl BrokerHost {
         self.wake(k);
     }
 
-    /// An operator's tool trims every stream of messages, whoever still needs what is in them.
+    /// Trims every partition stream to `keep` entries, as an operator's tool would, even if consumers still need them.
     pub(crate) fn trim(&mut self, k: &mut Kernel, keep: u32) {
         let is_partition =
             |key: &[u8]| std::str::from_utf8(key).is_ok_and(|key| flota_core::key::parse_partition(key).is_some());
@@ -442,7 +442,7 @@ impl BrokerHost {
             Out::Reply(to, Value::Error(text)) if *to == client => {
                 Some(text.split(' ').next().unwrap_or_default().to_string())
             }
-            // A script's own word for it.
+            // Scripts report full memory with an `oom` reply instead of an error.
             Out::Reply(to, Value::Array(items)) if *to == client && is_oom(items) => Some("OOM".to_string()),
             _ => None,
         });
@@ -451,7 +451,7 @@ impl BrokerHost {
         self.out = out;
     }
 
-    /// Records what changed, and sends what is to be sent.
+    /// Records the model's changes, and sends its replies and connection closes.
     fn carry(&mut self, k: &mut Kernel, out: &mut Vec<Out>) {
         for change in self.model.take_changes() {
             k.see(Host::Broker(self.index), What::Changed(Box::new(change)));
@@ -485,7 +485,7 @@ impl BrokerHost {
                     if gone {
                         self.answer_to_nobody(k, line, service);
                     }
-                    // One that was blocked may have more to execute.
+                    // A client that was blocked may have more commands queued.
                     if k.net.get(line).is_some_and(|conn| !conn.inbox.is_empty()) && !self.waiting.contains(&line) {
                         self.waiting.push_back(line);
                     }
@@ -500,14 +500,14 @@ impl BrokerHost {
         }
     }
 
-    /// What was kept to leave together leaves.
+    /// Sends the buffered replies in one write.
     fn send_rest(&mut self, k: &mut Kernel) {
         if let Some((line, bytes)) = self.unsent.take() {
             k.ship(line, Toward::Service, bytes);
         }
     }
 
-    /// What was sent to a machine that has forgotten the connection comes back as a reset, once that machine runs.
+    /// Schedules the reset that answers a reply to a closed client end. It arrives once the network allows it.
     fn answer_to_nobody(&mut self, k: &mut Kernel, line: Line, service: u32) {
         let barred = k.net.cut_until(service, self.index, Toward::Service).unwrap_or(k.at);
         let latency = k.latency();
@@ -515,7 +515,7 @@ impl BrokerHost {
     }
 
     fn look_after_blocked(&mut self, k: &mut Kernel) {
-        // One that is not there has nobody waiting, whatever its model remembers.
+        // A broker that is down has no blocked clients, even if its model still lists some.
         let Some(next) = self.model.next_tick().filter(|_| self.up) else { return };
         let clock = self.clock(k.at);
         let at = k.at + next.0.saturating_sub(clock.0);
@@ -525,20 +525,20 @@ impl BrokerHost {
         }
     }
 
-    /// It goes on after standing still.
+    /// Resumes the process after a pause.
     pub(crate) fn resume(&mut self, k: &mut Kernel) {
         self.paused = false;
         self.look_after_blocked(k);
         self.wake(k);
     }
 
-    // ---- its announcer ----
+    // ---- announcer ----
 
     pub(crate) fn guid(&self) -> Guid {
         guid(self.index, self.life, 0)
     }
 
-    /// Starts to announce, or starts over: with its first datagram at once.
+    /// Starts or restarts the announcer, which sends its first datagram immediately.
     pub(crate) fn speak_anew(&mut self, k: &mut Kernel) {
         self.announcer.voice += 1;
         k.after(0, Event::Announce { broker: self.index, voice: self.announcer.voice });
@@ -557,7 +557,7 @@ impl BrokerHost {
                 self.say(k, status, guid(self.index, self.life, 1));
             }
         }
-        // A timer of another process: it drifts a little.
+        // The announcer is a separate process, so its timer varies by up to 1%.
         let us = self.announcer.interval_ms * 1000;
         let next = us - us / 100 + k.hosts.below(us / 50 + 1);
         k.after(next, Event::Announce { broker: self.index, voice });
@@ -585,7 +585,7 @@ const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
 /// How many commands of one connection a server executes before it looks at another.
 const COMMANDS_PER_STEP: usize = 16;
 
-/// A command whose script has a planted fault, with that.
+/// Returns the command with the mutant's patch applied, if it runs the script that the mutant changes.
 fn patched(mutant: Option<&str>, words: &[Bytes]) -> Option<Vec<Bytes>> {
     let patch = mutant?.parse::<Mutant>().ok()?.patch()?;
     let [command, script, ..] = words else { return None };
@@ -603,7 +603,7 @@ fn line_of(client: ClientId) -> Option<Line> {
     u32::try_from(client.0).ok().map(Line)
 }
 
-/// The commands that have arrived whole.
+/// Moves the commands that have arrived completely to the connection's inbox.
 fn take_commands(conn: &mut super::net::Conn, before: u64) -> Result<(), ProtocolError> {
     let arrived = conn.up.arrived;
     match &mut conn.cargo {
@@ -627,7 +627,7 @@ fn take_commands(conn: &mut super::net::Conn, before: u64) -> Result<(), Protoco
     Ok(())
 }
 
-/// Puts a reply behind those that are on their way and so many bytes that are about to be, and says how long it is.
+/// Queues a reply after the bytes already written and `before` buffered bytes. Returns its encoded length.
 fn load(conn: &mut super::net::Conn, value: &Value, resp: u8, before: u64) -> u64 {
     match &mut conn.cargo {
         Cargo::Values { replies, .. } => {
@@ -649,20 +649,21 @@ fn is_oom(items: &[Value]) -> bool {
     matches!(items, [Value::Bulk(word)] if word.as_ref() == b"oom")
 }
 
-/// Whether a message is put into a topic's bucket: that is a send.
+/// Whether a command stores a scheduled message in a topic's bucket, which counts as a send.
 fn is_schedule(words: &[Bytes]) -> bool {
     let (text, sha1) = (Script::Schedule.text(), Script::Schedule.sha1());
     words.get(1).is_some_and(|script| script == text || script == sha1)
 }
 
-/// Whether a message to a list queue is put aside by its sender: what its consumers put aside was there before.
+/// Whether a command is a producer's delayed push to a list queue. Consumers use the same script to delay messages that
+/// were already stored.
 fn is_push(words: &[Bytes]) -> bool {
     let (text, sha1) = (Script::ListDelay.text(), Script::ListDelay.sha1());
     let is_it = words.get(1).is_some_and(|script| script == text || script == sha1);
     is_it && words.len() == 8 && words.get(6).is_some_and(|word| word.is_empty())
 }
 
-/// What an oracle needs to know of a command.
+/// Classifies a command for the oracles.
 pub(crate) fn classify(words: &[Bytes]) -> Word {
     let Some(name) = words.first() else { return Word::Other("") };
     match name.as_ref() {

@@ -19,7 +19,7 @@ use crate::seen::TraceHash;
 #[cfg(feature = "mutants")]
 use crate::seen::{Host, What};
 
-/// For how long copies of a message are known as such, where that is asked for: longer than a run.
+/// The deduplication window, if the plan enables deduplication. It is longer than any run.
 pub(crate) const DEDUPE: Duration = Duration::from_secs(3_600);
 
 pub(crate) fn engine_config(plan: &Plan, service: u32) -> Config {
@@ -121,7 +121,7 @@ fn set_mutant(config: &mut Config, knobs: &Knobs) {
 #[cfg(not(feature = "mutants"))]
 fn set_mutant(_: &mut Config, _: &Knobs) {}
 
-/// What an engine shows of its first members, hashed.
+/// A hash of the engine's view of its first 32 fleet members.
 pub(crate) fn fleet_digest(engine: &Engine) -> u64 {
     let mut digest = TraceHash::default();
     for view in engine.fleet().take(32) {
@@ -136,7 +136,7 @@ pub(crate) fn fleet_digest(engine: &Engine) -> u64 {
     digest.value()
 }
 
-/// Lets the engine count itself.
+/// Runs the engine's internal consistency check and records the result.
 #[cfg(feature = "mutants")]
 pub(crate) fn audit(engine: &Engine, service: u32, k: &mut Kernel) {
     k.see(Host::Service(service), What::Audited(engine.audit()));

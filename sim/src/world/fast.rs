@@ -1,4 +1,4 @@
-//! A service in fast fidelity: its engine is called directly, commands and replies travel as values.
+//! A service in fast fidelity: the simulator calls its engine directly, and commands and replies travel as values.
 
 mod application;
 mod calling;
@@ -33,15 +33,15 @@ use crate::plan::{Plan, ServicePlan, Work};
 use crate::seen::{Hand, Host, Item, Line, What, Word};
 use application::Held;
 
-/// One life of a service's process.
+/// One incarnation of a service's process.
 pub(crate) struct FastService {
     index: u32,
     life: u32,
     plan: ServicePlan,
     pub(crate) engine: Engine,
-    /// By the index of its name.
+    /// The outbox of each connection, by the index of its `ConnId`.
     lines: Dense<Outbox>,
-    /// Those whose socket has not taken everything.
+    /// Connections with bytes that the socket has not accepted yet.
     unwritten: BTreeSet<ConnId>,
     subs: BTreeMap<SubId, u32>,
     sub_ids: BTreeMap<u32, SubId>,
@@ -50,16 +50,16 @@ pub(crate) struct FastService {
     hands: BTreeMap<u64, Held>,
     numbers: BTreeMap<DeliveryId, u64>,
     next_hand: u64,
-    /// Where each member is, by the addresses it was dialled at.
+    /// The plan's broker index of each fleet member, derived from its address.
     places: BTreeMap<BrokerId, u32>,
     topics: BTreeMap<(bool, u8), Arc<TopicSpec>>,
     taking: taking::Taking,
     calling: calling::Calling,
     ears: BTreeMap<ListenerId, u32>,
     wake_at: Option<u64>,
-    /// Inputs since the last turn.
+    /// The number of inputs in the current turn, if a turn is open.
     open_turn: Option<u32>,
-    /// The turn ends with an event of its own, which is on its way.
+    /// An `EndTurn` event is scheduled to end the current turn.
     ends_later: bool,
     time_passed: bool,
     pub(crate) stopping: bool,
@@ -70,20 +70,20 @@ pub(crate) struct FastService {
     datagrams: u64,
 }
 
-/// What was given to a connection and not yet taken by its socket.
+/// The commands queued on a connection that its socket has not fully accepted.
 struct Outbox {
     conn: ConnId,
     line: Line,
-    /// Bytes given in all.
+    /// The total number of bytes queued so far.
     given: u64,
-    /// Where the first command that is not yet written whole begins.
+    /// The start offset of the first command that is not fully written.
     begin: u64,
-    /// Where each command that is not yet written whole ends.
+    /// The end offset of each command that is not fully written.
     ends: Fleeting<u64>,
 }
 
 impl FastService {
-    /// A process starts: its engine, and its subscriptions.
+    /// Starts a process: creates its engine and subscriptions.
     pub(crate) fn start(index: u32, life: u32, clock: &HostClock, k: &mut Kernel) -> Self {
         let plan = k.plan.services.get(index as usize).cloned().expect("a service of the plan");
         let now = clock.now(k.at);
@@ -143,7 +143,7 @@ impl FastService {
         service
     }
 
-    // ---- the world speaks ----
+    // ---- simulation events ----
 
     pub(crate) fn datagram(&mut self, k: &mut Kernel, clock: &HostClock, from: std::net::SocketAddr, payload: Bytes) {
         let now = clock.now(k.at);
@@ -171,7 +171,7 @@ impl FastService {
         self.end_turn(k, clock, now);
     }
 
-    /// Bytes of replies have arrived.
+    /// Receives a connection's bytes up to stream offset `upto`, and passes the complete replies to the engine.
     pub(crate) fn receive(&mut self, k: &mut Kernel, clock: &HostClock, line: Line, upto: u64) {
         let now = clock.now(k.at);
         let Some(conn) = k.net.get_mut(line) else { return };
@@ -200,7 +200,7 @@ impl FastService {
         self.end_turn(k, clock, now);
     }
 
-    /// The kernel has room again.
+    /// Resumes writing when a socket's send buffer has space again.
     pub(crate) fn writable(&mut self, k: &mut Kernel, clock: &HostClock, line: Line) {
         let Some(id) = k.net.get(line).and_then(|conn| conn.client) else { return };
         if self.outbox(id).is_some_and(|outbox| !outbox.ends.is_empty()) {
@@ -259,7 +259,7 @@ impl FastService {
         self.recorder.input(&mut self.engine, now, input);
     }
 
-    /// Ends the turn now, or lets it take in what arrives within the next moment.
+    /// Ends the turn now or, at random, up to 200 µs later, so that it batches further inputs.
     fn end_turn(&mut self, k: &mut Kernel, clock: &HostClock, now: Now) {
         if self.ends_later {
             return;
@@ -274,7 +274,7 @@ impl FastService {
         }
     }
 
-    /// Drains what the engine says, writes, and drains again what came of that.
+    /// Drains the engine's outputs and writes to the sockets, repeating until no write is left to report.
     fn turn(&mut self, k: &mut Kernel, clock: &HostClock, now: Now) {
         let inputs = self.open_turn.take().unwrap_or(0);
         let time_passed = std::mem::take(&mut self.time_passed);
@@ -317,13 +317,13 @@ impl FastService {
             self.call_early(k, now, wait);
         }
         if self.turns == self.next_audit {
-            // It looks at everything: the larger the fleet, the more seldom.
+            // An audit visits all state, so it runs less often in a larger fleet.
             self.next_audit += AUDIT_EVERY.max(4 * self.lines.len() as u64);
             super::config::audit(&self.engine, self.index, k);
         }
     }
 
-    /// Calls `handle_timeout` although nothing is due: it must change nothing.
+    /// Calls `handle_timeout` before any timer is due, which must have no effect.
     fn call_early(&mut self, k: &mut Kernel, now: Now, wait: Option<flota_core::time::Mono>) {
         self.recorder.input(&mut self.engine, now, Input::Timeout);
         let mut outputs = 0;
@@ -344,7 +344,7 @@ impl FastService {
             Output::Dial { conn, to } => self.dial(k, conn, &to),
             Output::Send { conn, command } => self.give(k, conn, command),
             Output::Hangup(conn) => self.hang_up(k, conn),
-            // Only announcers send any, and none runs in an engine here.
+            // Only announcers send datagrams, and these engines run none.
             Output::Datagram { .. } => {}
             Output::Event(event) => self.hear(k, now, event),
             Output::Wait(_) => {}
@@ -395,7 +395,7 @@ impl FastService {
         self.lines.get_mut(conn.index()).filter(|outbox| outbox.conn == conn)
     }
 
-    /// Writes what the sockets take, and reports it. Whether anything was reported.
+    /// Writes as much as the sockets accept and reports it to the engine. Returns whether anything was reported.
     fn write(&mut self, k: &mut Kernel, now: Now) -> bool {
         if self.unwritten.is_empty() {
             return false;
@@ -435,17 +435,17 @@ impl FastService {
         any
     }
 
-    /// Nothing of its application is under way.
+    /// Whether the application has no send, delivery or call in flight.
     pub(crate) fn is_settled(&self) -> bool {
         self.ops.is_empty() && self.hands.is_empty() && self.taking.is_settled() && self.calling.is_settled()
     }
 
-    /// Its next waking is put off.
+    /// Postpones the next wake-up to `at`.
     pub(crate) fn wake_anew(&mut self, at: u64) {
         self.wake_at = Some(at);
     }
 
-    /// Its process is gone: what the system does with its sockets.
+    /// Closes the sockets of a dead process. If `machine` fails too, the brokers are not notified.
     pub(crate) fn die(&mut self, k: &mut Kernel, machine: bool) {
         k.see(self.host(), What::Died(self.life));
         let mut lines: Vec<Line> = self.lines.iter().map(|(_, outbox)| outbox.line).collect();
@@ -475,19 +475,20 @@ impl FastService {
 
 /// A partial write of a command of at least this size is reported to the engine, as rule 3 of its contract requires.
 const LARGE_COMMAND_BYTES: u64 = 4 * 1024;
-/// More than any turn can need: beyond it the engine talks to itself.
+/// More outputs than any turn needs. An engine that reaches this limit is in an endless loop.
 const OUTPUTS_MAX: u32 = 1_000_000;
-/// Fleets of up to so many brokers are looked at around datagrams: each of a stranger, and every so many of a broker.
+/// In fleets up to this size, the engine's view of the fleet is hashed before and after every datagram from a
+/// non-broker address, and one in `LOOK_EVERY` of the others.
 const FLEET_LOOKED_AT: usize = 16;
 const LOOK_EVERY: u64 = 4;
-/// Every so many turns the engine is called before its time.
+/// The number of turns between early calls of `handle_timeout`.
 const EARLY_EVERY: u64 = 17;
-/// Of so many services some lives are recorded: a thousand of them would fill the memory.
+/// Only services with a lower index may be recorded: a thousand recordings would exhaust memory.
 const RECORDED: u32 = 32;
-/// Every so many turns it counts itself.
+/// The minimum number of turns between audits of the engine.
 const AUDIT_EVERY: u64 = 97;
 
-/// The service's end of a connection is gone; the broker learns of it unless the machine vanished.
+/// Closes the service's end of a connection. With `silently` (a machine failure), the broker is not notified.
 pub(super) fn close_client_end(k: &mut Kernel, line: Line, silently: bool) {
     let Some(conn) = k.net.get_mut(line) else { return };
     conn.client_open = false;
@@ -497,7 +498,7 @@ pub(super) fn close_client_end(k: &mut Kernel, line: Line, silently: bool) {
         k.part(line, Toward::Broker, false);
     }
     if server && silently {
-        // What keeps a server from holding the dead for ever: TCP keepalive.
+        // TCP keepalive eventually detects the dead peer.
         k.after(KEEPALIVE_US, Event::BrokerLearns(line));
     }
     k.net.sweep(line);
@@ -506,13 +507,13 @@ pub(super) fn close_client_end(k: &mut Kernel, line: Line, silently: bool) {
 /// Redis' `tcp-keepalive` of 300 s.
 const KEEPALIVE_US: u64 = 300_000_000;
 
-/// The message that a script puts into a bucket.
+/// Identifies the message in the arguments of a script that stores it for later delivery.
 fn scheduled(eval: &Eval) -> Option<Item> {
     let bodies = eval.args.iter().filter_map(|arg| if let Arg::Bytes(body) = arg { Some(body) } else { None });
     bodies.filter_map(|body| app::item_of(body)).next()
 }
 
-/// Whether a message to a list queue is put aside by its sender.
+/// Whether a script call is a producer's delayed push to a list queue.
 fn is_push(eval: &Eval) -> bool {
     eval.script == Script::ListDelay && eval.args.get(1) == Some(&Arg::Word(""))
 }

@@ -1,4 +1,4 @@
-//! Faults of the plan, put into effect and taken back.
+//! Starts and ends the plan's faults.
 
 use flota_core::announce::{Guid, Status};
 
@@ -140,7 +140,7 @@ impl World {
         });
     }
 
-    /// Connections are reset, at both ends.
+    /// Resets connections at both ends.
     fn reset(&mut self, lines: &[Line]) {
         for &line in lines {
             self.k.part(line, Toward::Broker, true);
@@ -148,7 +148,7 @@ impl World {
         }
     }
 
-    /// The broker closes every connection.
+    /// Makes a broker close all its connections.
     fn kill_clients(&mut self, broker: u32) {
         for line in lines_between(&self.k, None, broker) {
             self.with_broker(broker, |host, k| host.learn_closed(k, line));

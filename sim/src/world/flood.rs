@@ -1,4 +1,4 @@
-//! Strangers on the segment: what they send, and how much of it.
+//! Floods of hostile datagrams from hosts outside the fleet.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use super::kernel::{Event, Letter};
 use super::net::broker_address;
 use crate::plan::{FloodKind, Trouble};
 
-/// Datagrams that strangers send at once.
+/// The number of datagrams in one burst.
 const BURST: u64 = 20;
 
 impl World {

@@ -1,7 +1,7 @@
-//! A service in full fidelity: the real driver and the real client, as tasks of an executor whose every choice is drawn,
-//! over sockets whose bytes come and go in drawn pieces.
+//! A service in full fidelity: the real driver and client run as tasks on a seeded random executor, over sockets that
+//! split reads and writes at random.
 //!
-//! The world's events move bytes and time and wake tasks; tasks run in an event of their own, a moment later.
+//! Simulation events deliver bytes, advance time and wake tasks. The tasks are polled in a separate, later event.
 
 mod app;
 mod calling;
@@ -36,19 +36,19 @@ use executor::Executor;
 use net::{Dialling, Ending, SimAlarm, SimNet, SimSocket};
 use outside::{Outside, Task};
 
-/// One life of a service's process.
+/// One incarnation of a service's process.
 pub(crate) struct FullService {
     index: u32,
     life: u32,
     outside: Outside,
     executor: Executor,
-    /// None when it is in other hands than the plan's.
+    /// `None` if a test scenario owns the client instead of the plan.
     client: Option<Client>,
     /// The driver's task.
     driver: u64,
-    /// It was polled since the last turn that was seen.
+    /// The driver was polled since the last recorded turn.
     driver_polled: bool,
-    /// An event that polls is on its way.
+    /// An event that polls the tasks is scheduled.
     polls_soon: bool,
     burst: Option<Burst>,
     pub(crate) stopped: bool,
@@ -62,7 +62,7 @@ struct Burst {
 }
 
 impl FullService {
-    /// A process starts: its driver, and what the plan has it do.
+    /// Starts a process: its driver and the plan's application tasks.
     pub(crate) fn start(index: u32, life: u32, clock: &HostClock, k: &mut Kernel) -> Self {
         let config = super::config::engine_config(&k.plan, index);
         let keys = k.signing.as_ref().map(super::signing::Signing::keys);
@@ -81,7 +81,7 @@ impl FullService {
         service
     }
 
-    /// A process with a driver, whose client is for whoever wants it. `make` puts the driver together.
+    /// Creates a process with the driver that `make` builds, and returns the client to the caller.
     fn launch<E>(
         index: u32,
         life: u32,
@@ -131,7 +131,7 @@ impl FullService {
         }));
     }
 
-    /// Whatever the plan has it do by itself.
+    /// Spawns the plan's consumers, servers, callers, listeners and operator.
     fn work(&mut self, client: &Client) {
         let Self { outside, executor, .. } = self;
         let plan = outside.state().plan.clone();
@@ -162,11 +162,11 @@ impl FullService {
         }
     }
 
-    // ---- the world speaks ----
+    // ---- simulation events ----
 
     pub(crate) fn datagram(&mut self, k: &mut Kernel, from: SocketAddr, payload: Bytes) {
         let mut state = self.outside.state();
-        // A system's buffer is finite, too.
+        // Like a real socket, drop datagrams when the receive buffer is full.
         if state.datagrams.len() < DATAGRAMS {
             state.datagrams.push_back((from, payload));
         }
@@ -184,7 +184,7 @@ impl FullService {
         self.wake_by(k, wakers);
     }
 
-    /// Bytes have arrived.
+    /// Makes a connection's bytes readable up to stream offset `upto`, and wakes its reader.
     pub(crate) fn receive(&mut self, k: &mut Kernel, line: Line, upto: u64) {
         if let Some(conn) = k.net.get_mut(line) {
             conn.down.arrived = conn.down.arrived.max(upto);
@@ -193,13 +193,13 @@ impl FullService {
         self.wake_by(k, [waker]);
     }
 
-    /// The system has room for more bytes again.
+    /// Wakes the writer when a socket's send buffer has space again.
     pub(crate) fn writable(&mut self, k: &mut Kernel, line: Line) {
         let waker = self.outside.state().ends.get_mut(&line).and_then(|end| end.writer.take());
         self.wake_by(k, [waker]);
     }
 
-    /// The peer has ended a connection.
+    /// Records that the peer closed or reset a connection, and wakes its reader and writer.
     pub(crate) fn closed(&mut self, k: &mut Kernel, line: Line, reason: ClosedReason) {
         let mut state = self.outside.state();
         let Some(end) = state.ends.get_mut(&line) else { return };
@@ -219,7 +219,7 @@ impl FullService {
         self.wake_by(k, [waker]);
     }
 
-    /// Its next waking is put off.
+    /// Postpones the next wake-up to `at`.
     pub(crate) fn wake_anew(&mut self, at: u64) {
         self.outside.state().alarm_at = Some(at);
     }
@@ -229,7 +229,7 @@ impl FullService {
         self.look(k);
     }
 
-    // ---- its application ----
+    // ---- application ----
 
     pub(crate) fn submit(&mut self, k: &mut Kernel, item: Item) {
         let Some(client) = self.client.clone() else { return };
@@ -260,12 +260,12 @@ impl FullService {
         self.outside.state().stopping
     }
 
-    /// Nothing of its application is under way.
+    /// Whether the application has no unfinished send, handler, call or operator task.
     pub(crate) fn is_settled(&self) -> bool {
         self.outside.state().under_way == 0
     }
 
-    /// Its process is gone: what the system does with its sockets.
+    /// Closes the sockets of a dead process and drops its tasks. If `machine` fails too, the brokers are not notified.
     pub(crate) fn die(&mut self, k: &mut Kernel, machine: bool) {
         k.see(self.host(), What::Died(self.life));
         let lines = {
@@ -281,7 +281,7 @@ impl FullService {
 
     // ---- polling ----
 
-    /// Sees to it that whatever was woken is polled.
+    /// Schedules a poll if any task is woken.
     fn look(&mut self, k: &mut Kernel) {
         if self.polls_soon || !self.executor.has_work() {
             return;
@@ -294,7 +294,7 @@ impl FullService {
         k.after(us, Event::EndTurn { service: self.index, life: self.life });
     }
 
-    /// Polls what was woken, in a drawn order. False when a handler has ended the process.
+    /// Polls the woken tasks in random order. Returns `false` if a handler crashes the process.
     pub(crate) fn poll(&mut self, k: &mut Kernel, clock: &HostClock) -> bool {
         self.polls_soon = false;
         let outside = self.outside.clone();
@@ -313,8 +313,8 @@ impl FullService {
         true
     }
 
-    /// The driver waits: its engine has taken in everything, and its application was told. What an engine does within a
-    /// turn is the driver's.
+    /// Records a turn once the driver is idle: its engine has received all inputs, and the application has been
+    /// notified. The inputs and outputs of the turn are visible only to the driver.
     fn see_turn(&mut self, k: &mut Kernel, clock: &HostClock) {
         if self.stopped || !self.driver_polled || self.executor.is_woken(self.driver) {
             return;
@@ -347,7 +347,7 @@ impl FullService {
                 self.executor.spawn(task);
             }
             left = left.saturating_sub(1);
-            // When the driver has ended everybody hears of it in this moment.
+            // Once the driver has ended, ignore the poll budget so that all tasks see the end at the same instant.
             if crashed || (left == 0 && !ended) {
                 return;
             }
@@ -378,16 +378,16 @@ impl FullService {
 
 impl Drop for FullService {
     fn drop(&mut self) {
-        // Whatever still hangs on it must not reach for a world that is not lent.
+        // Destructors of the remaining futures must not use the kernel, which is not lent to them now.
         self.outside.state().dead = true;
     }
 }
 
-/// Datagrams a socket's buffer holds.
+/// The capacity of a socket's receive buffer, in datagrams.
 const DATAGRAMS: usize = 4_096;
-/// How much later than the wake a task may run, in microseconds.
+/// The maximum delay between waking a task and polling it, in microseconds.
 const POLL_DELAY_US: u64 = 200;
-/// Polls in one moment.
+/// The poll budget of one event.
 const POLLS: u32 = 64;
 /// Ends a burst. Without a limit, a task that always wakes itself would stop the simulated clock.
 const BURST_POLLS_PER_TASK: usize = 16;

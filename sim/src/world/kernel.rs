@@ -1,4 +1,4 @@
-//! The kernel: true time, one queue of events, and what everybody in the world shares.
+//! The simulation kernel: true time, the event queue, and the state that all hosts share.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -18,94 +18,94 @@ use crate::plan::{Extensions, Plan, SlowdownKind};
 use crate::rng::Rng;
 use crate::seen::{Host, Item, Line, Seen, What};
 
-/// Something that will happen.
+/// A scheduled simulation event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A service's process starts.
     ServiceStart(u32),
-    /// A service sends the next of its messages.
+    /// A service sends its next message.
     Work(u32),
-    /// Something its application does; of which life.
+    /// An application event, with its service and incarnation.
     App(u32, u32, AppEvent),
     /// A datagram reaches a service's socket.
     Datagram { service: u32, letter: Rc<Letter> },
-    /// A datagram goes to every service.
+    /// A datagram is broadcast to every service.
     Broadcast { letter: Rc<Letter>, broker: Option<u32> },
-    /// A dial comes to an end.
+    /// A connection attempt succeeds, fails or is repeated.
     Dial { line: Line, tries: u32 },
-    /// Bytes have reached the broker, up to this place in the stream.
+    /// Bytes reach the broker, up to stream offset `upto`.
     ToBroker { line: Line, upto: u64 },
-    /// Bytes have reached the service.
+    /// Bytes reach the service, up to stream offset `upto`.
     ToService { line: Line, upto: u64 },
-    /// The service's end is closed, and the broker learns of it.
+    /// The broker detects that the service's end is closed.
     BrokerLearns(Line),
-    /// The broker's end is closed, and the service learns of it.
+    /// The service detects that the broker's end is closed.
     ServiceLearns { line: Line, reset: bool },
-    /// A service is woken for its deadline, if that is still this.
+    /// A service's timer fires, unless its deadline is no longer `at`.
     Wake { service: u32, life: u32, at: u64 },
-    /// A service ends a turn that took in several inputs; in full fidelity, it polls what was woken.
+    /// A service ends a turn that batched inputs. In full fidelity, it polls its woken tasks.
     EndTurn { service: u32, life: u32 },
     /// A broker's process starts.
     BrokerStart(u32),
-    /// A broker executes what waits.
+    /// A broker executes queued commands.
     BrokerStep { broker: u32, life: u32 },
-    /// A broker looks after its blocked connections.
+    /// A broker checks its blocked commands for timeouts.
     BrokerTick { broker: u32, life: u32 },
-    /// An announcer speaks; which of its voices.
+    /// An announcer sends a datagram, unless its timer generation is no longer `voice`.
     Announce { broker: u32, voice: u32 },
     /// A fault of the plan begins.
     FaultBegins(u32),
-    /// It ends.
+    /// A fault of the plan ends.
     FaultEnds(u32),
     /// A permanent fault begins.
     PermanentFault(u32),
     /// Brokers close the connections that have outlasted their idle timeout.
     CloseIdle,
-    /// Strangers send a few datagrams.
+    /// Hosts outside the fleet send a burst of datagrams.
     Flood(u32),
     /// The attacker of signed announcements sends a datagram.
     Attack,
-    /// A time of the world's own: the next part, or a look whether everything has come right.
+    /// The simulation checks whether to enter its next phase.
     Look,
 }
 
-/// A datagram. Thousands of services may be about to hear the same one.
+/// A datagram, shared because thousands of services may receive it.
 #[derive(Debug)]
 pub(crate) struct Letter {
     pub(crate) from: SocketAddr,
     pub(crate) payload: Bytes,
 }
 
-/// What an application does.
+/// A scheduled action of an application.
 #[derive(Clone, Debug)]
 pub(crate) enum AppEvent {
     /// A handler starts on a delivery.
     Start(u64),
-    /// It does what it does, in applications that are not the plan's, and ends so many microseconds later.
+    /// A user-supplied handler runs, and finishes this many microseconds later.
     Act(u64, u64),
-    /// It ends.
+    /// A handler finishes.
     Finish(u64),
-    /// A sender takes a message back.
+    /// A producer cancels a send.
     Cancel(u32),
-    /// A consumer is ended and started again.
+    /// A consumer unsubscribes, or subscribes again.
     Resubscribe(u32),
-    /// The handler of a message of a list queue ends.
+    /// A list queue handler finishes.
     Handled(u64),
-    /// A consumer of a list queue is ended and started again.
+    /// A list queue consumer unsubscribes, or subscribes again.
     Retake(u32),
-    /// An application calls services; its place in `ServicePlan::calls`.
+    /// The caller with this index in `ServicePlan::calls` starts a batch of calls.
     Call(u32),
-    /// The handler of a request ends.
+    /// A request handler finishes.
     Reply(u64),
-    /// So many messages of a channel were taken.
+    /// A listener has processed this many messages.
     Taken(ListenerId, u32),
-    /// A channel is listened to no more, or again; by its place.
+    /// The listener with this index in `ServicePlan::listens` stops, or starts again.
     Relisten(u32),
-    /// *Full only.* What a task waits for is over.
+    /// *Full only.* A task's timer fires.
     Timer(u64),
 }
 
-/// Everything shared: time, queue, randomness, network, and what was seen.
+/// The shared state: time, event queue, randomness, network and observations.
 pub(crate) struct Kernel {
     /// True time, in microseconds.
     pub(crate) at: u64,
@@ -117,13 +117,13 @@ pub(crate) struct Kernel {
     pub(crate) diagnostics: Vec<(u32, Diagnostic)>,
     pub(crate) net: Net,
     pub(crate) seen: Vec<Seen>,
-    /// In place of what the plan says of bodies and fates.
+    /// A user-supplied application, which replaces the plan's bodies and fates.
     pub(crate) application: Option<Rc<RefCell<dyn Application>>>,
     /// Events handled so far.
     pub(crate) events: u64,
-    /// Of the network's moments.
+    /// The source of randomness for the network.
     pub(crate) network: Rng,
-    /// Of hosts' and handlers' durations.
+    /// The source of randomness for hosts and handlers.
     pub(crate) hosts: Rng,
     order: Rng,
     queue: BinaryHeap<Reverse<Entry>>,
@@ -132,7 +132,7 @@ pub(crate) struct Kernel {
 
 struct Entry {
     at: u64,
-    /// Breaks ties, drawn in shuffled runs.
+    /// Orders simultaneous events. It is random in shuffled runs.
     tie: u64,
     sequence: u64,
     event: Event,
@@ -185,7 +185,7 @@ impl Kernel {
         }
     }
 
-    /// One that stands where this one is while it is lent.
+    /// Creates a placeholder that is swapped with this kernel while it is lent.
     pub(crate) fn stand_in(&self) -> Self {
         let plan = Plan {
             seed: self.plan.seed,
@@ -229,7 +229,7 @@ impl Kernel {
         self.extensions.window().map_or(count, |window| count.min(window.saturating_sub(open)))
     }
 
-    /// How late the broker's replies are at the moment, in microseconds.
+    /// The current extra delay of the broker's replies, in microseconds.
     pub(crate) fn lateness_us(&self, broker: u32) -> u64 {
         if let Some(SlowdownKind::Late(us)) = self.slowdown(broker) { us } else { 0 }
     }
@@ -251,19 +251,19 @@ impl Kernel {
         self.plan.work.get(item.0 as usize).map(|work| app::body(item, work))
     }
 
-    /// Lets something happen so much later, in microseconds.
+    /// Schedules an event `us` microseconds from now.
     pub(crate) fn after(&mut self, us: u64, event: Event) {
         self.at(self.at.saturating_add(us), event);
     }
 
-    /// Lets something happen at a true time, at once when that has passed.
+    /// Schedules an event at a true time, or now if that time has passed.
     pub(crate) fn at(&mut self, at: u64, event: Event) {
         self.sequence += 1;
         let tie = if self.plan.shuffled { self.order.next() } else { 0 };
         self.queue.push(Reverse(Entry { at: at.max(self.at), tie, sequence: self.sequence, event }));
     }
 
-    /// The next event; time jumps to it.
+    /// Takes the next event and advances the clock to it.
     pub(crate) fn next(&mut self) -> Option<Event> {
         let Reverse(entry) = self.queue.pop()?;
         self.at = entry.at;

@@ -11,7 +11,7 @@ use crate::plan::Extensions;
 
 /// A server looks for idle clients ten times a second.
 const PERIOD_US: u64 = 100_000;
-/// Its timer is unrelated to its clients', whose plans use round times.
+/// The offset of the server's timer, which keeps it out of step with the round times in plans.
 pub(super) const PHASE_US: u64 = 37_300;
 
 pub(super) fn is_denied(extensions: &Extensions, words: &[Bytes]) -> bool {
@@ -20,8 +20,8 @@ pub(super) fn is_denied(extensions: &Extensions, words: &[Bytes]) -> bool {
     extensions.denied_commands.iter().any(matches)
 }
 
-/// The reply to a `SCAN` whose page holds only unrelated keys. The model's own cursors are hashes, far above these, so it
-/// treats the last of these cursors as the start.
+/// The reply to a `SCAN` whose page holds only unrelated keys. The model's own cursors are hashes, far above these, so
+/// it treats the last of these cursors as the start.
 pub(super) fn unrelated_page(extensions: &Extensions, words: &[Bytes]) -> Option<Value> {
     let (pages, [name, cursor, ..]) = (extensions.unrelated_scan_pages?, words) else { return None };
     let cursor: u64 = std::str::from_utf8(cursor).ok()?.parse().ok()?;

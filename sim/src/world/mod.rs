@@ -46,13 +46,13 @@ pub struct World {
     hash: TraceHash,
     tail: Tail,
     phase: Phase,
-    /// Goes on after a violation: to see which others follow.
+    /// Whether the run continues after a violation, to find further ones.
     exhaustive: bool,
     /// An invariant whose violation ends even an exhaustive run.
     until: Option<u8>,
     most_events: u64,
     watcher: Option<Box<Watcher>>,
-    /// True time at which the present phase must be over.
+    /// The true time by which the current phase must end.
     bound: u64,
 }
 
@@ -86,7 +86,7 @@ impl World {
         self.watcher = Some(Box::new(watcher));
     }
 
-    /// Puts an application in the place of the plan's.
+    /// Replaces the plan's application with a user-supplied one.
     pub(crate) fn host(&mut self, application: Rc<RefCell<dyn app::Application>>) {
         self.k.application = Some(application);
     }
@@ -114,7 +114,7 @@ impl World {
         self.report()
     }
 
-    /// Moves until it is over. What was seen by then can be reported even if this panics.
+    /// Processes events until the run ends. After a panic, the observations so far can still be reported.
     pub(crate) fn drive(&mut self) {
         while self.phase != Phase::End
             && self.k.events < self.most_events
@@ -212,7 +212,7 @@ impl World {
         }
     }
 
-    /// The paused service that an event is for.
+    /// The service that must defer this event because it is paused, if any.
     fn held_back(&mut self, event: &Event) -> Option<&mut ServiceHost> {
         let service = match event {
             Event::Work(service)
@@ -262,7 +262,7 @@ impl World {
 
     // ---- datagrams ----
 
-    /// One datagram on the segment: every service hears it for itself, or does not.
+    /// Delivers a datagram to every service, with independent loss, duplication and corruption for each.
     fn broadcast(&mut self, letter: &Rc<Letter>, broker: Option<u32>) {
         let net = self.k.plan.network.clone();
         let loss = net.udp_loss.saturating_add(self.k.net.extra_loss);
@@ -298,7 +298,7 @@ impl World {
 
     // ---- connections ----
 
-    /// A dial reaches its end: accepted, refused, or tried again because nobody answers.
+    /// Completes a connection attempt: it is accepted, refused, or repeated if the broker is unreachable.
     fn dial(&mut self, line: Line, tries: u32) {
         let Some(conn) = self.k.net.get(line) else { return };
         if !conn.client_open {
@@ -306,7 +306,7 @@ impl World {
             return;
         }
         let Some(broker) = conn.broker else {
-            // Where nobody ever was: half of the addresses refuse, half are silent.
+            // The address belongs to no broker: half of these dials are refused, and half get no response.
             if line.0.is_multiple_of(2) {
                 self.for_line(line, |host, k, line| host.dialled(k, line, true));
             }
@@ -318,7 +318,7 @@ impl World {
             .any(|toward| self.k.net.cut_until(service, broker, toward).is_some());
         let Some(host) = self.brokers.get_mut(broker as usize) else { return };
         if cut || host.machine_down {
-            // The system sends its SYN again: after 1 s, 3 s, 7 s, and so on.
+            // TCP retransmits the SYN after 1 s, 3 s, 7 s, and so on.
             if tries < 6 {
                 self.k.after(1_000_000 << tries, Event::Dial { line, tries: tries + 1 });
             }
@@ -371,7 +371,7 @@ impl World {
                     self.enter(Phase::Quiesce);
                     for service in 0..self.services.len() as u32 {
                         self.with_service(service, |host, k| host.shutdown(k, GRACE_US));
-                        // Thousands of services that hang up everywhere say more than should be kept for later.
+                        // Drain after each service: thousands of disconnects are too many observations to buffer.
                         self.look_at_seen();
                     }
                     self.bound = self.k.at + GRACE_US + 10_000_000;
@@ -397,7 +397,7 @@ impl World {
         self.k.see(Host::World, What::Phase(phase));
     }
 
-    /// Whoever is down is started: what does not come right now never will.
+    /// Starts every broker and service that is down, so that the system has all it needs to recover.
     fn heal(&mut self) {
         for broker in &mut self.brokers {
             broker.start(&mut self.k);
@@ -435,7 +435,7 @@ impl World {
     }
 }
 
-/// How often the world looks whether everything has come right, in microseconds.
+/// The interval between checks whether the run has settled or stopped, in microseconds.
 const LOOK_US: u64 = 100_000;
-/// The grace of the final shutdown, in microseconds.
+/// The grace period of the final shutdown, in microseconds.
 const GRACE_US: u64 = 5_000_000;

@@ -1,7 +1,7 @@
-//! The network: connections as two ordered streams of bytes, cut and glued anywhere, and what keeps them from flowing.
+//! The network: partitions, and connections as two ordered byte streams that can be split or merged anywhere.
 //!
-//! What the bytes are is nobody's business here: a stream is a count of bytes written and of bytes arrived. Their
-//! meaning travels beside it, as values (fast fidelity) or as bytes (full fidelity).
+//! The transport ignores the content: a stream is a count of bytes written and of bytes arrived. The content is stored
+//! beside it, as values (fast fidelity) or as bytes (full fidelity).
 //!
 //! Not modelled: congestion control, retransmission of single segments, path MTU, name resolution, TLS records.
 
@@ -19,21 +19,21 @@ use crate::fleeting::Fleeting;
 use crate::plan::Way;
 use crate::seen::Line;
 
-/// All connections of a run, and what is cut off at the moment.
+/// All connections of a run, and the current network partitions.
 #[derive(Default)]
 pub(crate) struct Net {
     conns: Vec<Option<Conn>>,
     cuts: Vec<Cut>,
-    /// Added to the plan's loss of datagrams while a fault lasts, in parts per million.
+    /// Added to the plan's datagram loss while a fault lasts, in parts per million.
     pub(crate) extra_loss: u32,
 }
 
-/// One connection, from the dial to the moment when both ends have forgotten it.
+/// One connection, from the dial until both ends are closed.
 pub(crate) struct Conn {
     pub(crate) service: u32,
-    /// *Fast only.* What its engine calls it, while it has it.
+    /// *Fast only.* The engine's id for the connection, while the engine uses it.
     pub(crate) client: Option<ConnId>,
-    /// Who answers at the address; nobody where no broker ever was.
+    /// The broker at the dialled address, or `None` if the address belongs to no broker.
     pub(crate) broker: Option<u32>,
     pub(crate) broker_life: u32,
     pub(crate) client_open: bool,
@@ -41,26 +41,26 @@ pub(crate) struct Conn {
     pub(crate) up: Pipe,
     pub(crate) down: Pipe,
     pub(crate) cargo: Cargo,
-    /// Commands that have arrived whole and wait for the broker.
+    /// Commands that have arrived completely and wait to be executed.
     pub(crate) inbox: Fleeting<Vec<Bytes>>,
 }
 
-/// One direction.
+/// One direction of a connection.
 #[derive(Default)]
 pub(crate) struct Pipe {
-    /// Bytes the sender's kernel has taken.
+    /// Bytes that the sender's socket has accepted.
     pub(crate) written: u64,
     /// Bytes the receiver may read.
     pub(crate) arrived: u64,
-    /// When the last of them arrives: nothing overtakes it.
+    /// The arrival time of the last byte written. Later bytes cannot arrive before it.
     last_at: u64,
 }
 
-/// What the bytes mean.
+/// The content of a connection.
 pub(crate) enum Cargo {
-    /// Values, each with the place of its last byte.
+    /// Commands and replies as values, each with its end offset in the stream.
     Values { commands: Fleeting<(u64, Command)>, replies: Fleeting<(u64, Reply)> },
-    /// Bytes, not yet taken by the receiver; and where each reply ends.
+    /// Encoded bytes that the receiver has not read yet.
     Bytes(Box<Stream>),
 }
 
@@ -69,7 +69,7 @@ pub(crate) enum Cargo {
 pub(crate) struct Stream {
     pub(crate) up: VecDeque<u8>,
     pub(crate) down: VecDeque<u8>,
-    /// Where each reply ends.
+    /// The end offset of each reply.
     pub(crate) ends: VecDeque<u64>,
     pub(crate) requests: crate::wire::Requests,
 }
@@ -88,7 +88,7 @@ struct Cut {
     way: Way,
 }
 
-/// A direction, for the one who writes.
+/// The direction in which bytes travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Toward {
     Broker,
@@ -110,7 +110,7 @@ impl Net {
         self.conns.get_mut(line.0 as usize)?.as_mut()
     }
 
-    /// Forgets a connection whose ends are both closed.
+    /// Removes a connection if both its ends are closed.
     pub(crate) fn sweep(&mut self, line: Line) {
         if let Some(slot) = self.conns.get_mut(line.0 as usize)
             && slot.as_ref().is_some_and(|conn| !conn.client_open && !conn.server_open)
@@ -132,7 +132,7 @@ impl Net {
         self.cuts.retain(|cut| cut.fault != fault);
     }
 
-    /// Until when nothing passes from one to the other; none when it does.
+    /// The true time until which a partition blocks this direction, or `None` if it is open.
     pub(crate) fn cut_until(&self, service: u32, broker: u32, toward: Toward) -> Option<u64> {
         let bars = |way: Way| match way {
             Way::Both => true,
@@ -148,7 +148,7 @@ impl Net {
 }
 
 impl Kernel {
-    /// One way through the network, in microseconds.
+    /// Draws a one-way latency, in microseconds.
     pub(crate) fn latency(&mut self) -> u64 {
         let net = &self.plan.network;
         let (base, jitter, spike, spike_us) = (net.latency_us, net.jitter_us, net.spike, net.spike_us);
@@ -159,7 +159,7 @@ impl Kernel {
         us
     }
 
-    /// Sends so many bytes on their way, whole or in two pieces. What they mean must be in the cargo already.
+    /// Transmits `bytes` bytes, in one or two segments. Their content must already be in the connection's [`Cargo`].
     pub(crate) fn ship(&mut self, line: Line, toward: Toward, bytes: u64) {
         if bytes == 0 {
             return;
@@ -188,7 +188,7 @@ impl Kernel {
         }
     }
 
-    /// The other end learns that this one is closed: after everything written before, or, by a reset, at once.
+    /// Sends a close to the peer. An orderly close arrives after all bytes written before it; a reset does not wait.
     pub(crate) fn part(&mut self, line: Line, toward: Toward, reset: bool) {
         let latency = self.latency();
         let now = self.at;
@@ -217,7 +217,7 @@ impl Conn {
         }
     }
 
-    /// Bytes the service's kernel still takes.
+    /// The free space in the service's send buffer, in bytes.
     pub(crate) fn room(&self, send_buffer: u64) -> u64 {
         send_buffer.saturating_sub(self.up.written - self.up.arrived)
     }

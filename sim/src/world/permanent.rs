@@ -105,7 +105,7 @@ pub(super) fn opens_read_connection(words: &[Bytes]) -> bool {
     matches!(words, [command, .., name] if command == "HELLO" && is_read_connection(name))
 }
 
-/// A read connection's name says after a colon what it reads. A command connection's name has no colon.
+/// Whether a client name belongs to a read connection. Only those have a colon, followed by the source they read.
 fn is_read_connection(name: &[u8]) -> bool {
     name.contains(&b':')
 }

@@ -1,4 +1,4 @@
-//! Inputs of an engine, kept so that a fresh engine can be fed the same: it must say the same.
+//! Records an engine's inputs and replays them into a fresh engine, which must produce the same outputs.
 
 #![allow(clippy::result_large_err, reason = "what an engine refuses is passed on as it is")]
 
@@ -22,7 +22,7 @@ use flota_core::time::Now;
 
 use crate::seen::TraceHash;
 
-/// Something the world says to an engine.
+/// An engine input that the driver supplies: I/O, a timeout or the shutdown.
 #[derive(Clone)]
 pub(crate) enum Input {
     Datagram(SocketAddr, Bytes),
@@ -35,7 +35,7 @@ pub(crate) enum Input {
     Shutdown(Duration),
 }
 
-/// Something the application asks of it.
+/// A recorded call to the engine: an [`Input`] or a request from the application.
 #[derive(Clone)]
 enum Ask {
     World(Input),
@@ -53,10 +53,10 @@ enum Ask {
     Taken(ListenerId, u32),
 }
 
-/// Passes everything on to an engine and, for some lives, keeps it.
+/// Forwards calls to an engine and, for some incarnations, records them.
 pub(crate) struct Recorder {
     kept: Option<Box<Kept>>,
-    /// The clocks of the last input.
+    /// The time of the last input.
     last: Now,
 }
 
@@ -66,7 +66,7 @@ struct Kept {
     seed: Seed,
     now: Now,
     asked: Vec<Asked>,
-    /// A hash of what was said, after each output.
+    /// The running hash of the outputs. `marks` holds its value after each output.
     said: TraceHash,
     marks: Vec<u64>,
 }
@@ -74,11 +74,11 @@ struct Kept {
 struct Asked {
     now: Now,
     ask: Ask,
-    /// How many outputs had been taken before.
+    /// The number of outputs polled before this call.
     said: usize,
 }
 
-/// Beyond so many inputs a life is too long to be kept.
+/// A recording is discarded once it has more inputs and outputs than this.
 const INPUTS_MAX: usize = 200_000;
 
 impl Recorder {
@@ -184,7 +184,7 @@ impl Recorder {
         output
     }
 
-    /// The clocks of the last input: all that an engine knows of the time.
+    /// The time of the last input, which is the engine's only source of time.
     pub(crate) fn last(&self) -> Now {
         self.last
     }
@@ -199,12 +199,13 @@ impl Recorder {
         }
     }
 
-    /// Keeps nothing more.
+    /// Stops recording and discards the recording.
     pub(crate) fn stop(&mut self) {
         self.kept = None;
     }
 
-    /// Feeds a fresh engine with what was kept: how many inputs and outputs, and the first output that differs.
+    /// Replays the recording, if any, into a fresh engine. Returns the number of inputs and outputs, and the first
+    /// output that differs.
     pub(crate) fn rerun(&self) -> Option<(u64, Option<(u64, String)>)> {
         let kept = self.kept.as_deref()?;
         let engine = Engine::new(kept.config.clone(), kept.who, kept.seed, kept.now).ok()?;
@@ -221,7 +222,7 @@ impl Recorder {
     }
 }
 
-/// A fresh engine that is told the same.
+/// The state of a replay into a fresh engine.
 struct Again<'a> {
     engine: Engine,
     said: TraceHash,
@@ -230,7 +231,7 @@ struct Again<'a> {
 }
 
 impl Again<'_> {
-    /// Takes outputs until so many were taken in all; the first one that differs.
+    /// Polls until `until` outputs were taken in total. Returns the first one that differs from the recording.
     fn listen(&mut self, until: usize) -> Option<String> {
         while self.taken < until {
             let output = self.engine.poll_output();
@@ -263,7 +264,7 @@ impl Again<'_> {
     }
 }
 
-/// Takes an output into a hash: what it says, without a text for the most frequent ones.
+/// Adds an output to a hash. The most frequent kinds are hashed without being formatted.
 fn take_in(said: &mut TraceHash, output: &Output) {
     match output {
         Output::Wait(until) => said.word(until.map_or(u64::MAX, |until| until.0)),
@@ -276,7 +277,7 @@ fn take_in(said: &mut TraceHash, output: &Output) {
     }
 }
 
-/// Takes words and letters into a hash.
+/// Feeds formatted text and command arguments into a hash.
 struct Letters<'a>(&'a mut TraceHash);
 
 impl Write for Letters<'_> {

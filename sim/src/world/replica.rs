@@ -48,7 +48,7 @@ pub(super) fn arrival(plan: &Replication, broker: u32, written: u64) -> u64 {
     let mut at = written + plan.lag_us;
     let freezes = || plan.freezes.iter().filter(|freeze| freeze.broker == broker);
     let periods = || freezes().map(|freeze| freeze.at_ms * 1_000..(freeze.at_ms + freeze.for_ms) * 1_000);
-    // Each step leaves one freeze behind.
+    // Each iteration skips one freeze.
     while let Some(period) = periods().find(|period| period.contains(&at)) {
         at = period.end;
     }

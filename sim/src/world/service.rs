@@ -1,4 +1,4 @@
-//! A service in the world: a machine with clocks, and the process that runs on it at the moment.
+//! A simulated service host: a machine with clocks, and its current process.
 
 use std::net::SocketAddr;
 
@@ -12,22 +12,22 @@ use crate::clock::HostClock;
 use crate::plan::{Fidelity, Plan};
 use crate::seen::{Host, Item, Line, What};
 
-/// A service.
+/// One service's machine and process.
 pub(crate) struct ServiceHost {
     pub(crate) index: u32,
     pub(crate) clock: HostClock,
-    /// Starts of its process so far.
+    /// How many times the process has started.
     pub(super) lives: u32,
     fidelity: Fidelity,
     pub(super) process: Option<Process>,
     paused: bool,
     held: Vec<Event>,
-    /// Its messages, in the order of their times; where it is in them.
+    /// The service's messages in order of send time. `next` is the index of the next one.
     work: Vec<u32>,
     next: usize,
     /// Under closed-loop load: the sends that are not resolved yet.
     unresolved: u32,
-    /// Whether a message is due and waits for one of them.
+    /// Whether a message is due but must wait until a send is resolved.
     is_window_full: bool,
 }
 
@@ -60,7 +60,7 @@ impl ServiceHost {
         }
     }
 
-    // ---- its process ----
+    // ---- process ----
 
     pub(crate) fn start(&mut self, k: &mut Kernel) {
         if self.process.as_ref().is_some_and(|process| !process.is_stopped()) {
@@ -75,7 +75,7 @@ impl ServiceHost {
         });
     }
 
-    /// Kills the process; with its machine, nobody is told.
+    /// Kills the process. If `machine` fails too, the brokers are not notified.
     pub(crate) fn crash(&mut self, k: &mut Kernel, machine: bool) {
         self.paused = false;
         self.held.clear();
@@ -95,7 +95,7 @@ impl ServiceHost {
         }
     }
 
-    /// After an ordered stop: a new process, whether or not the old one has come to its end.
+    /// Starts a new process after a graceful shutdown, killing the old one if it has not stopped yet.
     pub(crate) fn restart(&mut self, k: &mut Kernel) {
         if self.process.as_ref().is_some_and(|process| !process.is_stopped()) {
             self.crash(k, false);
@@ -116,17 +116,17 @@ impl ServiceHost {
         }
         self.paused = false;
         k.see(Host::Service(self.index), What::Resumed);
-        // What has arrived is read before time passes.
+        // Deliver pending input before firing timers.
         let (time, rest): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.held).into_iter().partition(|event| matches!(event, Event::Wake { .. }));
         for event in rest {
             k.at(k.at, event);
         }
         for event in time {
-            // After everything of this moment, whatever the order of equal times.
+            // Fire 1 µs later, so that the timer follows all of that input even if simultaneous events are shuffled.
             let Event::Wake { service, life, .. } = event else { continue };
             if life != self.lives {
-                // An earlier process's: it must not put off this one's.
+                // A timer of an earlier incarnation must not postpone the current one's.
                 continue;
             }
             let at = k.at + 1;
@@ -139,12 +139,12 @@ impl ServiceHost {
         }
     }
 
-    /// Keeps an event for the time when it goes on; none that its machine takes in without it.
+    /// Defers an event until the process resumes. Call it only if [`holds`](Self::holds) is true.
     pub(crate) fn hold(&mut self, event: Event) {
         self.held.push(event);
     }
 
-    /// Whether an event for its process has to wait: it stands still. Sockets belong to its machine, which does not.
+    /// Whether an event must wait because the process is paused. In full fidelity, the machine's sockets still receive.
     pub(crate) fn holds(&self, event: &Event) -> bool {
         let arrives = matches!(event, Event::Datagram { .. } | Event::ToService { .. } | Event::ServiceLearns { .. });
         self.paused && !(arrives && self.fidelity == Fidelity::Full)
@@ -154,7 +154,7 @@ impl ServiceHost {
         self.process.as_ref().is_none_or(Process::is_stopped)
     }
 
-    /// All its messages are handed over, and none is in a handler's hands.
+    /// Whether all the service's messages are submitted and its application has nothing in flight.
     pub(crate) fn is_settled(&self, plan: &Plan) -> bool {
         let idle = match &self.process {
             Some(Process::Fast(process)) => process.is_settled(),
@@ -164,7 +164,7 @@ impl ServiceHost {
         self.next_work(plan).is_none() && idle
     }
 
-    /// Feeds what was recorded to a fresh engine.
+    /// Replays the process's recording, if any, into a fresh engine and records the result.
     pub(crate) fn rerun(&mut self, k: &mut Kernel) {
         if let Some(Process::Fast(process)) = &mut self.process
             && let Some((inputs, differs)) = process.recorder.rerun()
@@ -174,9 +174,9 @@ impl ServiceHost {
         }
     }
 
-    // ---- events for its process ----
+    // ---- process events ----
 
-    /// When it sends its next message, in microseconds of true time.
+    /// When the service sends its next message, in microseconds of true time.
     pub(crate) fn next_work(&self, plan: &Plan) -> Option<u64> {
         let item = self.work.get(self.next)?;
         plan.work.get(*item as usize).map(|work| work.at_ms * 1000)
@@ -201,7 +201,7 @@ impl ServiceHost {
         }
     }
 
-    /// Lets a waiting message go if the observation made room in the window of a closed-loop load.
+    /// Sends a waiting message if the observation frees capacity in the window of a closed-loop load.
     pub(crate) fn refill_window(&mut self, k: &mut Kernel, what: &What) {
         self.unresolved = match what {
             What::Done { .. } | What::Submitted { accepted: Err(_), .. } => self.unresolved.saturating_sub(1),
@@ -230,7 +230,7 @@ impl ServiceHost {
         }
     }
 
-    /// A handler has ended the process: it is started again.
+    /// Crashes the process on behalf of a handler, and schedules its restart.
     fn end_by_handler(&mut self, k: &mut Kernel) {
         self.crash(k, false);
         let us = 500_000 + k.hosts.below(1_500_000);

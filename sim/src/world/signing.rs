@@ -1,4 +1,4 @@
-//! Signed announcements: the announcers' signatures, and an attacker who captures every datagram but has no key.
+//! Signed announcements: the announcers' signatures, and an attacker that captures every datagram but has no key.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ pub(crate) struct Signing {
     /// The time in each broker's latest signature.
     last_us: BTreeMap<u32, u64>,
     sent: Vec<Signed>,
-    /// How many of `sent` the oracle knows.
+    /// How many of `sent` were passed to the oracle.
     judged: usize,
 }
 
@@ -49,7 +49,7 @@ impl Signing {
         &self.sent[std::mem::replace(&mut self.judged, self.sent.len())..]
     }
 
-    /// Makes a datagram from a captured one.
+    /// Forges or replays a captured datagram.
     fn attack(&self, rng: &mut Rng) -> Option<Bytes> {
         let is_down = |sent: &&Signed| sent.datagram.windows(6).any(|bytes| bytes == b"\tdown\t");
         let back = if rng.chance(500_000) { rng.below(8) } else { rng.below(self.sent.len().max(1) as u64) };

@@ -1,4 +1,4 @@
-//! The application of a service in fast fidelity: what it sends, how it handles, and what it is told.
+//! A service's application in fast fidelity: sends messages, runs handlers and receives the engine's events.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ use crate::clock::HostClock;
 use crate::plan::Work;
 use crate::seen::{CallEnd, Delivered, Given, Item, Place, What};
 
-/// A delivery that the application has.
+/// A delivery in flight.
 pub(super) struct Held {
     delivery: DeliveryId,
     sub: u32,
     item: Option<Item>,
     attempt: u32,
-    /// What its handler has come to, once it has: in applications that are not the plan's.
+    /// The outcome of a user-supplied handler, once it has run.
     deed: Option<Deed>,
-    /// Its handler has begun.
+    /// The handler has started.
     started: bool,
-    /// It has its verdict, and waits for what the broker makes of it.
+    /// The verdict is given, and awaits the broker's confirmation.
     settled: bool,
 }
 
@@ -85,7 +85,7 @@ impl FastService {
         self.submit_op(k, clock, now, item, push.into());
     }
 
-    /// Whether the process lives on.
+    /// Handles an application event. Returns `false` if a handler crashes the process.
     pub(crate) fn app(&mut self, k: &mut Kernel, clock: &HostClock, event: AppEvent) -> bool {
         let now = clock.now(k.at);
         match event {
@@ -128,7 +128,8 @@ impl FastService {
         let usual = self.plan.consumes.get(sub as usize).map_or(1_000, |consume| consume.handler_us);
         match deed {
             _ if k.application.is_some() => {
-                // What it does comes anywhere in its time: a crash is before it, or between it and the verdict.
+                // The handler runs at a random instant of its duration, so a crash can come before its effect, or
+                // between its effect and its verdict.
                 let us = k.hosts.exponential(usual);
                 let act_us = k.hosts.below(us + 1);
                 k.after(act_us, Event::App(self.index, self.life, AppEvent::Act(number, us - act_us)));
@@ -148,7 +149,7 @@ impl FastService {
         true
     }
 
-    /// The handler of an application that is not the plan's does what it does. Whether the process lives on.
+    /// Runs a user-supplied handler. Returns `false` if it crashes the process.
     fn act(&mut self, k: &mut Kernel, number: u64, rest_us: u64) -> bool {
         let (service, life, stopped) = (self.index, self.life, self.stopped);
         let Some(held) = self.hands.get_mut(&number).filter(|held| !held.settled && !stopped) else { return true };
@@ -168,7 +169,7 @@ impl FastService {
             Deed::SettleTwice(given) => {
                 let delivery = held.delivery;
                 self.settle(k, now, number, given);
-                // The second time it names nothing: the engine must say so and change nothing.
+                // The delivery id is stale now: the engine must reject the second verdict and change nothing.
                 let live = self.recorder.settle(&mut self.engine, now, delivery, verdict(given), true).is_ok();
                 k.see(self.host(), What::Settled { hand: self.hand(number), verdict: given, live });
             }
@@ -214,7 +215,7 @@ impl FastService {
         k.after(us, Event::App(self.index, self.life, AppEvent::Resubscribe(sub)));
     }
 
-    // ---- what the engine tells ----
+    // ---- engine events ----
 
     pub(super) fn hear(&mut self, k: &mut Kernel, now: Now, event: Said) {
         match event {
@@ -251,14 +252,14 @@ impl FastService {
                 k.see(self.host(), What::Answered { hand: self.hand(number), result });
                 self.drop_hand(number);
             }
-            // Its handler ends soon, and its answer goes nowhere.
+            // The request's handler ends soon, and its reply is discarded.
             Said::Overdue { delivery, .. } if self.is_request(delivery) => {}
             Said::Overdue { delivery, .. } if self.give_up_mail(k, now, delivery, Given::Retry) => {}
             Said::Fenced { delivery, .. } if self.give_up_mail(k, now, delivery, Given::Release) => {}
             Said::Overdue { delivery, .. } => {
                 let Some(number) = self.numbers.get(&delivery).copied() else { return };
                 k.see(self.host(), What::Overdue(self.hand(number)));
-                // As a driver does: the handler is ended, and the message is tried again.
+                // Like a driver, cancel the handler and retry the message.
                 self.settle(k, now, number, Given::Retry);
             }
             Said::Fenced { delivery, .. } => self.fenced(k, now, delivery),
@@ -278,7 +279,7 @@ impl FastService {
                 }
             }
             Said::Heard(heard) => self.heard(k, &heard),
-            // A gauge.
+            // Lag is only a gauge, so it is not recorded.
             Said::Behind { .. } => {}
             Said::Gap(gap) => k.see(self.host(), What::Missed(Box::new(app::missed(&gap, &k.plan, self.index)))),
             Said::Warning(warning) => k.see(self.host(), What::Warned(warning)),
@@ -289,8 +290,8 @@ impl FastService {
         }
     }
 
-    /// Somebody else may have it by now. As a driver does: what nobody has begun to handle is given back, and a handler that
-    /// runs goes on, and says what came of it.
+    /// Handles a fenced delivery, which another consumer may have by now. Like a driver, releases the message if its
+    /// handler has not started. A running handler continues and gives its verdict.
     fn fenced(&mut self, k: &mut Kernel, now: Now, delivery: DeliveryId) {
         let Some(number) = self.numbers.get(&delivery).copied() else { return };
         k.see(self.host(), What::Fenced(self.hand(number)));
@@ -328,7 +329,8 @@ impl FastService {
             token: delivery.fence.as_ref().map(|fence| fence.token.0),
         };
         k.see(self.host(), What::Delivered(Box::new(delivered)));
-        // Most handlers start at once; some wait for a turn. That would blur the rates that unequal brokers are judged by.
+        // Most handlers start immediately and some are delayed, except in runs with unequal brokers, where a delay
+        // would distort the rates that the oracle checks.
         let us = if k.extensions.unequal.is_none() && k.hosts.chance(200_000) { k.hosts.below(50_000) } else { 0 };
         k.after(us, Event::App(self.index, self.life, AppEvent::Start(number)));
     }
@@ -340,7 +342,7 @@ impl FastService {
     }
 }
 
-/// What a handler does with what is in its hand: as it has decided, or as the plan wants it.
+/// The outcome of a delivery's handler: the user-supplied handler's result, or else the fate in the plan.
 fn deed(k: &Kernel, service: u32, held: &Held) -> Deed {
     if k.application.is_some() {
         return held.deed.unwrap_or(Deed::Hang);

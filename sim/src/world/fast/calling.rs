@@ -1,4 +1,4 @@
-//! What an application does with services in fast fidelity: it calls them, and answers.
+//! Request-reply in fast fidelity: the application calls services and serves requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use super::super::{app, config};
 use super::FastService;
 use crate::seen::{CallEnd, What};
 
-/// The calls of one process, and what it serves.
+/// The callers and servers of one process.
 #[derive(Default)]
 pub(super) struct Calling {
     made: u32,
     calls: BTreeMap<CallId, u64>,
     servers: BTreeMap<SubId, u32>,
-    /// Requests in hand, with the answers that they will get.
+    /// Requests in flight, with their prepared replies.
     requests: BTreeMap<u64, (DeliveryId, Result<Content, String>)>,
     in_hand: BTreeSet<DeliveryId>,
 }
@@ -35,7 +35,7 @@ impl Calling {
 }
 
 impl FastService {
-    /// Serves what the plan says, and begins to call.
+    /// Starts the plan's servers and schedules the first calls.
     pub(super) fn serve_all(&mut self, k: &mut Kernel, now: Now) {
         for (serves, at) in self.plan.serves.clone().iter().zip(0u32..) {
             if let Ok(id) = self.recorder.serve(&mut self.engine, now, config::serve(&k.plan, serves)) {
@@ -47,7 +47,7 @@ impl FastService {
         }
     }
 
-    /// Calls a few times at once, and again after a while.
+    /// Starts a batch of calls and schedules the next batch.
     pub(super) fn call(&mut self, k: &mut Kernel, now: Now, at: u32) {
         let Some(calls) = self.plan.calls.get(at as usize).cloned() else { return };
         if self.stopping || !k.is_calling() {
@@ -71,7 +71,7 @@ impl FastService {
         k.see(self.host(), What::CallEnded { number, end });
     }
 
-    /// A request is the application's.
+    /// Starts the handler of a delivered request.
     pub(super) fn requested(&mut self, k: &mut Kernel, now: Now, delivery: &Delivery) {
         let Some(at) = self.calling.servers.get(&delivery.sub).copied() else { return };
         let body = delivery.batch.field(delivery.index as usize, b"payload").unwrap_or_default();
@@ -94,11 +94,11 @@ impl FastService {
             Ok(content) => Verdict::Answer(content),
             Err(why) => Verdict::Retry { reason: why.into(), after: None },
         };
-        // Stale: its server has given it back.
+        // Fails with `Stale` if the server has already released the request.
         let _ = self.recorder.settle(&mut self.engine, now, delivery, verdict, number.is_multiple_of(2));
     }
 
-    /// Whether it is a request that somebody here has in hand.
+    /// Whether a delivery is a request in flight in this process.
     pub(super) fn is_request(&self, delivery: DeliveryId) -> bool {
         self.calling.in_hand.contains(&delivery)
     }

@@ -1,4 +1,4 @@
-//! What an application hears of channels in fast fidelity.
+//! Broadcast listeners in fast fidelity.
 
 use flota_core::op::Listen;
 use flota_core::output::Heard;
@@ -10,7 +10,7 @@ use super::FastService;
 use crate::seen::{Broadcast, What};
 
 impl FastService {
-    /// Listens to every channel of the plan; in a loop of listening and not, if the plan says so.
+    /// Starts the plan's listeners and, if the plan has a subscribe loop, schedules their stops and restarts.
     pub(super) fn listen_to_all(&mut self, k: &mut Kernel, now: Now) {
         let us = self.plan.subscribe_loop_ms * 1_000;
         for ear in 0..self.plan.listens.len() as u32 {

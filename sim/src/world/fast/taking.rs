@@ -1,4 +1,4 @@
-//! What an application does with messages of list queues in fast fidelity.
+//! List queue consumers in fast fidelity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,14 +15,14 @@ use super::FastService;
 use super::application::verdict;
 use crate::seen::{Given, Item, Mail, What};
 
-/// The consumers of list queues in one process, and what they have in hand.
+/// The list queue consumers of one process, and their deliveries in flight.
 #[derive(Default)]
 pub(super) struct Taking {
-    /// Their places in `ServicePlan::takes`.
+    /// Each subscription's index in `ServicePlan::takes`.
     takers: BTreeMap<SubId, u32>,
     mails: BTreeMap<DeliveryId, u64>,
     in_hand: BTreeMap<u64, (DeliveryId, Option<Item>)>,
-    /// What was retried or given back here once is handled the next time.
+    /// Messages that this process has retried or released once. Their next delivery succeeds.
     again: BTreeSet<Item>,
 }
 
@@ -43,7 +43,7 @@ impl Taking {
 }
 
 impl FastService {
-    /// Takes from every list queue of the plan; in a loop of subscribing and leaving, if the plan says so.
+    /// Starts the plan's list queue consumers and, with a subscribe loop, schedules their stops and restarts.
     pub(super) fn take_from_all(&mut self, k: &mut Kernel, now: Now) {
         let us = self.plan.subscribe_loop_ms * 1_000;
         for taker in 0..self.plan.takes.len() as u32 {
@@ -79,7 +79,7 @@ impl FastService {
         k.after(self.plan.subscribe_loop_ms * 1_000, Event::App(self.index, self.life, AppEvent::Retake(taker)));
     }
 
-    /// Whether a broker names a key that expires when a message is due of a queue that somebody takes from here.
+    /// Whether a push is a keyspace notification for the wake-up key of a list queue that this process consumes.
     pub(super) fn is_bell(&self, push: &Reply) -> bool {
         let key = push.view().items().and_then(|mut parts| parts.nth(2)?.as_str()).unwrap_or_default();
         let mut lists = self.taking.takers.values().filter_map(|taker| self.plan.takes.get(*taker as usize));
@@ -90,7 +90,7 @@ impl FastService {
         self.taking.takers.remove(&sub);
     }
 
-    /// A message is the application's.
+    /// Starts the handler of a delivered list queue message.
     pub(super) fn taken(&mut self, k: &mut Kernel, now: Now, delivery: &Delivery) {
         let Some(taker) = self.taking.takers.get(&delivery.sub).copied() else { return };
         let body = delivery.batch.field(delivery.index as usize, b"").unwrap_or_default();
@@ -116,7 +116,7 @@ impl FastService {
             Deed::Settle(given, _) => given,
             Deed::SettleTwice(_) | Deed::Crash | Deed::Hang => Given::Done,
         };
-        // Nobody counts how often it comes.
+        // List queues do not count deliveries, so retry or release each message only once.
         let once = matches!(given, Given::Retry | Given::Release);
         let given = if once && item.is_none_or(|item| !self.taking.again.insert(item)) { Given::Done } else { given };
         self.part(k, now, number, given);
@@ -125,12 +125,12 @@ impl FastService {
     fn part(&mut self, k: &mut Kernel, now: Now, number: u64, given: Given) {
         let Some((delivery, _)) = self.taking.in_hand.get(&number).copied() else { return };
         k.see(self.host(), What::Parted { hand: self.hand(number), verdict: given });
-        // Stale: its consumer has given it back.
+        // Fails with `Stale` if the consumer has already released the message.
         let _ = self.recorder.settle(&mut self.engine, now, delivery, verdict(given), number.is_multiple_of(2));
         self.taking.drop_mail(number);
     }
 
-    /// Its engine wants a handler ended, or says that somebody else has the message. Whether it is of a list queue.
+    /// Settles an overdue or fenced delivery with `given`. Returns `false` if it is not from a list queue.
     pub(super) fn give_up_mail(&mut self, k: &mut Kernel, now: Now, delivery: DeliveryId, given: Given) -> bool {
         let Some(number) = self.taking.mails.get(&delivery).copied() else { return false };
         self.part(k, now, number, given);

@@ -1,4 +1,4 @@
-//! The application of a process: a task for each message it sends, each of its consumers, and each handler.
+//! A service's application in full fidelity: one task for each send, consumer and handler.
 
 use std::future::{Future, pending, poll_fn};
 use std::pin::pin;
@@ -16,7 +16,7 @@ use super::outside::Outside;
 use crate::plan::{Consume, Fate, Knobs, Plan};
 use crate::seen::{Delivered, Given, Hand, Item, Place, What};
 
-/// What every task of an application holds.
+/// The handles that every application task holds.
 #[derive(Clone)]
 pub(super) struct App {
     pub(super) outside: Outside,
@@ -26,7 +26,7 @@ pub(super) struct App {
 // ---- sending ----
 
 impl App {
-    /// Sends one message, and waits for what comes of it as long as the plan lets it.
+    /// Sends one message and waits for the result, unless the plan cancels the send first.
     pub(super) async fn send(self, item: Item) {
         let Some(work) = self.outside.state().k.plan.work.get(item.0 as usize).cloned() else { return };
         let topic = self.outside.state().k.plan.destination(&work);
@@ -62,7 +62,7 @@ impl App {
             Some(Err(Error::Op(error))) => Err(error),
             Some(Err(Error::Rejected(Reject::Stopping))) => Err(OpError::NotSent(NotSent::Stopping)),
             Some(Err(Error::Stopped)) => Err(unknown()),
-            // The rest is for administrators.
+            // The remaining errors belong to administrative calls.
             Some(Err(error)) => {
                 state.see(What::Gap(format!("a reason to refuse a message of the plan: {error}")));
                 Err(OpError::NotSent(NotSent::Stopping))
@@ -76,7 +76,7 @@ impl App {
     }
 }
 
-/// Whoever stops waiting, and whoever outlives its driver, knows nothing: it may have been stored.
+/// The result of a send that was cancelled or outlived its driver: the message may have been stored.
 fn unknown() -> OpError {
     OpError::Ambiguous(Endpoint::Ip(([0, 0, 0, 0], 0).into()))
 }
@@ -84,7 +84,7 @@ fn unknown() -> OpError {
 // ---- consuming ----
 
 impl App {
-    /// Consumes; in a loop of subscribing and leaving, if the plan says so.
+    /// Runs a consumer, which repeatedly unsubscribes and resubscribes if the plan has a subscribe loop.
     pub(super) async fn consume(self, sub: u32, consume: Consume) {
         let period_us = self.outside.state().plan.subscribe_loop_ms * 1000;
         let knobs = self.outside.state().k.plan.knobs.clone();
@@ -110,7 +110,7 @@ impl App {
         }
     }
 
-    /// A loop of its own over the messages of a subscription, until the period is over; none when the client is closed.
+    /// Reads a subscription as a stream for one period. Returns `None` if the client is closed.
     async fn stream(&self, sub: u32, group: &Group, consume: &Consume, period_us: u64) -> Option<()> {
         self.outside.see(What::Subscribed(sub));
         let mut subscription = group.subscribe().await.ok()?;
@@ -125,7 +125,7 @@ impl App {
         Some(())
     }
 
-    /// It wants to leave a group: the grace of its handlers, unless everything ends anyway.
+    /// Records that a consumer unsubscribes, and returns its grace period. Returns `None` during shutdown.
     pub(super) fn leave(&self, sub: u32) -> Option<Duration> {
         let mut state = self.outside.state();
         if state.stopping {
@@ -142,7 +142,7 @@ impl App {
         self.outside.sleep(us).await;
     }
 
-    /// A message is the application's.
+    /// Records a delivery and determines its handler's outcome.
     pub(super) fn receive(&self, sub: u32, job: &Job) -> Received {
         let mut state = self.outside.state();
         let item = app::item_of(job.body());
@@ -182,7 +182,7 @@ impl App {
 
     async fn handle(self, job: Job, received: Received, usual_us: u64) {
         let Received { hand, item, deed } = received;
-        // Most handlers start at once; some wait for a turn.
+        // Most handlers start immediately, and some are delayed.
         let lag_us = self.outside.state().lag_us();
         if lag_us > 0 {
             self.outside.sleep(lag_us).await;
@@ -195,12 +195,12 @@ impl App {
             }
             Deed::Hang => (None, 0),
             Deed::Settle(given, times) => (Some(given), times),
-            // A message is consumed by its verdict: the type allows no second one.
+            // A verdict consumes the `Job`, so it cannot be settled twice.
             Deed::SettleTwice(given) => (Some(given), 1),
         };
         let limit_us = self.outside.state().k.plan.knobs.handler_timeout_ms * 1000;
         let needs_us = self.outside.state().k.hosts.exponential(usual_us).saturating_mul(times);
-        // A loop of one's own sets its own limit: it drops what takes too long.
+        // An application that reads the stream enforces the timeout itself, by dropping an overdue job.
         let given = given.filter(|_| needs_us < limit_us);
         self.outside.sleep(if given.is_some() { needs_us } else { limit_us }).await;
         self.settle(job, hand, item, given).await;
@@ -214,7 +214,7 @@ impl App {
             return drop(job);
         };
         let given = match given {
-            // Given back untouched it does not count, and would come back for ever.
+            // Releasing an unstarted message does not count as an attempt, so it would be redelivered forever.
             Given::Release if item.is_none_or(|item| !self.outside.state().released.insert(item)) => Given::Done,
             given => given,
         };
@@ -231,7 +231,7 @@ impl App {
     }
 }
 
-/// A message in a handler's hand.
+/// A delivery in flight, with its handler's outcome.
 #[derive(Clone, Copy)]
 pub(super) struct Received {
     pub(super) hand: Hand,
@@ -265,7 +265,7 @@ fn group(client: &Client, partitions: u32, knobs: &Knobs, consume: &Consume) -> 
     }
 }
 
-/// What the first future comes to, unless the second is ready before it.
+/// Returns the output of `wanted`, or `None` if `end` completes first.
 pub(super) async fn first<F: Future>(wanted: F, end: impl Future<Output = ()>) -> Option<F::Output> {
     let (mut wanted, mut end) = (pin!(wanted), pin!(end));
     poll_fn(|cx| match wanted.as_mut().poll(cx) {

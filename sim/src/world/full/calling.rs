@@ -1,4 +1,4 @@
-//! What an application does with services, by the real client: it calls them, and answers.
+//! Request-reply in full fidelity: the application calls services and serves requests.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl App {
         let _ = service.serve(handler).await;
     }
 
-    /// Calls a few times at once, again and again.
+    /// Starts a batch of calls periodically.
     pub(super) async fn call_all(self, at: u32, calls: Calls) {
         for round in 0u32.. {
             self.outside.sleep(calls.every_ms * 1_000).await;
@@ -42,7 +42,7 @@ impl App {
                 state.k.calls_to_start(open)
             };
             for n in 0..count {
-                // Numbers of different callers never meet.
+                // The caller's index in the high bits keeps the numbers of different callers distinct.
                 let (app, calls, made) = (self.clone(), calls.clone(), (at << 24) + 4 * round + n);
                 self.outside.state().under_way += 1;
                 self.outside.spawn(async move { app.call_once(made, &calls).await });
@@ -61,7 +61,7 @@ impl App {
         let service = self.client.service(&app::service(calls.service));
         let service = service.timeout(Duration::from_millis(calls.timeout_ms));
         let service = if calls.own_channels { service.compatible() } else { service };
-        // Its driver may end without a word when its process does.
+        // When the process dies, the driver may end without resolving the call.
         let result = first(service.call(body), self.until(0)).await;
         let mut state = self.outside.state();
         state.under_way -= 1;

@@ -1,7 +1,7 @@
-//! The suite that every runtime passes, on the network of the world: in simulated time, with nothing but its sockets.
+//! Runs the runtime conformance suite on the simulated network, in simulated time and through its sockets only.
 //!
-//! Each client is a process of its own. The suite is polled between the world's events, and what it wants of the world it
-//! writes down, to be done when it has been polled. Networks with a flaw show that its checks can fail.
+//! Each client is a separate process. The suite is polled between simulation events. It queues its requests to the
+//! simulation, which executes them after the poll. Deliberately flawed networks show that the checks can fail.
 
 mod logins;
 
@@ -48,20 +48,20 @@ fn the_suite_passes_in_a_namespace_and_stores_no_key_outside_it() {
     }
 }
 
-/// What implementing [`net::Net`] goes wrong by.
+/// A typical bug in an implementation of [`net::Net`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
-    /// `Pending` of a stream, and nobody is woken when something arrives.
+    /// A pending read is not woken when bytes arrive.
     DeafStream,
-    /// The same when there is room again.
+    /// A pending write is not woken when the send buffer has space again.
     StuckStream,
-    /// The same of the announcement socket.
+    /// A pending receive on the announcement socket is not woken when a datagram arrives.
     DeafSocket,
-    /// The alarm does not ring.
+    /// The alarm never wakes the driver.
     SilentAlarm,
-    /// It rings a little early.
+    /// The alarm fires 1 ms early.
     EarlyAlarm,
-    /// A dial that is dropped goes on.
+    /// Dropping a dial does not cancel it.
     EndlessDial,
 }
 
@@ -69,7 +69,7 @@ enum Flaw {
 fn each_flaw_of_a_network_fails_a_check() {
     let flaws = [
         (Flaw::DeafStream, "every message is stored once and handled once"),
-        // Whichever is the first to write more than a stream takes at once.
+        // Any check may fail: the first one that fills a stream's send buffer.
         (Flaw::StuckStream, ""),
         (Flaw::DeafSocket, "an announced broker is used"),
         (Flaw::SilentAlarm, "messages of a key are handled in order"),
@@ -86,7 +86,7 @@ fn each_flaw_of_a_network_fails_a_check() {
 /// Turns a livelock into a test failure.
 const EVENTS_MAX: u64 = 20_000_000;
 
-/// Runs the suite in a world of its own.
+/// Runs the suite in a new simulation.
 fn run(seed: u64, flaw: Option<Flaw>, namespace: Option<&str>) -> Result<(), Failure> {
     let options = |config| namespace.into_iter().fold(Options::from(config), Options::namespace);
     let check = |world: &World| check_keys(world, namespace);
@@ -126,7 +126,7 @@ fn simulate<T>(
                         world.with_broker(0, |host, k| host.crash(k, false));
                     }
                     Wish::Restart => world.with_broker(0, |host, k| host.start(k)),
-                    // Nobody is woken by this. It brings the world to that time.
+                    // This event wakes no service. It only advances the simulation to that time.
                     Wish::Time(at) => world.k.at(at, Event::Wake { service: u32::MAX, life: 0, at }),
                 }
             }
@@ -138,7 +138,7 @@ fn simulate<T>(
         }
         let event = world.k.next().expect("a world with brokers goes on");
         world.dispatch(event);
-        // Oracles judge what a plan wants, and the suite is in none.
+        // The oracles check a run against its plan, which does not describe the suite.
         world.k.seen.clear();
         desk.borrow_mut().ring(world.k.at);
     }
@@ -155,7 +155,7 @@ fn check_keys(world: &World, namespace: Option<&str>) {
     }
 }
 
-/// Starts the next process, which is a client's.
+/// Starts the process of service `index` and returns its client.
 fn connect(
     world: &mut World,
     index: u32,
@@ -178,7 +178,7 @@ fn connect(
     Ok(client)
 }
 
-/// Two brokers, and machines for more clients than the suite has. The rest of the plan never comes.
+/// A plan with two brokers and more hosts than the suite has clients. Its services and later phases never start.
 fn plan(seed: u64) -> Plan {
     const NEVER_MS: u64 = u64::MAX / 2_000;
     let broker = BrokerPlan { interval_ms: 0, offset_ms: 250, ..BrokerPlan::default() };
@@ -197,9 +197,9 @@ fn plan(seed: u64) -> Plan {
     }
 }
 
-// ---- what the suite is given ----
+// ---- the suite's host ----
 
-/// What the suite wants of the world, and when it wants to be woken.
+/// The suite's queued requests to the simulation, and its timers.
 #[derive(Default)]
 struct Desk {
     at: u64,
@@ -238,7 +238,7 @@ impl Host for Simulated {
     fn connect(&self, config: Config) -> impl Future<Output = Result<Client, ConnectError>> {
         let slot = Rc::default();
         self.0.borrow_mut().wishes.push(Wish::Connect(Box::new(config), Rc::clone(&slot)));
-        // It is polled again when that was done.
+        // No waker is needed: the suite is polled again after each request is executed.
         poll_fn(move |_| slot.take().map_or(Poll::Pending, Poll::Ready))
     }
 
@@ -260,7 +260,7 @@ impl Host for Simulated {
         })
     }
 
-    /// There is no thread here to hold up: scenarios stop whole processes.
+    /// Does nothing: there is no thread to block, and other scenarios pause whole processes.
     fn hold_up(&self, _: Duration) {}
 
     fn brokers(&self) -> [Endpoint; 2] {
@@ -268,7 +268,7 @@ impl Host for Simulated {
     }
 
     fn announcements(&self) -> SocketAddr {
-        // Any: everybody in the world hears what is said to anybody.
+        // Any address works: the simulation delivers every datagram to every service.
         ([10, 255, 255, 255], 63_000).into()
     }
 
@@ -281,14 +281,14 @@ impl Host for Simulated {
     }
 }
 
-// ---- networks with a flaw ----
+// ---- flawed networks ----
 
 struct FlawedNet(SimNet, Option<Flaw>);
 
 struct Flawed<T>(T, Option<Flaw>);
 
 impl<T> Flawed<T> {
-    /// What this part hands on, unless it forgets who asks.
+    /// The context to pass to the wrapped value. Its waker does nothing if this network has the flaw `forgets`.
     fn context<'a>(&self, cx: &'a mut Context<'_>, forgets: Flaw) -> Context<'a> {
         Context::from_waker(if self.1 == Some(forgets) { Waker::noop() } else { cx.waker() })
     }
@@ -309,7 +309,7 @@ impl net::Net for FlawedNet {
     }
 }
 
-/// None when it has come to its end.
+/// A dial on a flawed network. The inner dial is `None` once it has completed.
 struct FlawedDial(Option<SimDial>, Option<Flaw>);
 
 impl Future for FlawedDial {

@@ -1,4 +1,4 @@
-//! An executor with one thread and no hurry: which of the tasks that were woken is polled next is drawn.
+//! A single-threaded executor that picks the next woken task at random, from the run's seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use super::outside::Task;
 use crate::rng::Rng;
 
-/// Tasks, and which of them were woken.
+/// A set of tasks and their wake state.
 #[derive(Default)]
 pub(super) struct Executor {
     tasks: BTreeMap<u64, (Task, Waker)>,
@@ -15,7 +15,7 @@ pub(super) struct Executor {
     woken: Arc<Woken>,
 }
 
-/// Wakers must be able to come from anywhere, although here they never do.
+/// The woken tasks. The mutex exists only because a `Waker` must be `Send` and `Sync`.
 #[derive(Default)]
 struct Woken(Mutex<BTreeSet<u64>>);
 
@@ -41,7 +41,7 @@ impl Wake for TaskWaker {
 }
 
 impl Executor {
-    /// Adds a task, which is polled soon. Returns its number.
+    /// Adds a task in the woken state, and returns its number.
     pub(super) fn spawn(&mut self, task: Task) -> u64 {
         let number = self.next;
         self.next += 1;
@@ -56,17 +56,17 @@ impl Executor {
         self.tasks.len()
     }
 
-    /// Whether a task wants to be polled.
+    /// Whether a task is woken.
     pub(super) fn is_woken(&self, number: u64) -> bool {
         self.woken.set().contains(&number)
     }
 
-    /// Whether any task wants to be polled.
+    /// Whether any task is woken.
     pub(super) fn has_work(&self) -> bool {
         !self.woken.set().is_empty()
     }
 
-    /// Draws one of the tasks that were woken.
+    /// Picks a woken task at random and clears its wake state.
     pub(super) fn pick(&self, rng: &mut Rng) -> Option<u64> {
         let mut woken = self.woken.set();
         let number = if woken.len() < 2 {
@@ -78,9 +78,9 @@ impl Executor {
         Some(number)
     }
 
-    /// Polls a task once. A finished one is forgotten: true.
+    /// Polls a task once. If it finishes, removes it and returns `true`.
     pub(super) fn poll(&mut self, number: u64) -> bool {
-        // One that has finished may still be woken.
+        // A finished task can still be woken.
         let Some((task, waker)) = self.tasks.get_mut(&number) else { return false };
         let mut cx = Context::from_waker(waker);
         if task.as_mut().poll(&mut cx) == Poll::Pending {
@@ -90,7 +90,7 @@ impl Executor {
         true
     }
 
-    /// Wakes one of the tasks for no reason.
+    /// Wakes a random task spuriously.
     pub(super) fn wake_any(&self, rng: &mut Rng) {
         let at = rng.below(self.tasks.len() as u64) as usize;
         if let Some(number) = self.tasks.keys().nth(at) {
@@ -105,7 +105,7 @@ mod tests {
     use std::cell::RefCell;
     use std::rc::Rc;
 
-    /// Says its name and comes back so many times.
+    /// A task that logs `name` at every poll and yields `times` times.
     fn talker(name: u8, times: u32, said: &Rc<RefCell<Vec<u8>>>) -> Task {
         let said = Rc::clone(said);
         let mut left = times;

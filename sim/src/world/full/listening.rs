@@ -1,4 +1,4 @@
-//! What an application hears of channels in full fidelity.
+//! Broadcast listeners in full fidelity.
 
 use flota_core::driver::{Listener, Published};
 
@@ -8,7 +8,7 @@ use crate::plan::{Listens, Plan};
 use crate::seen::{Broadcast, What};
 
 impl App {
-    /// Listens; in a loop of listening and not, if the plan says so.
+    /// Runs a listener, which repeatedly unsubscribes and resubscribes if the plan has a subscribe loop.
     pub(super) async fn listen(self, ear: u32, listens: Listens) {
         let (keep, period_us) = {
             let state = self.outside.state();

@@ -1,4 +1,4 @@
-//! The network as a driver sees it: dials, streams that give and take any number of bytes, one socket, one alarm.
+//! The driver's simulated network: dials, streams with partial reads and writes, one UDP socket and one alarm.
 
 use std::future::Future;
 use std::io;
@@ -27,21 +27,21 @@ use crate::wire::Requests;
 #[derive(Default)]
 pub(super) struct End {
     pub(super) dial: Dialling,
-    /// How the peer has ended it, once everything before that has arrived.
+    /// How the peer closed the connection, once the close has reached this end.
     pub(super) ended: Option<Ending>,
     pub(super) reader: Option<Waker>,
     pub(super) writer: Option<Waker>,
     /// Bytes the driver has read.
     read: u64,
-    /// The driver was told that it is over.
+    /// The close was reported to the driver.
     told: bool,
-    /// What it writes, to see which commands it completes.
+    /// Parses the written bytes, to detect complete commands.
     requests: Requests,
-    /// Bytes written since the last whole command.
+    /// Bytes written since the last complete command.
     partly: u64,
 }
 
-/// How far a dial has come.
+/// The state of a connection attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Dialling {
     #[default]
@@ -50,12 +50,12 @@ pub(super) enum Dialling {
     Refused,
 }
 
-/// How a peer ends a connection.
+/// How a peer closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// After everything it has sent.
+    /// An orderly close, after all the bytes that the peer sent.
     Eof,
-    /// At once: what lies unread is lost.
+    /// An immediate reset. Unread bytes are lost.
     Reset,
 }
 
@@ -65,7 +65,7 @@ impl End {
     }
 }
 
-/// What a driver is given.
+/// The simulator's implementation of [`net::Net`].
 pub(super) struct SimNet(pub(super) Outside);
 
 impl net::Net for SimNet {
@@ -75,14 +75,14 @@ impl net::Net for SimNet {
     type Alarm = SimAlarm;
 
     fn now(&self) -> Now {
-        // A driver asks once in each of its rounds: what it told in the last comes before what it hears in this one.
+        // The driver reads the clock once per round. Record the last round's events before this round's inputs.
         self.0.tell_fleet();
         let state = self.0.state();
         state.clock.now(state.k.at)
     }
 
     fn dial(&mut self, to: &Endpoint) -> SimDial {
-        // What an engine says before it dials is seen before it dials.
+        // Record the events that the engine emitted before this dial first.
         self.0.tell_fleet();
         let mut guard = self.0.state();
         let state = &mut *guard;
@@ -99,7 +99,7 @@ impl net::Net for SimNet {
             inbox: Fleeting::default(),
         });
         state.ends.insert(line, End::default());
-        // The driver's own name for it stays with the driver.
+        // The driver does not expose its `ConnId`, so derive one from the line.
         state.see(What::Dialled { conn: ConnId::from_parts(line.0, 0), line, to: to.clone() });
         let us = state.k.latency() + state.k.latency();
         state.k.after(us, Event::Dial { line, tries: 0 });
@@ -108,10 +108,10 @@ impl net::Net for SimNet {
     }
 }
 
-/// A connection to be.
+/// A connection attempt.
 pub(super) struct SimDial {
     outside: Outside,
-    /// None when it has come to its end.
+    /// `None` once the connection is established.
     line: Option<Line>,
 }
 
@@ -153,7 +153,7 @@ impl Drop for SimDial {
     }
 }
 
-/// A connection.
+/// An established connection.
 pub(super) struct SimStream {
     outside: Outside,
     line: Line,
@@ -225,7 +225,7 @@ impl Drop for SimStream {
 }
 
 impl State {
-    /// Moves bytes that have arrived to the driver.
+    /// Copies up to `count` received bytes to the driver's buffer, and returns how many.
     fn take(&mut self, line: Line, count: usize, into: &mut impl BufMut) -> usize {
         let mut replies = 0;
         let mut bytes: Vec<u8> = Vec::new();
@@ -244,14 +244,14 @@ impl State {
         bytes.len()
     }
 
-    /// Takes bytes from the driver and sends them on their way.
+    /// Sends the driver's bytes to the broker, and records the commands that they complete.
     fn give(&mut self, line: Line, bytes: &[u8]) {
         let Some(end) = self.ends.get_mut(&line) else { return };
         end.requests.feed(bytes);
         end.partly += bytes.len() as u64;
         let mut commands = Vec::new();
         while let Ok(Some(words)) = end.requests.next() {
-            // What follows it in this write is counted with it: nobody needs to know better.
+            // The rest of this write counts towards this command's size. The oracles need no exact sizes.
             commands.push((classify(&words), std::mem::take(&mut end.partly)));
         }
         if let Some(Conn { cargo: Cargo::Bytes(stream), .. }) = self.k.net.get_mut(line) {
@@ -264,7 +264,7 @@ impl State {
         self.k.ship(line, Toward::Broker, bytes.len() as u64);
     }
 
-    /// The driver hears that a connection is over, or never came about.
+    /// Records, once, that the driver has seen a connection close or a dial fail.
     fn tell_closed(&mut self, line: Line, reason: ClosedReason, detail: &str) {
         let Some(end) = self.ends.get_mut(&line) else { return };
         if !std::mem::replace(&mut end.told, true) {
@@ -274,7 +274,7 @@ impl State {
 }
 
 impl Outside {
-    /// The driver drops a connection.
+    /// Closes a connection that the driver has dropped.
     fn let_go(&self, line: Line) {
         if self.state().dead {
             return;
@@ -290,7 +290,7 @@ impl Outside {
     }
 }
 
-/// Where announcements arrive.
+/// The UDP socket for announcements.
 pub(super) struct SimSocket(pub(super) Outside);
 
 impl net::Socket for SimSocket {
@@ -309,7 +309,7 @@ impl net::Socket for SimSocket {
         Poll::Ready(Ok((length, from)))
     }
 
-    /// Wherever it is sent, everybody on the segment hears it.
+    /// Broadcasts the datagram to every service, regardless of its destination.
     fn poll_send(&mut self, _: &mut Context<'_>, payload: &[u8], _: SocketAddr) -> Poll<io::Result<usize>> {
         let mut state = self.0.state();
         let letter = Letter { from: service_address(state.index), payload: Bytes::copy_from_slice(payload) };
@@ -318,7 +318,7 @@ impl net::Socket for SimSocket {
     }
 }
 
-/// What wakes the driver, by its machine's clock.
+/// The driver's timer, which follows its host's clock.
 pub(super) struct SimAlarm(pub(super) Outside);
 
 impl net::Alarm for SimAlarm {

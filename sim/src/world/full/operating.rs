@@ -1,5 +1,5 @@
-//! An operator: what somebody does to a fleet with the administrative calls of a client. Each may be done again by whoever
-//! comes after a process that has died of it.
+//! A simulated operator, which uses a client's administrative calls. If its process dies during an operation, the next
+//! incarnation may repeat the operation.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use super::app::{App, first};
 use crate::plan::{Chore, Errand, Plan};
 use crate::seen::{Operated, What};
 
-/// Between two looks, and before something that has failed is tried again, in microseconds.
+/// The interval between progress checks, and before a failed operation is retried, in microseconds.
 const PAUSE_US: u64 = 1_000_000;
-/// How long the whole fleet is waited for.
+/// The maximum wait for all brokers to become ready, in microseconds.
 const PATIENCE_US: u64 = 10_000_000;
-/// Longer than any run.
+/// The lifetime of a shutdown drain's mark. It is longer than any run.
 const MARK_LIFETIME: Duration = Duration::from_secs(86_400);
 
 impl App {
@@ -38,7 +38,7 @@ impl App {
         self.outside.state().under_way -= 1;
     }
 
-    /// What an operator does is for every broker that is there: whoever has just started knows none of them.
+    /// Waits for all brokers to be ready: operations cover the whole fleet, but a new client knows no broker yet.
     async fn whole_fleet(&self) {
         let brokers = self.outside.state().k.plan.brokers.len();
         let all = pin!(self.client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == brokers));
@@ -86,7 +86,7 @@ impl App {
         let admin = self.client.admin();
         let (name, of) = (Plan::group(group), Plan::topic(topic));
         match admin.pause_group(&of, &name).await {
-            // Nobody has consumed yet.
+            // No consumer has created the group yet.
             Err(Error::NoGroup { .. }) => return Ok(()),
             paused => paused?,
         };

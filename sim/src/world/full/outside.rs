@@ -1,4 +1,4 @@
-//! What the futures of a process reach of the world: its kernel while they are polled, sockets, clocks, timers.
+//! The environment of a process's futures: sockets, clocks, timers and, while they are polled, the kernel.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,46 +22,46 @@ use crate::clock::HostClock;
 use crate::plan::ServicePlan;
 use crate::seen::{Host, Item, Line, What};
 
-/// A task to be.
+/// A future that the executor can run as a task.
 pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Shared by a process's futures; they are polled one at a time.
+/// A handle to the state that a process's futures share. They are polled one at a time.
 #[derive(Clone)]
 pub(super) struct Outside(Rc<RefCell<State>>);
 
 pub(super) struct State {
-    /// The world's while a future is polled, a stand-in otherwise.
+    /// The simulation's kernel while a future is polled, and a placeholder otherwise.
     pub(super) k: Kernel,
     pub(super) clock: HostClock,
     pub(super) index: u32,
     pub(super) life: u32,
     pub(super) plan: ServicePlan,
-    /// Connections, from the dial to the moment when the driver lets go of them.
+    /// Connections, from the dial until the driver drops them.
     pub(super) ends: BTreeMap<Line, End>,
-    /// What lies in the announcement socket.
+    /// The receive buffer of the announcement socket.
     pub(super) datagrams: VecDeque<(SocketAddr, Bytes)>,
     pub(super) port: Option<Waker>,
-    /// True time for which the driver wants to be woken.
+    /// The true time at which the driver wants to be woken.
     pub(super) alarm_at: Option<u64>,
     pub(super) alarm: Option<Waker>,
-    /// The driver has let time pass for its engine since the last turn that was seen.
+    /// The driver's alarm has fired since the last recorded turn.
     pub(super) time_passed: bool,
-    /// A call in so many millions comes to nothing at first, or moves less than it could.
+    /// The probability of a spurious `Pending` or wake-up, in parts per million.
     pub(super) whims: u32,
     pub(super) spawned: Vec<Task>,
-    /// Senders and handlers that have not finished.
+    /// The number of unfinished sends, handlers, calls and operator tasks.
     pub(super) under_way: u32,
-    /// The application wants to end; the driver has ended; the process is gone.
+    /// The application has begun to shut down. Later the driver ends (`driver_ended`) and the process exits (`dead`).
     pub(super) stopping: bool,
     pub(super) driver_ended: bool,
     pub(super) dead: bool,
-    /// A handler has ended the process.
+    /// A handler has crashed the process.
     pub(super) crashed: bool,
-    /// What was given back once is handled the next time.
+    /// Messages that this process has released once, or retried once from a list queue. Their next delivery succeeds.
     pub(super) released: BTreeSet<Item>,
     pub(super) next_hand: u64,
     pub(super) events: Option<FleetEvents>,
-    /// Where each member is, by the address it was known at.
+    /// The plan's broker index of each fleet member, derived from its address.
     places: BTreeMap<BrokerId, u32>,
     timers: BTreeMap<u64, Timer>,
     next_timer: u64,
@@ -104,19 +104,19 @@ impl Outside {
         })))
     }
 
-    /// For a few lines that call nobody: wakers and futures come back here.
+    /// Borrows the state. Drop the borrow before calling wakers or futures, which borrow it too.
     pub(super) fn state(&self) -> RefMut<'_, State> {
         self.0.borrow_mut()
     }
 
-    /// Lends the world to the futures that `act` polls.
+    /// Lends the kernel to the futures that `act` polls.
     pub(super) fn lend<R>(&self, k: &mut Kernel, clock: &HostClock, act: impl FnOnce() -> R) -> R {
         {
             let mut state = self.state();
             std::mem::swap(&mut state.k, k);
             state.clock = clock.clone();
         }
-        // Also when a panic passes through: what was seen until then is still wanted.
+        // Return the kernel on a panic too: the report needs the observations made so far.
         let _back = Back { outside: self, k };
         act()
     }
@@ -125,7 +125,7 @@ impl Outside {
         self.state().see(what);
     }
 
-    /// What the driver told of its fleet is seen before anybody else acts on it.
+    /// Records the driver's queued fleet events, so that they precede any action that results from them.
     pub(super) fn tell_fleet(&self) {
         let Some(mut events) = self.state().events.take() else { return };
         let mut cx = Context::from_waker(Waker::noop());
@@ -135,7 +135,7 @@ impl Outside {
         self.state().events = Some(events);
     }
 
-    /// Waits for so long, in microseconds of true time.
+    /// Sleeps for `us` microseconds of true time.
     pub(super) fn sleep(&self, us: u64) -> Sleep {
         Sleep { outside: self.clone(), us, number: None }
     }
@@ -145,7 +145,7 @@ impl Outside {
     }
 }
 
-/// Gives the world back.
+/// A guard that returns the lent kernel when dropped.
 struct Back<'a> {
     outside: &'a Outside,
     k: &'a mut Kernel,
@@ -186,14 +186,14 @@ impl State {
         }
     }
 
-    /// Whether a call comes to nothing now, for no reason. Never when time is about to pass: a driver may take that a
-    /// socket which says so is empty.
+    /// Whether an I/O call spuriously returns `Pending`. It never does while the alarm is due: before firing timers, a
+    /// driver may assume that a pending socket is empty.
     pub(super) fn hesitates(&mut self) -> bool {
         let due = self.alarm_at.is_some_and(|at| at <= self.k.at);
         !due && self.k.hosts.chance(self.whims)
     }
 
-    /// How much of so much is moved now: at least one.
+    /// How many of `most` bytes a read or write transfers: at least one.
     pub(super) fn some_of(&mut self, most: usize) -> usize {
         if most > 1 && self.k.hosts.chance(self.k.plan.network.cut) {
             1 + self.k.hosts.below(most as u64 - 1) as usize
@@ -202,12 +202,12 @@ impl State {
         }
     }
 
-    /// How long a handler waits for its turn, in microseconds.
+    /// A random delay before a handler starts, in microseconds.
     pub(super) fn lag_us(&mut self) -> u64 {
         if self.k.hosts.chance(200_000) { self.k.hosts.below(50_000) } else { 0 }
     }
 
-    /// How long handlers may go on when their consumer ends.
+    /// A random grace period for the handlers of a consumer that stops.
     pub(super) fn grace(&mut self) -> Duration {
         Duration::from_millis(self.k.hosts.below(2_000))
     }
@@ -222,7 +222,7 @@ impl State {
         self.places.get(&id).copied()
     }
 
-    /// A timer's time has come.
+    /// Fires a timer and returns its waker.
     pub(super) fn ring(&mut self, number: u64) -> Option<Waker> {
         let timer = self.timers.get_mut(&number)?;
         timer.rung = true;

@@ -1,4 +1,4 @@
-//! Consuming by a runner: it calls handlers, drops those that take too long, and settles by their results.
+//! Consumes with the client's runner, which calls handlers, drops overdue ones and settles by their results.
 
 use std::future::pending;
 use std::pin::pin;
@@ -13,7 +13,7 @@ use crate::plan::Consume;
 use crate::seen::{Given, Hand, What};
 
 impl App {
-    /// Runs handlers until the period is over; none when the client is closed.
+    /// Runs handlers for one period. Returns `None` if the client is closed.
     pub(super) async fn run(&self, sub: u32, group: &Group, consume: &Consume, period_us: u64) -> Option<()> {
         let grace = self.outside.state().grace();
         let handler = |job: Job| {
@@ -29,7 +29,7 @@ impl App {
             return None;
         }
         if self.leave(sub).is_none() {
-            // Everything ends, and its handlers with it, in the time that they have then.
+            // The client is shutting down, which ends the handlers within the shutdown's grace period.
             let _ = run.await;
             return None;
         }
@@ -65,7 +65,7 @@ impl App {
     }
 }
 
-/// A handler that runs. Dropped before its verdict, it was overdue, or its runner has ended.
+/// Tracks a running handler. A drop before the verdict means that the handler was overdue or its runner ended.
 struct Running {
     outside: Outside,
     hand: Hand,

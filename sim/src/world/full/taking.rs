@@ -1,4 +1,4 @@
-//! What an application does with messages of list queues, by the real client.
+//! List queue producers and consumers in full fidelity.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl App {
         self.client.list(&Plan::list(work.topic)).policy(policy).push_when(text, when).await
     }
 
-    /// Takes messages; in a loop of subscribing and leaving, if the plan says so.
+    /// Runs a list queue consumer, which repeatedly unsubscribes and resubscribes if the plan has a subscribe loop.
     pub(super) async fn take_from(self, taker: u32, takes: Takes) {
         let (period_us, knobs, owner) = {
             let state = self.outside.state();
@@ -47,7 +47,7 @@ impl App {
         }
     }
 
-    /// Until the period is over; none when the client is closed.
+    /// Consumes a list queue for one period. Returns `None` if the client is closed.
     async fn take_for(&self, taker: u32, list: &List, takes: &Takes, period_us: u64) -> Option<()> {
         let mut mails = list.subscribe().await.ok()?;
         let mut until = pin!(self.until(period_us));
@@ -92,7 +92,7 @@ impl App {
             Deed::Settle(given, _) => given,
             Deed::SettleTwice(_) | Deed::Crash | Deed::Hang => Given::Done,
         };
-        // Nobody counts how often it comes.
+        // List queues do not count deliveries, so retry or release each message only once.
         let once = matches!(given, Given::Retry | Given::Release);
         let again = once && item.is_none_or(|item| !self.outside.state().released.insert(item));
         let given = if again { Given::Done } else { given };

@@ -59,7 +59,7 @@ fn a_login_that_was_under_way_with_the_old_password_is_repeated_promptly() {
         fs::write(&file, "old").expect("a temporary file");
         let scenario = async |host: &mut Simulated| {
             let client = host.connect(fleet(host)).await.expect("valid options");
-            // The first rejection reloads the file while the other broker's is on its way.
+            // The first rejection reloads the file while the other broker's rejection is still in transit.
             fs::write(&file, "new").expect("a temporary file");
             host.sleep(Duration::from_secs(2)).await;
             assert!(client.fleet().iter().all(|broker| broker.ready), "seed {seed}: {:?}", client.fleet());

@@ -1,33 +1,46 @@
-//! Conversations with the engine, as text files that a reader without Rust can follow.
+//! Conversations: engine tests written as text files, which can be read without knowing Rust.
 //!
-//! `>` is said to the engine, `<` is what it must answer, in order and nothing else; `#` is a remark. Every kind of name
-//! is numbered in order of appearance: brokers `b0`, connections `c0`, operations `o0`, subscriptions `s0`, deliveries
-//! `d0`, listeners `l0`, message ids `m0`. A `*` in an expected line stands for anything. `< wait 2s` checks the deadline that the engine
-//! names last; it may be left out. Times count from the start of the conversation.
+//! A line that starts with `>` is an input to the engine. The `<` lines after it are the expected outputs: the engine
+//! must produce exactly these, in order. A line that starts with `#` is a comment.
 //!
-//! | said | meaning |
+//! - Ids are numbered per kind, in order of appearance: brokers `b0`, connections `c0`, operations `o0`, calls `a0`,
+//!   subscriptions `s0`, deliveries `d0`, listeners `l0`, message ids `m0`.
+//! - A `*` in an expected line matches any text.
+//! - `< wait 2s` checks the engine's next deadline. This line is optional.
+//! - Times count from the start of the conversation.
+//!
+//! | Input | Effect |
 //! | --- | --- |
-//! | `config brokers=A,B seed=2 block=2s …` | before everything else; without it the fleet is discovered |
-//! | `at 1.5s`, `clock 1.5s` | it is that late: with a call of `handle_timeout`, without one |
-//! | `wait` | it is as late as the engine wanted to wait for |
-//! | `times 256 LINE` | says the line so often |
-//! | `datagram FROM up A ADDRESS SECONDS` | the announcer `A` (a GUID of As) says so |
-//! | `destinations ADDRESS…` | replaces the destinations of an engine configured with `announce=ADDRESS` |
-//! | `connected c0`, `sent c0 5`, `closed c0 refused` | what the socket reports |
-//! | `reply c0 +PONG` | an answer, see [`literal`] |
-//! | `handshake c0 run=R store=S client=7` | connected, and the usual answers up to the last |
-//! | `send orders "body" key=K once wait=5s replicas=1` | submit; `once` is at most once |
-//! | `call b0 DBSIZE`, `cancel o0` | |
-//! | `subscribe orders billing in_flight=1 partitions=2 retain=acked,100,60s …` | |
-//! | `push mail "body" delay=1s once`, `pop mail in_flight=2 plain` | to and from a list queue |
-//! | `ask sum "1 2" timeout=5s own`, `serve sum in_flight=2` | a call of a service; `own` is with a list of its own for the answer |
-//! | `settle d0 answer 3` | |
-//! | `send #news "body"`, `listen #news most=10`, `taken l0 5`, `unlisten l0` | a `#` makes it a channel |
-//! | `started d0`, `settle d0 done tell`, `settle d0 retry after=1s`, `reject why`, `release` | |
-//! | `unsubscribe s0 5s`, `shutdown 5s` | with this grace |
+//! | `config brokers=A,B seed=2 block=2s …` | Configures the engine; must come first. The default is discovery. |
+//! | `at 1.5s` | Sets the clock and calls `handle_timeout`. |
+//! | `clock 1.5s` | Sets the clock without calling `handle_timeout`. |
+//! | `wait` | Advances the clock to the engine's next deadline and calls `handle_timeout`. |
+//! | `times 256 LINE` | Repeats the input `LINE` 256 times. |
+//! | `datagram FROM up A ADDRESS SECONDS` | Delivers an announcement. `A` stands for a GUID that consists of As. |
+//! | `destinations ADDRESS…` | Replaces the destinations of an engine configured with `announce=ADDRESS`. |
+//! | `connected c0`, `sent c0 5`, `closed c0 refused` | Reports a socket event. |
+//! | `reply c0 +PONG` | Delivers a broker's reply. See [`literal`] for the syntax. |
+//! | `handshake c0 run=R store=S client=7` | Reports the connection as open and replies to its whole handshake. |
+//! | `send orders "body" key=K once wait=5s replicas=1` | Submits a message. `once` selects at-most-once. |
+//! | `call b0 DBSIZE` | Submits a raw command for one broker. |
+//! | `cancel o0` | Cancels an operation. |
+//! | `subscribe orders billing in_flight=1 partitions=2 retain=acked,100,60s …` | Subscribes a group to a topic. |
+//! | `push mail "body" delay=1s once` | Pushes a message to a list queue. |
+//! | `pop mail in_flight=2 plain` | Subscribes to a list queue. `plain` selects at-most-once. |
+//! | `ask sum "1 2" timeout=5s own` | Calls a service. `own` gives the call its own reply list. |
+//! | `serve sum in_flight=2` | Serves a service. |
+//! | `send #news "body"` | Publishes to a broadcast channel. The `#` marks the name as a channel. |
+//! | `listen #news most=10`, `unlisten l0` | Starts or stops a listener. |
+//! | `taken l0 5` | Reports that the application has taken 5 of a listener's messages. |
+//! | `started d0` | Reports that a delivery's handler has started. |
+//! | `settle d0 done tell` | Settles a delivery. `tell` requests an `Event::Settled`. |
+//! | `settle d0 retry after=1s`, `settle d0 reject why`, `settle d0 release` | Settles with another verdict. |
+//! | `settle d0 answer 3` | Replies to a request. |
+//! | `unsubscribe s0 5s`, `shutdown 5s` | Ends a subscription or the engine, with this grace period. |
 //!
-//! After every input the whole contract is checked (see [`super::watched`]), and at the end of each file the engine is
-//! shut down and must have answered everything. `FLOTA_BLESS=1` rewrites expected lines that differ, for review.
+//! The engine's whole contract is checked after every input (see [`super::watched`]). At the end of each file, the
+//! engine is shut down and must have completed every request. `FLOTA_BLESS=1` rewrites the expected lines that differ;
+//! review the diff afterwards.
 
 mod literal;
 mod runner;
@@ -40,7 +53,7 @@ use std::path::{Path, PathBuf};
 
 use runner::Runner;
 
-/// Makes a test of each file, and one that none is forgotten.
+/// Defines a test for each named file, and a test that every file is named.
 macro_rules! conversations {
     ($($name:ident)*) => {
         $(#[test]
@@ -278,9 +291,9 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src/engine/conversations")
 }
 
-/// A line of a file that says something, and what is expected after it.
+/// An input line and its expected outputs.
 struct Turn {
-    /// Remarks and empty lines before it.
+    /// The comments and empty lines before the input.
     before: Vec<String>,
     said: String,
     expected: Vec<String>,
@@ -295,7 +308,7 @@ fn hold(name: &str) {
     let mut before = String::new();
     for turn in &mut turns {
         before += &format!("> {}\n", turn.said);
-        // Kept for a panic inside: the position is worth more than the backtrace.
+        // If the engine panics, the position in the file is more useful than the backtrace.
         std::println!("> {}", turn.said);
         let actual = runner.say(&turn.said);
         for line in &actual {
@@ -346,7 +359,7 @@ fn parse(text: &str) -> (Vec<Turn>, Vec<String>) {
     (turns, before)
 }
 
-/// The first expected line that differs, with what is there instead.
+/// The first mismatch, as the expected line and the actual line.
 fn difference(expected: &[String], actual: &[String], waits: &str) -> Option<(String, String)> {
     let mut actual = actual.iter();
     for line in expected {
@@ -368,7 +381,7 @@ fn blessed(expected: &[String], actual: &[String], waits: &str) -> Vec<String> {
     lines
 }
 
-/// Whether a line is the expected one, where `*` stands for anything.
+/// Whether `found` matches `expected`, in which `*` matches any text.
 fn matches(expected: &str, found: &str) -> bool {
     match expected.split_once('*') {
         None => expected == found,

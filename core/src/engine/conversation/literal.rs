@@ -1,13 +1,24 @@
-//! Replies as a person writes them.
+//! The syntax of broker replies in conversations.
 //!
-//! `+PONG` a status, `-ERR text` a refusal (to the end of the line), `:5` a number, `_` nil, `"text"`, `'text'` or a bare
-//! word bytes, `[a b]` an array, `{k v}` a map, `>[a b]` a push. And short forms for the long answers:
-//! `info run=R role=master version=7.2.0 loading=0`; `entries p0 1-1=body 2-1=body p1 … r0 3-1@2=body` for a
-//! read, where r0 is the retry stream of the group `billing` and @2 the attempt, `1-1/K=body` has the key K, and
-//! `1-1=body;id:7;expires:+5` other fields;
-//! `entries #news 1-1=body` for a read of the channel `news`; `found 9-1#5 len=2 first=8-1 at=1 last=2` for where a channel
-//! ends, with the ids of messages, and `now=1700000000000` before it;
-//! `claimed 1-1#3=body cursor=(1-1 dead=5-1 lost=6-1`; `consumers NAME:PENDING:IDLE_MS …`.
+//! | Literal | RESP value |
+//! | --- | --- |
+//! | `+PONG` | simple string |
+//! | `-ERR text` | error, up to the end of the line |
+//! | `:5` | integer |
+//! | `_` | nil |
+//! | `"text"`, `'text'` or a bare word | bulk string |
+//! | `[a b]`, `{k v}`, `>[a b]` | array, map, push |
+//!
+//! Long replies have short forms:
+//!
+//! - `info run=R role=master version=7.2.0 loading=0` is the reply to `INFO`.
+//! - `entries p0 1-1=body 2-1=body p1 … r0 3-1@2=body` is the reply to a read. `r0` is the retry stream of the group
+//!   `billing`, and `@2` is the attempt. `1-1/K=body` has the key `K`, and `1-1=body;id:7;expires:+5` has more fields.
+//! - `entries #news 1-1=body` is the reply to a read of the channel `news`.
+//! - `found 9-1#5 len=2 first=8-1 at=1 last=2` is the reply of the script that finds the end of a channel. `at` and
+//!   `last` are message ids. A leading `now=1700000000000` sets the broker's time.
+//! - `claimed 1-1#3=body cursor=(1-1 dead=5-1 lost=6-1` is the reply to a claim. `#3` is the delivery count.
+//! - `consumers NAME:PENDING:IDLE_MS …` is the reply to `XINFO CONSUMERS`.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -38,7 +49,7 @@ pub(super) fn reply(text: &str) -> Reply {
     build.finish()
 }
 
-/// `INFO`'s text: what is not said is that of a healthy master.
+/// The text of an `INFO` reply. Omitted fields default to those of a healthy master.
 fn info(text: &str) -> String {
     let mut facts = alloc::vec![("run", "run-0"), ("version", "7.2.0"), ("role", "master"), ("loading", "0")];
     facts.extend(text.split_whitespace().filter_map(|fact| fact.split_once('=')));
@@ -97,7 +108,7 @@ fn message_id(n: &str) -> String {
     format!("018bcfe5-6800-7000-8000-{n:0>12}")
 }
 
-/// What `scripts/start.lua` answers. `last#added` begins a stream; without `added` the server does not count.
+/// The reply of `scripts/start.lua`. `last#added` begins a stream; omit `#added` for a server without `entries-added`.
 fn found(text: &str, build: &mut ReplyBuilder) {
     let (mut now_ms, mut streams) = ("1700000000000", Vec::new());
     for word in text.split_whitespace() {

@@ -62,7 +62,7 @@ pub(crate) enum Effect {
     /// A departed member is announced again.
     Rejoined(BrokerId),
     /// A new announcer vouches for an unready member: connect now, without waiting for the backoff.
-    Hurry(BrokerId),
+    RedialEarly(BrokerId),
     /// A member left. It gets no more sends, but is still read.
     Left(BrokerId),
     /// A member's address has a new announcer: check whether the server process is still the same.

@@ -81,7 +81,7 @@ impl SubId {
 
 impl SubId {
     /// A pseudo-subscription for the one connection per broker that receives keyspace notifications for list queues.
-    pub(crate) const BELLS: Self = Self { generation: u32::MAX, index: u32::MAX - 2 };
+    pub(crate) const NOTIFICATIONS: Self = Self { generation: u32::MAX, index: u32::MAX - 2 };
 }
 
 impl SubId {

@@ -143,7 +143,7 @@ impl Engine {
         let connection = self.brokers.links.reader_name(broker, sub)?;
         Some(match (sub, crate::name::parse_reader_name(connection)) {
             // Without keyspace notifications, list consumers poll.
-            (SubId::BELLS, _) => return None,
+            (SubId::NOTIFICATIONS, _) => return None,
             (SubId::BROADCAST, _) => "broadcasts".into(),
             (SubId::CALLER, _) => "replies to calls".into(),
             _ if self.lists.has(sub) => format!("a list queue (connection {connection})"),

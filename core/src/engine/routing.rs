@@ -54,7 +54,7 @@ impl Engine {
                 departures.remove_broker(broker, &mut cx);
                 self.tell_why_no_sends(broker);
             }
-            Effect::Hurry(broker) => {
+            Effect::RedialEarly(broker) => {
                 let (links, mut cx) = self.lend_links();
                 links.redial_early(broker, &mut cx);
             }
@@ -117,7 +117,7 @@ impl Engine {
                     fleet.on_memory(broker, full, &mut cx);
                 }
             }
-            Effect::ReaderReady { sub: SubId::BELLS, broker, pushes } => {
+            Effect::ReaderReady { sub: SubId::NOTIFICATIONS, broker, pushes } => {
                 let database = self.brokers.links.database(broker);
                 let (lists, mut cx) = self.lend_lists();
                 lists.on_bell_ready(broker, pushes, database, &mut cx);
@@ -128,7 +128,7 @@ impl Engine {
             // `ConnectionFailed` has already reported this, as it does a failed dial.
             Effect::ReaderLost { sub, .. } if sub.replicas().is_some() => {}
             // The notification connection is reopened. Until then, list consumers poll for due messages.
-            Effect::ReaderLost { sub: SubId::BELLS, .. } => {}
+            Effect::ReaderLost { sub: SubId::NOTIFICATIONS, .. } => {}
             Effect::ReaderReady { sub, broker, .. } if self.lists.has(sub) => self.lists.on_reader_ready(sub, broker),
             Effect::ReaderReady { sub: SubId::CALLER, broker, .. } => self.caller.on_reader_ready(broker),
             Effect::ReaderReady { sub, broker, .. } if self.servers.has(sub) => {

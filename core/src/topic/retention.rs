@@ -130,13 +130,13 @@ impl fmt::Display for Retention {
 
 /// A retention with its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ruling {
+pub(crate) struct VersionedRetention {
     /// 0 if no retention was set. The default then applies.
     pub(crate) version: u64,
     pub(crate) retention: Retention,
 }
 
-impl Ruling {
+impl VersionedRetention {
     /// The retention that a service declares, if any.
     pub(crate) fn stated(retention: Option<Retention>) -> Self {
         Self { version: u64::from(retention.is_some()), retention: retention.unwrap_or_default() }
@@ -216,7 +216,7 @@ pub(crate) const YOUNG_MS: u32 = 60_000;
 
 impl<'a> Trimmed<'a> {
     /// Parses `{ok, removed, dropped, group, rule}`, `{missing, groups}` or `{none, …}`.
-    pub(crate) fn read(reply: View<'a>, ruling: &mut Ruling) -> Self {
+    pub(crate) fn read(reply: View<'a>, versioned: &mut VersionedRetention) -> Self {
         let mut parts = reply.items().into_iter().flatten();
         let what = parts.next().and_then(View::as_str);
         if what == Some("missing") {
@@ -225,7 +225,7 @@ impl<'a> Trimmed<'a> {
         let mut number = || parts.next().and_then(View::as_int).and_then(|n| u64::try_from(n).ok()).unwrap_or(0);
         let (entries, dropped) = (number(), number());
         let group = parts.next().and_then(View::as_str).unwrap_or_default();
-        ruling.learn(parts.next());
+        versioned.learn(parts.next());
         if what == Some("ok") { Self::Removed { entries, dropped, group } } else { Self::Nothing }
     }
 
@@ -244,10 +244,13 @@ mod tests {
     #[test]
     fn a_rule_is_read_as_brokers_keep_it() {
         let week = Retention::acked().and_max_len(5).and_max_age(Duration::from_secs(7));
-        assert_eq!(Ruling::parse("3 1 5 7000"), Some(Ruling { version: 3, retention: week }));
-        assert_eq!(Ruling::parse("1 0 -1 -1"), Some(Ruling::stated(Some(Retention::forever()))));
-        assert_eq!(Ruling::parse("x 0 -1 -1"), None);
-        assert_eq!(Ruling::parse(""), None);
+        assert_eq!(VersionedRetention::parse("3 1 5 7000"), Some(VersionedRetention { version: 3, retention: week }));
+        assert_eq!(
+            VersionedRetention::parse("1 0 -1 -1"),
+            Some(VersionedRetention::stated(Some(Retention::forever())))
+        );
+        assert_eq!(VersionedRetention::parse("x 0 -1 -1"), None);
+        assert_eq!(VersionedRetention::parse(""), None);
         assert!(!Retention::max_len(u64::MAX).has_cap(), "no limit at all");
     }
 
@@ -258,14 +261,14 @@ mod tests {
             build.array(5).bulk(b"ok").int(4_999).int(3).bulk(b"slow").bulk(text.as_bytes());
             build.finish()
         };
-        let mut ruling = Ruling { version: 2, retention: Retention::forever() };
+        let mut versioned = VersionedRetention { version: 2, retention: Retention::forever() };
         let reply = told("1 1 -1 -1");
-        let trimmed = Trimmed::read(reply.view(), &mut ruling);
+        let trimmed = Trimmed::read(reply.view(), &mut versioned);
         assert_eq!(trimmed, Trimmed::Removed { entries: 4_999, dropped: 3, group: "slow" });
         assert!(!trimmed.is_unfinished());
-        assert_eq!(ruling.version, 2);
-        Trimmed::read(told("3 1 9 -1").view(), &mut ruling);
-        assert_eq!(ruling, Ruling { version: 3, retention: Retention::acked().and_max_len(9) });
+        assert_eq!(versioned.version, 2);
+        Trimmed::read(told("3 1 9 -1").view(), &mut versioned);
+        assert_eq!(versioned, VersionedRetention { version: 3, retention: Retention::acked().and_max_len(9) });
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::key;
 use crate::op::Retention;
 use crate::reply::{Reply, View};
 use crate::script::Script;
-use crate::topic::retention::{LIMIT, Ruling, Trimmed, YOUNG_MS};
+use crate::topic::retention::{LIMIT, Trimmed, VersionedRetention, YOUNG_MS};
 
 /// The result of [`Admin::retain`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,8 +33,8 @@ impl Admin {
     pub async fn retention(&self, topic: &str) -> Result<Vec<(Endpoint, Option<Retention>)>, Error> {
         check(topic)?;
         let read = |broker: Broker| async move {
-            let ruling = broker.ruling(topic).await?;
-            Ok((broker.info.address, (ruling.version > 0).then_some(ruling.retention)))
+            let versioned = broker.versioned_retention(topic).await?;
+            Ok((broker.info.address, (versioned.version > 0).then_some(versioned.retention)))
         };
         self.scope(Access::Read).await?.each(read).await
     }
@@ -51,14 +51,14 @@ impl Admin {
     pub async fn retain(&self, topic: &str, retention: Retention) -> Result<Retained, Error> {
         check(topic)?;
         let mut scope = self.scope(Access::Change).await?;
-        let rulings = scope.each(|broker| async move { broker.ruling(topic).await }).await?;
-        let version = rulings.iter().fold(1, |version, ruling| ruling.version.max(version));
+        let retentions = scope.each(|broker| async move { broker.versioned_retention(topic).await }).await?;
+        let version = retentions.iter().fold(1, |version, versioned| versioned.version.max(version));
         // Services use version 1, so this overrides them.
-        let ruling = Ruling { version: version.saturating_add(1), retention };
+        let versioned = VersionedRetention { version: version.saturating_add(1), retention };
         let trim = |broker: Broker| async move {
             let mut part = Retained::default();
             for partition in 0..broker.count(topic).await?.used() {
-                broker.trim(topic, partition, ruling, &mut part).await?;
+                broker.trim(topic, partition, versioned, &mut part).await?;
             }
             Ok((broker.info.address, part))
         };
@@ -73,22 +73,28 @@ impl Admin {
 }
 
 impl Broker {
-    pub(super) async fn ruling(&self, topic: &str) -> Result<Ruling, Error> {
+    pub(super) async fn versioned_retention(&self, topic: &str) -> Result<VersionedRetention, Error> {
         let meta = key::meta(topic);
         let read = |reply: &Reply| match reply.view() {
-            nothing if nothing.is_nil() => Some(Ruling::default()),
-            word => View::as_str(word).and_then(Ruling::parse),
+            nothing if nothing.is_nil() => Some(VersionedRetention::default()),
+            word => View::as_str(word).and_then(VersionedRetention::parse),
         };
         self.read(words(["HGET", meta.as_str(), "retention"]), read).await
     }
 
-    async fn trim(&self, topic: &str, partition: u32, rule: Ruling, result: &mut Retained) -> Result<(), Error> {
+    async fn trim(
+        &self,
+        topic: &str,
+        partition: u32,
+        rule: VersionedRetention,
+        result: &mut Retained,
+    ) -> Result<(), Error> {
         let keys = [key::partition(topic, partition), key::groups(topic), key::meta(topic)];
         let eval =
             alloc::sync::Arc::new(Eval { script: Script::Trim, keys: keys.into(), args: rule.args(LIMIT, YOUNG_MS) });
         loop {
             let reply = self.admin.client.command(self.info.id, Command::Eval(eval.clone(), By::Sha1)).await?;
-            let trimmed = Trimmed::read(reply.view(), &mut Ruling::default());
+            let trimmed = Trimmed::read(reply.view(), &mut VersionedRetention::default());
             if let Trimmed::Removed { entries, dropped, .. } = trimmed {
                 result.removed = result.removed.saturating_add(entries);
                 result.dropped = result.dropped.saturating_add(dropped);

@@ -61,7 +61,7 @@ use crate::time::Mono;
 use crate::timers::TimerSlot;
 use crate::topic::partitions::Count;
 use crate::topic::registry::Registry;
-use crate::topic::retention::Ruling;
+use crate::topic::retention::VersionedRetention;
 
 /// All topic subscriptions and their messages in flight.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ struct Consumer {
     /// The newest known partition count of the topic.
     count: Count,
     /// The newest known retention of the topic.
-    retention: Ruling,
+    retention: VersionedRetention,
     /// When the subscription was created. With `Start::Now`, a new group starts at this time.
     since: Mono,
     /// The consumer's name in the group. No other subscription ever has the same name.
@@ -494,7 +494,7 @@ impl Consumer {
             id,
             registry: Registry::default(),
             count: spec.topic.stated().map(Count::stated).unwrap_or_default(),
-            retention: Ruling::stated(spec.topic.retention()),
+            retention: VersionedRetention::stated(spec.topic.retention()),
             spec,
             since: cx.now.mono,
             name,

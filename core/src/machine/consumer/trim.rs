@@ -21,7 +21,7 @@ use crate::output::{Event, Warning};
 use crate::reply::Reply;
 use crate::session::report_trim;
 use crate::time::Mono;
-use crate::topic::retention::{Ruling, Trimmed, YOUNG_MS};
+use crate::topic::retention::{Trimmed, VersionedRetention, YOUNG_MS};
 
 /// The average time from an acknowledgement to the trim that it causes.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -144,27 +144,27 @@ impl Consumer {
     }
 
     fn trim_stream(&mut self, at: u32, stream: u16, cx: &mut Cx<'_>) {
-        let ruling = self.ruling(cx);
+        let versioned = self.versioned_retention(cx);
         let Some(reader) = self.readers.get_mut(at) else { return };
         let Some(source) = reader.streams.key(stream).cloned() else { return };
         reader.trim.outstanding += 1;
         let eval = if is_retry_stream(stream) {
-            Ruling::trim_retry_stream(source)
+            VersionedRetention::trim_retry_stream(source)
         } else {
-            ruling.trim_partition(self.spec.topic.name(), source, YOUNG_MS)
+            versioned.trim_partition(self.spec.topic.name(), source, YOUNG_MS)
         };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Trim(stream), cx);
     }
 
     /// The topic's versioned retention, as changed by mutants.
-    fn ruling(&self, cx: &Cx<'_>) -> Ruling {
-        let Ruling { version, retention } = self.retention;
+    fn versioned_retention(&self, cx: &Cx<'_>) -> VersionedRetention {
+        let VersionedRetention { version, retention } = self.retention;
         let retention = match retention.cap() {
             None if cx.mutant(Mutant::CapOnAll) => retention.and_max_len(10),
             Some(cap) if cx.mutant(Mutant::CapHalved) => retention.and_max_len(cap / 2),
             _ => retention,
         };
-        Ruling { version, retention }
+        VersionedRetention { version, retention }
     }
 
     pub(super) fn on_trimmed(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
@@ -181,7 +181,7 @@ impl Consumer {
             }
             return;
         }
-        let mut own = Ruling::default();
+        let mut own = VersionedRetention::default();
         let trimmed = Trimmed::read(reply.view(), if is_retry_stream(stream) { &mut own } else { &mut self.retention });
         if let Some(reader) = self.readers.get(at) {
             report_trim(trimmed, self.spec.topic.name(), reader.session.endpoint(), cx);

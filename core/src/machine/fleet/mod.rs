@@ -243,7 +243,7 @@ impl Fleet {
         if in_use && member.ready && is_new {
             cx.effect(Effect::AskIdentity(broker));
         } else if in_use && !member.ready {
-            cx.effect(Effect::Hurry(broker));
+            cx.effect(Effect::RedialEarly(broker));
         }
         rearm(member, cx);
         if !in_use {

@@ -85,7 +85,7 @@ impl Fleet {
         }
         if member.state == State::Leaving {
             self.rejoin(broker, cx);
-            cx.effect(Effect::Hurry(broker));
+            cx.effect(Effect::RedialEarly(broker));
         }
         true
     }

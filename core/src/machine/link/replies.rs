@@ -21,7 +21,7 @@ impl Links {
         };
         if reply.is_push() {
             cx.stats.pushes += 1;
-            if conn.role == Role::Reader(SubId::BELLS) {
+            if conn.role == Role::Reader(SubId::NOTIFICATIONS) {
                 if let Some(namespace) = &self.namespace {
                     reply = namespace.own_notification(&reply)?;
                 }

@@ -40,7 +40,7 @@ impl Notifications {
         let set = reply.view().items().and_then(|mut pair| pair.nth(1)?.as_str()).unwrap_or_default();
         let is_enabled = set.contains('E') && set.contains(['x', 'A']);
         if is_enabled && self.open.insert(broker) {
-            cx.effect(Effect::OpenReader { sub: SubId::BELLS, broker, name: self.name.clone() });
+            cx.effect(Effect::OpenReader { sub: SubId::NOTIFICATIONS, broker, name: self.name.clone() });
         }
         is_enabled || matches!(reply, Reply::Error(_))
     }
@@ -52,7 +52,7 @@ impl Notifications {
     /// Closes all connections, after the last subscription has ended.
     pub(super) fn close(&mut self, cx: &mut Cx<'_>) {
         for broker in core::mem::take(&mut self.open) {
-            cx.effect(Effect::CloseReader { sub: SubId::BELLS, broker });
+            cx.effect(Effect::CloseReader { sub: SubId::NOTIFICATIONS, broker });
         }
     }
 }
@@ -62,7 +62,7 @@ impl Lists {
     pub(crate) fn on_bell_ready(&self, broker: BrokerId, pushes: bool, database: u32, cx: &mut Cx<'_>) {
         if pushes {
             let command = raw(&["SUBSCRIBE", &alloc::format!("__keyevent@{database}__:expired")]);
-            cx.effect(Effect::ReaderCommand { sub: SubId::BELLS, broker, command, route: Route::Discard });
+            cx.effect(Effect::ReaderCommand { sub: SubId::NOTIFICATIONS, broker, command, route: Route::Discard });
         }
     }
 

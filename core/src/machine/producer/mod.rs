@@ -54,7 +54,7 @@ use crate::time::{Mono, Wall};
 use crate::timers::{TimerSlot, Timers};
 use crate::topic::partitions::Count;
 use crate::topic::registry::Registry;
-use crate::topic::retention::Ruling;
+use crate::topic::retention::VersionedRetention;
 use crate::topic::{Attributes, Expires, Message, TopicSpec, When, expires};
 
 /// All accepted operations, from submission to completion.
@@ -95,7 +95,7 @@ struct Topic {
     /// The known partition count, configured by the application or reported by a broker.
     count: Count,
     /// The known retention policy and its version.
-    retention: Ruling,
+    retention: VersionedRetention,
     /// The stream keys of the partitions, for the highest count on any broker.
     keys: Vec<Key>,
 }

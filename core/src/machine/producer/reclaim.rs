@@ -18,7 +18,7 @@ use crate::key::{self, Key};
 use crate::reply::{Reply, View};
 use crate::session::report_trim;
 use crate::time::Mono;
-use crate::topic::retention::{Ruling, Trimmed};
+use crate::topic::retention::{Trimmed, VersionedRetention};
 
 /// The shortest pause between two passes.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ impl Producer {
         let Some(contact) = self.brokers.get_mut(broker) else { return };
         let (Some(mut pass), Some(reply)) = (contact.reclaim.pass.take(), reply) else { return };
         if let Some(stream) = pass.streams.pop() {
-            let trimmed = Trimmed::read(reply.view(), &mut Ruling::default());
+            let trimmed = Trimmed::read(reply.view(), &mut VersionedRetention::default());
             let topic = key::parse_partition(stream.as_str()).map_or("", |(topic, _)| topic);
             report_trim(trimmed, topic, &contact.at, cx);
             if trimmed.is_unfinished() {
@@ -96,7 +96,7 @@ impl Producer {
                 let known = self.by_key.get(&key::partition(name, 0)).and_then(|id| self.topics.get(*id));
                 known.map(|topic| topic.retention).unwrap_or_default().trim_partition(name, stream.clone(), 0)
             }
-            None => Ruling::trim_retry_stream(stream.clone()),
+            None => VersionedRetention::trim_retry_stream(stream.clone()),
         };
         Command::Eval(eval.into(), By::Sha1)
     }

@@ -14,7 +14,7 @@ use crate::key;
 use crate::time::Mono;
 use crate::topic::TopicSpec;
 use crate::topic::partitions::Count;
-use crate::topic::retention::Ruling;
+use crate::topic::retention::VersionedRetention;
 
 /// No topic is evicted until the table has this many.
 pub(super) const KEPT: usize = 1_024;
@@ -34,7 +34,7 @@ impl Producer {
                 // Another handle for the same topic may configure a retention that the first did not.
                 let known = self.topics.get_mut(*id).filter(|topic| topic.retention.version == 0);
                 if let Some(topic) = known {
-                    topic.retention = Ruling::stated(spec.retention());
+                    topic.retention = VersionedRetention::stated(spec.retention());
                 }
                 *id
             }
@@ -43,7 +43,7 @@ impl Producer {
                     self.forget_idle(now);
                 }
                 let count = spec.stated().map(Count::stated).unwrap_or_default();
-                let retention = Ruling::stated(spec.retention());
+                let retention = VersionedRetention::stated(spec.retention());
                 let topic = Topic { keys: spec.partitions().to_vec(), count, retention, spec: spec.clone() };
                 let id = self.topics.insert(topic);
                 self.by_key.insert(key, id);

@@ -12,7 +12,7 @@ use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::{is_name, parse_reader_name};
 use crate::reply::{Reply, View};
-use crate::topic::retention::Ruling;
+use crate::topic::retention::VersionedRetention;
 
 /// The contents of a draining broker.
 pub(super) struct Inventory {
@@ -41,7 +41,7 @@ pub(super) struct Probe {
     pub(super) length: u64,
     /// Whether the key has the property that the script tests for.
     pub(super) matches: bool,
-    ruling: Option<Ruling>,
+    versioned: Option<VersionedRetention>,
 }
 
 impl Inventory {
@@ -85,7 +85,7 @@ async fn topics(
             continue;
         };
         topic.unfinished.extend(probe.matches.then_some(partition));
-        if key::parse_partition(stream).is_some() && !probe.ruling.unwrap_or_default().retention.is_acked() {
+        if key::parse_partition(stream).is_some() && !probe.versioned.unwrap_or_default().retention.is_acked() {
             topic.retained.insert(partition, probe.length);
         }
     }
@@ -138,7 +138,11 @@ fn parse_probes(reply: &Reply) -> Option<Vec<Probe>> {
     let probe = |view: View<'_>| {
         let mut parts = view.items()?;
         let (length, matches) = (parse::unsigned(parts.next()?)?, parts.next()?.as_int()? == 1);
-        Some(Probe { length, matches, ruling: parts.next().and_then(View::as_str).and_then(Ruling::parse) })
+        Some(Probe {
+            length,
+            matches,
+            versioned: parts.next().and_then(View::as_str).and_then(VersionedRetention::parse),
+        })
     };
     reply.view().items()?.map(probe).collect::<Option<Vec<_>>>().filter(|probes| !probes.is_empty())
 }

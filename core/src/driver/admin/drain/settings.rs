@@ -60,12 +60,12 @@ impl Broker {
     }
 
     async fn copy_retention(&self, topic: &str, to: &Self) -> Result<(), Error> {
-        let ruling = self.ruling(topic).await?;
-        if ruling.version == 0 {
+        let versioned = self.versioned_retention(topic).await?;
+        if versioned.version == 0 {
             return Ok(());
         }
         // Without a stream, the script only stores the retention.
-        let store = ruling.trim_partition(topic, key::nothing(), YOUNG_MS);
+        let store = versioned.trim_partition(topic, key::nothing(), YOUNG_MS);
         to.eval(store.script, &store.keys, store.args, parse::any).await
     }
 }

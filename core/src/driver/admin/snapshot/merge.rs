@@ -22,8 +22,8 @@ pub(super) fn topics(shards: impl Iterator<Item = Shard>, is_partial: bool) -> V
 
 fn topic(kind: TopicKind, name: String, mut shards: Vec<Shard>, is_partial: bool) -> TopicSnapshot {
     let mut topic = TopicSnapshot::new(kind, name);
-    let rulings = shards.iter().filter_map(|shard| shard.retention);
-    topic.retention = rulings.max_by_key(|ruling| ruling.version).map(|ruling| ruling.retention);
+    let retentions = shards.iter().filter_map(|shard| shard.retention);
+    topic.retention = retentions.max_by_key(|versioned| versioned.version).map(|versioned| versioned.retention);
     topic.groups = groups(&topic.name, &shards);
     for group in topic.groups.iter_mut().filter(|group| group.state != GroupState::Unregistered) {
         shards.iter_mut().for_each(|shard| group.add_missing(shard));

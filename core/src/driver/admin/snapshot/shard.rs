@@ -8,7 +8,7 @@ use super::model::{Counts, PartitionGroupSnapshot, PartitionSnapshot, ShardSnaps
 use crate::config::Endpoint;
 use crate::driver::admin::ConsumerStatus;
 use crate::reply::{Reply, StreamId};
-use crate::topic::retention::Ruling;
+use crate::topic::retention::VersionedRetention;
 
 #[derive(Debug)]
 pub(super) struct Shard {
@@ -18,7 +18,7 @@ pub(super) struct Shard {
     pub(super) data: Option<ShardSnapshot>,
     /// The reply to `HGETALL` of the group registry.
     pub(super) registry: Option<Reply>,
-    pub(super) retention: Option<Ruling>,
+    pub(super) retention: Option<VersionedRetention>,
     /// Consumers by group: one item per connection and per stream.
     pub(super) consumers: Vec<(String, ConsumerStatus)>,
     /// The number of entries ever added to the partitions, if known.

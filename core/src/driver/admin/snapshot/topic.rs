@@ -18,7 +18,7 @@ use crate::name::is_name;
 use crate::op::OpError;
 use crate::reply::{ErrorClass, Reply, StreamId};
 use crate::topic::MAX_PARTITIONS;
-use crate::topic::retention::Ruling;
+use crate::topic::retention::VersionedRetention;
 
 /// Partitions or groups of one topic that are read at a time.
 const IN_FLIGHT: usize = 16;
@@ -98,12 +98,15 @@ impl<'a> TopicReader<'a> {
     }
 
     /// The partition count of the Java layout, whose streams may not exist yet, and the retention.
-    async fn meta(self) -> Result<(u32, Ruling), Error> {
+    async fn meta(self) -> Result<(u32, VersionedRetention), Error> {
         let fields = |reply: &Reply| {
             let fields = parse::pairs(reply)?;
             let field = |wanted| fields.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
             let declared = field("partitionCount").and_then(|count| count.parse::<u32>().ok()).unwrap_or(0);
-            Some((declared.min(MAX_PARTITIONS), field("retention").and_then(Ruling::parse).unwrap_or_default()))
+            Some((
+                declared.min(MAX_PARTITIONS),
+                field("retention").and_then(VersionedRetention::parse).unwrap_or_default(),
+            ))
         };
         let command = words(["HGETALL", key::meta(self.topic).as_str()]);
         Ok(self.reader.optional("HGETALL", command, fields).await?.unwrap_or_default())

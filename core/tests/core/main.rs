@@ -5,6 +5,7 @@ mod fleet_model;
 mod layering;
 mod packages;
 mod public_paths;
+mod redial;
 mod resp_corpus;
 mod runtime_crates;
 mod signed_announcements;

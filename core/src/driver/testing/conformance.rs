@@ -249,10 +249,11 @@ async fn waits(host: &impl Host) -> Checked {
     let mut jobs = within(host, topic.group("time").subscribe()).await?.map_err(text)?;
     within(host, topic.send("x")).await?.map_err(text)?;
     let job = next(host, &mut jobs).await?;
+    let before = within(host, client.inspect()).await?.map_err(text)?.at;
     within(host, job.retry_after("later", DELAY)).await?.map_err(text)?;
-    let early = race(jobs.next(), host.sleep(DELAY * 4 / 5)).await;
-    ensure(early.is_none(), || format!("a retry with a delay of {DELAY:?} was delivered early"))?;
     let job = next(host, &mut jobs).await?;
+    let waited = within(host, client.inspect()).await?.map_err(text)?.at.since(before);
+    ensure(waited >= DELAY * 4 / 5, || format!("a retry with a delay of {DELAY:?} was delivered after {waited:?}"))?;
     ensure(job.attempt() == 2, || format!("the retry was delivered as attempt {}", job.attempt()))
 }
 

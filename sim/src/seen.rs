@@ -250,7 +250,7 @@ pub enum What {
     },
     /// The connection is established.
     Connected(Line),
-    /// *Fast only.* The service writes a command to a socket.
+    /// The service writes a command to a socket.
     Wrote {
         /// The connection.
         line: Line,
@@ -259,9 +259,9 @@ pub enum What {
         /// The encoded length, in bytes.
         bytes: u64,
     },
-    /// *Fast only.* The socket has accepted this many more complete commands.
+    /// The socket has accepted this many more complete commands.
     Sent(Line, u64),
-    /// *Fast only.* A reply is passed to the engine.
+    /// A reply is passed to the engine.
     Replied(Line),
     /// *Fast only.* A list queue consumer receives the keyspace notification of an expired wake-up key, which means
     /// that a delayed message is due.

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_get_lines_and_programs_get_one_object() {
+    fn a_failure_formats_as_text_lines_or_as_one_json_object() {
         let failure = Failure::new("no_broker", "nobody").detail("a").detail("b \"c\"").hint("look");
         assert_eq!(failure.human(false), "error: nobody\n  a\n  b \"c\"\nhint: look\n");
         let json = r#"{"error":{"code":"no_broker","message":"nobody; a; b \"c\"","hint":"look"}}"#;

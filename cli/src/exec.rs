@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_is_the_status_and_the_last_words() {
+    fn the_failure_reason_is_the_exit_status_and_the_last_stderr_line() {
         let reason = |raw, line: &[u8]| match exit(ExitStatus::from_raw(raw), line) {
             Exit::Failed { reason, .. } => reason,
             Exit::Done => "done".to_string(),

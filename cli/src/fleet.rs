@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_said_as_exactly_as_they_matter() {
+    fn durations_are_rounded_for_display() {
         for (ms, text) in
             [(0, "0 ms"), (12, "12 ms"), (96, "0.1 s"), (1_004, "1 s"), (1_460, "1.5 s"), (29_990, "30 s")]
         {
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_heard_is_counted_by_reason() {
+    fn the_datagram_summary_counts_rejections_by_reason() {
         let mut stats = Stats { datagrams: 5, other_name: 2, ..Stats::default() };
         stats.malformed[Reject::TooLong.index()] = 1;
         stats.malformed[Reject::BadGuid.index()] = 2;

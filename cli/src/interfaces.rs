@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prefixes_are_text() {
+    fn interface_prefixes_match_addresses_as_text() {
         let local: Vec<IpAddr> =
             ["10.0.0.5", "100.64.0.1", "127.0.0.1"].iter().map(|text| text.parse().unwrap()).collect();
         let picked = |prefixes| selected(&local, prefixes).iter().map(ToString::to_string).collect::<Vec<_>>();

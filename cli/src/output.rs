@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_strangers_send_cannot_move_the_cursor() {
+    fn control_characters_in_untrusted_text_cannot_move_the_cursor() {
         assert_eq!(one_line("a\u{1b}[2Jb\n"), "a\\u{1b}[2Jb\\n");
     }
 
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_read_like_speech() {
+    fn durations_show_at_most_two_units() {
         let said: Vec<String> =
             [450, 2500, 200_000, 18_120_000, 273_600_000].map(|ms| ago(Duration::from_millis(ms))).into();
         assert_eq!(said, ["450ms", "2.5s", "3m 20s", "5h 2m", "3d 4h"]);

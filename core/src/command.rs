@@ -578,7 +578,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_walk_delivers_as_many_arguments_as_it_announces() {
+    fn every_command_writes_as_many_arguments_as_it_declares() {
         for command in every_kind() {
             let mut counter = Counter::default();
             command.args(&mut counter);
@@ -587,7 +587,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn debug_reads_like_a_command_line_and_keeps_secrets() {
+    fn debug_prints_a_command_line_and_hides_secrets() {
         let shown: Vec<_> = every_kind().iter().map(|command| format!("{command:?}")).collect();
         assert!(shown.contains(&"XACK stream:topic:t:p:0 g 1-2 1-2".into()), "{shown:?}");
         assert!(shown.iter().all(|line| !line.contains(" p ")), "{shown:?}");

@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_repeated_after_no_time() {
+    fn a_zero_repeat_interval_is_invalid() {
         for (field, spoil) in [
             ("timing.oom_probe", (|timing| timing.oom_probe = Duration::ZERO) as fn(&mut Timing)),
             ("timing.alternative_after", |timing| timing.alternative_after = Duration::ZERO),

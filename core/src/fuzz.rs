@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_reach_whoever_asked_in_the_corpus() {
+    fn replies_match_their_requests_for_the_corpus() {
         replay("correlation", |acts| {
             super::correlation(acts);
         });

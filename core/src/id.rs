@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn slabs_that_share_ids_never_have_the_same() {
+    fn slabs_that_share_an_id_space_never_issue_the_same_id() {
         let mut slabs: [Slab<SubId, u8>; 4] = [0, 1, 2, 3].map(Slab::part);
         let keys: Vec<SubId> = (0..12u8).map(|n| slabs[usize::from(n) % 4].insert(n)).collect();
         for (key, n) in keys.iter().zip(0u8..) {

@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_of_a_topic_is_known_as_such() {
+    fn is_of_topic_matches_every_key_of_a_topic_and_no_other() {
         let buckets = [retry_bucket("t", 3, "g"), delay_bucket("t", 3)];
         let buckets = buckets.into_iter().flat_map(|bucket| [bucket.items, bucket.bodies, bucket.index]);
         let leases = [lease("t", "g"), lease_members("t", "g"), lease_rank("t", "g"), owners("t", "g")];
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_is_no_topic() {
+    fn a_channel_key_is_not_a_topic_key() {
         let key = broadcast("t");
         assert_eq!(parse_broadcast(key.as_str()), Some("t"));
         assert_eq!(parse_partition(key.as_str()), None);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_told_from_what_lies_beside_them() {
+    fn partition_keys_are_distinguished_from_related_keys() {
         assert_eq!(parse_partition(partition("a.b", 17).as_str()), Some(("a.b", 17)));
         assert_eq!(parse_partition(partition("t", 0).as_str()), Some(("t", 0)));
         assert_eq!(parse_retry_stream(retry_stream("t", 3, "g").as_str()), Some(("t", 3, "g")));

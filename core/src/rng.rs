@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn purposes_are_independent_and_repeatable() {
+    fn random_streams_are_repeatable_and_differ_by_purpose() {
         let seed = Seed::from_u64(7);
         let draw = |purpose| Rng::new(seed, purpose).next_u64();
         assert_eq!(draw(Purpose::Backoff), draw(Purpose::Backoff));

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_brokers_one_gets_what_leaves_together_and_the_others_get_as_much() {
+    fn a_large_fleet_gets_each_batch_on_one_broker_and_equal_shares_overall() {
         const RUN: u32 = run_length(16);
         let mut router = Router::new();
         (0..16).for_each(|n| router.add(id(n)));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_removed_is_not_picked_and_the_rest_is() {
+    fn removed_brokers_are_not_picked() {
         let mut router = Router::new();
         (0..5).for_each(|n| router.add(id(n)));
         router.add(id(2));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_use_of_a_slot_is_another_broker() {
+    fn an_id_of_another_generation_does_not_remove_a_broker() {
         let mut router = Router::new();
         router.add(id(0));
         router.remove(BrokerId::from_parts(0, 1));

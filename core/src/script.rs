@@ -256,7 +256,7 @@ mod tests {
     use sha1::{Digest, Sha1};
 
     #[test]
-    fn checksums_are_those_of_the_texts() {
+    fn script_checksums_match_their_sources() {
         for script in Script::ALL {
             let hex = Sha1::digest(script.text()).iter().fold(String::new(), |mut hex, byte| {
                 write!(hex, "{byte:02x}").unwrap();

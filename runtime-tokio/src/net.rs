@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_resolve_is_told_from_what_refuses() {
+    async fn a_failed_lookup_is_distinguished_from_a_refused_connection() {
         let mut net = Tokio::new();
         let error = net.dial(&Endpoint::Name("no-such-host.invalid".into(), 1)).await.unwrap_err();
         assert!(matches!(error.get_ref().and_then(|e| e.downcast_ref()), Some(DialError::Unresolved(_))), "{error}");

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_number_has_its_place() {
+    fn dense_behaves_like_a_map_with_integer_keys() {
         let mut dense = Dense::default();
         assert_eq!((dense.insert(3, 'a'), dense.insert(1, 'b'), dense.insert(3, 'c')), (None, None, Some('a')));
         assert_eq!((dense.get(3), dense.get(2), dense.get(9), dense.len()), (Some(&'c'), None, None, 2));

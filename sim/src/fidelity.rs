@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_out_alike_does_not_differ() {
+    fn equal_outcomes_have_no_differences() {
         let one = outcomes_of(Scenario::Calm, 1);
         assert!(one.outcomes.iter().any(|outcome| !outcome.handled.is_empty()), "nothing was handled");
         let same = Compared { fast: one.clone(), full: one };
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_one_fidelity_does_not_hand_out_differs() {
+    fn a_message_delivered_in_only_one_fidelity_is_a_difference() {
         let fast = outcomes_of(Scenario::Calm, 1);
         let handled = |outcome: &Outcome| !outcome.handled.is_empty();
         let at = fast.outcomes.iter().position(handled).expect("something was handled");

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_queue_and_holds_nothing_when_empty() {
+    fn the_queue_keeps_order_and_frees_its_memory_when_empty() {
         let mut queue = Fleeting::default();
         queue.push_back(2);
         queue.push_back(3);

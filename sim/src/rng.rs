@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn purposes_do_not_move_each_other() {
+    fn random_streams_are_repeatable_and_differ_by_purpose() {
         let mut a = Rng::new(7, "faults");
         let mut b = Rng::new(7, "network");
         assert_ne!(a.next(), b.next());

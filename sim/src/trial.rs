@@ -115,7 +115,7 @@ mod tests {
     use crate::scenario::Scenario;
 
     #[test]
-    fn a_panic_is_the_failure_of_its_run_and_keeps_what_was_seen() {
+    fn a_panic_fails_its_run_and_keeps_the_trace() {
         let plan = Scenario::Calm.draw(1, 2_000);
         let mut left = 200;
         let trial = Trial::watched(plan, move |_| {

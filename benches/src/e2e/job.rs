@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_due_by_a_schedule_and_under_load_together() {
+    fn paced_messages_are_due_on_a_schedule_and_in_bursts_at_high_rates() {
         assert_eq!([0, 1, 2].map(|n| paced(1_000).due(n)), [0, 1_000_000, 2_000_000]);
         assert_eq!([0, 49, 50, 99].map(|n| paced(100_000).due(n)), [0, 0, 500_000, 500_000]);
         let job = paced(1_000);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn each_message_is_handed_out_once_and_never_early() {
+    fn pacing_emits_each_message_once_and_never_early() {
         let (job, began, mut next) = (paced(20_000), Instant::now(), 0);
         job.pace(began, |messages| {
             assert_eq!(messages.start, next);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_values_that_were_there() {
+    fn percentiles_are_actual_samples() {
         assert_eq!(percentiles((1..=1_000).rev().map(f64::from).collect()), [501.0, 991.0, 1_000.0]);
         assert_eq!(percentiles(Vec::new()), [0.0; 3]);
     }

@@ -20,12 +20,12 @@ fn sent(args: &[&str]) -> SendArgs {
 }
 
 #[test]
-fn the_declaration_is_consistent() {
+fn the_clap_definition_is_consistent() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn discover_takes_an_address_and_nothing_else() {
+fn discover_takes_only_a_socket_address_as_its_value() {
     for args in [
         &["send", "--discover", "127.0.0.1:7000", "orders", "hello"][..],
         &["send", "--discover=127.0.0.1:7000", "orders", "hello"],
@@ -85,7 +85,7 @@ fn groups_are_shown_by_topic_and_changed_by_name() {
 }
 
 #[test]
-fn a_retention_is_one_rule_with_caps_or_a_question() {
+fn retain_flags_combine_into_one_retention_and_no_flags_is_a_query() {
     let rule = |more: &[&str]| match parse(&[&["topic", "retain", "t"], more].concat()).unwrap().command {
         Command::Topic(TopicArgs { command: TopicCommand::Retain(args) }) => args.retention(),
         other => panic!("{other:?}"),
@@ -99,7 +99,7 @@ fn a_retention_is_one_rule_with_caps_or_a_question() {
 }
 
 #[test]
-fn all_of_them_are_not_some_of_them() {
+fn dlq_all_conflicts_with_ids_and_filters() {
     assert!(parse(&["dlq", "drop", "t", "--all", "id"]).is_err());
     assert!(parse(&["dlq", "drop", "t", "--all"]).is_ok());
     assert!(parse(&["dlq", "replay", "t", "id"]).is_ok());

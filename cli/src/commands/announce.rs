@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals_are_whole_seconds_or_one() {
+    fn an_invalid_interval_falls_back_to_one_second() {
         let seconds = |text| interval(Some(text)).as_secs();
         for one in ["0", "-4", "1.5", "abc", "", "1e3", "99999999999999999999", " + 1"] {
             assert_eq!(seconds(one), 1, "{one:?}");
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_ports_or_the_usual_one() {
+    fn an_invalid_port_falls_back_to_the_default() {
         for usual in ["0", "65536", "-1", "x", "1.5"] {
             assert_eq!(port(Some(usual)), 63000, "{usual:?}");
         }
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_chooses_the_listener() {
+    fn the_tls_preference_is_parsed_as_a_boolean() {
         for yes in ["1", "YES", "true", "On"] {
             assert_eq!(preference(Some(yes)), Some(true));
         }

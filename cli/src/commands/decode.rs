@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_are_bytes_and_nothing_else_is() {
+    fn known_escapes_decode_to_bytes_and_invalid_ones_are_rejected() {
         assert_eq!(unescaped(br"a\t\n\r\0\\\xfF").unwrap(), b"a\t\n\r\0\\\xff");
         for bad in [&br"\q"[..], br"\x1", br"\xg0", br"a\"] {
             assert!(unescaped(bad).is_err(), "{bad:?}");

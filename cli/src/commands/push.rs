@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_json_is_a_text() {
+    fn input_that_is_not_json_is_pushed_as_a_string() {
         for (body, expected) in [(r#"{"n":1}"#, r#"{"n":1}"#), ("17", "17"), ("hello", r#""hello""#), ("", r#""""#)] {
             assert_eq!(serde_json::to_string(&Body(body.into())).unwrap(), expected, "{body}");
         }

@@ -57,7 +57,7 @@ mod tests {
 
     /// One second at a time, as a device would do it that has a radio and a clock.
     #[test]
-    fn members_come_by_their_datagrams_and_go_when_they_fall_silent() {
+    fn brokers_join_by_announcement_and_expire_when_silent() {
         let at = |s: u64| Now { mono: Mono(s * 1_000_000), wall: Default::default() };
         let mut tracker = Tracker::new(Config::discover(), [7; 32], at(0)).expect("a configuration");
         let from = "10.0.0.5:40000".parse().expect("an address");

@@ -55,7 +55,7 @@ fn encoded(announcement: &Announcement<'_>) -> Result<String, EncodeError> {
 }
 
 #[test]
-fn each_case_has_its_outcome() {
+fn each_datagram_case_has_its_expected_outcome() {
     let single: Vec<_> = cases::all().into_iter().filter(|case| !case.is_about_members()).collect();
     assert_eq!(single.len(), 72);
     for case in single {
@@ -64,7 +64,7 @@ fn each_case_has_its_outcome() {
 }
 
 #[test]
-fn sequences_about_members_parse_but_for_the_port_zero() {
+fn membership_cases_parse_except_for_port_zero() {
     let mut refused = Vec::new();
     for case in cases::all().into_iter().filter(cases::Case::is_about_members) {
         for datagram in &case.datagrams {
@@ -84,7 +84,7 @@ fn sequences_about_members_parse_but_for_the_port_zero() {
 
 /// Everything is wrong at first; each step repairs what was complained about.
 #[test]
-fn rejections_are_tested_in_their_order() {
+fn rejection_reasons_are_checked_in_declaration_order() {
     let long = "\t".repeat(ACCEPTED_BYTES_MAX);
     let mut steps: Vec<Vec<u8>> = vec![[b"\xff", long.as_bytes()].concat(), b"\xff".to_vec()];
     for text in [
@@ -104,7 +104,7 @@ fn rejections_are_tested_in_their_order() {
 }
 
 #[test]
-fn a_reject_counts_at_its_index_and_is_called_like_its_variant() {
+fn reject_index_and_display_match_the_variant() {
     for (index, reject) in Reject::ALL.into_iter().enumerate() {
         assert_eq!(reject.index(), index);
         assert_eq!(format!("{reject}"), format!("{reject:?}"));
@@ -112,7 +112,7 @@ fn a_reject_counts_at_its_index_and_is_called_like_its_variant() {
 }
 
 #[test]
-fn length_counts_before_anything_is_ignored() {
+fn the_length_limit_applies_before_trimming() {
     let mut datagram = format!("name\t{GUID}\tdown\thost:1").into_bytes();
     datagram.resize(ACCEPTED_BYTES_MAX, b'\n');
     assert!(parse(&datagram).is_ok());
@@ -242,7 +242,7 @@ fn intervals_are_cut_to_milliseconds_and_saturate() {
 }
 
 #[test]
-fn the_marker_is_optional_and_strange_ones_say_nothing() {
+fn a_missing_or_unknown_transport_marker_is_unspecified() {
     for (tail, expected) in [
         ("up\th:1", Transport::Unspecified),
         ("up\th:1\t0", Transport::Unspecified),
@@ -262,7 +262,7 @@ fn the_marker_is_optional_and_strange_ones_say_nothing() {
 }
 
 #[test]
-fn json_escapes_what_json_demands() {
+fn json_output_escapes_special_characters() {
     let mut out = String::new();
     Announcement { name: "\"\\/\u{8}\u{c}\n\r\t\u{1}\u{1f}\u{7f}\u{2028}ö", status: Status::Down, ..example() }
         .write_json(&mut out)
@@ -296,7 +296,7 @@ fn the_wire_form_is_exact() {
 }
 
 #[test]
-fn what_no_datagram_can_say_is_not_sent() {
+fn encoding_refuses_an_invalid_name_or_host() {
     let named = |name| encoded(&Announcement { name, ..example() });
     assert_eq!(named(""), Err(EncodeError::EmptyName));
     assert_eq!(named("a\tb"), Err(EncodeError::TabInName));
@@ -377,7 +377,7 @@ fn survives_the_wire(datagram: &[u8]) {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_back((name, guid, host, port, status) in parts()) {
+    fn announcements_round_trip((name, guid, host, port, status) in parts()) {
         let host = match &host {
             Ok(core::net::IpAddr::V4(ip)) => Host::V4(*ip),
             Ok(core::net::IpAddr::V6(ip)) => Host::V6(*ip),
@@ -396,17 +396,17 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_do_no_harm(datagram in prop::collection::vec(any::<u8>(), 0..1100)) {
+    fn arbitrary_bytes_are_rejected_or_round_trip(datagram in prop::collection::vec(any::<u8>(), 0..1100)) {
         survives_the_wire(&datagram);
     }
 
     #[test]
-    fn almost_datagrams_do_no_harm(datagram in almost()) {
+    fn nearly_valid_datagrams_are_rejected_or_round_trip(datagram in almost()) {
         survives_the_wire(&datagram);
     }
 
     #[test]
-    fn damaged_datagrams_do_no_harm(datagram in damaged()) {
+    fn damaged_datagrams_are_rejected_or_round_trip(datagram in damaged()) {
         survives_the_wire(&datagram);
     }
 }

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_written_as_others_write_it() {
+    fn a_request_is_encoded_in_the_shared_wire_format() {
         let content = Content { body: "say \"hi\"\n".into(), content_type: Some("text/plain".into()) };
         let json = request(Wall(5), "chan:x", None, &content, None);
         let expected = r#"{"date":5,"content_type":"text/plain","reply_to":"chan:x","body":"say \"hi\"\n"}"#;
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_has_an_answer_or_an_error() {
+    fn a_reply_has_a_body_or_an_error() {
         let took = Duration::from_micros(2_900);
         let answer = reply(Wall(5), "me", took, Some("1.0"), Ok(&"42".into()));
         assert_eq!(answer, r#"{"date":5,"server_id":"me","think_time":2,"id":"1.0","body":"42"}"#);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_write_differently_is_read() {
+    fn parsing_tolerates_unknown_fields_and_wrong_types() {
         let json = r#" { "body" : "a\u0041\ud83d\ude00\ud83d", "more": {"x": [1, "]}", null]}, "date": 17.9,
             "think_time":-3, "id": 7, "reply_to": null, "error": {"code": 5}, "server_id": "" } "#;
         let read = open(json).unwrap();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_none() {
+    fn an_envelope_that_is_not_a_json_object_is_rejected() {
         for bad in ["", "null", "[]", "\"a\"", "{", "{\"a\"}", "{\"a\":}", "{\"a\":1", "{\"a\":1,}", "{\"a\":\"\\x\"}"]
         {
             assert_eq!(open(bad), None, "{bad}");
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_calls_are_read_back() {
+    fn call_ids_round_trip() {
         assert_eq!(parse_id(&id_text(7, u32::MAX)), Some((7, u32::MAX)));
         for bad in ["", "7", "7.", ".7", "a.b", "1.2.3", "-1.0"] {
             assert_eq!(parse_id(bad), None, "{bad}");
@@ -209,14 +209,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_comes_back(body: String, kind: Option<String>, date: i64) {
+        fn any_request_body_round_trips(body: String, kind: Option<String>, date: i64) {
             let content = Content { body: body.clone(), content_type: kind.clone() };
             let read = Envelope::open(&request(Wall(date), "chan:1", Some("1.0"), &content, None)).unwrap();
             prop_assert_eq!((read.body, read.content_type, read.date), (Some(body), kind, Some(Wall(date))));
         }
 
         #[test]
-        fn any_bytes_are_read_or_not(bytes: Vec<u8>, text in "[\\[\\]{}:,\"\\\\u0-9a-e \u{e4}.-]*") {
+        fn parsing_arbitrary_bytes_never_panics(bytes: Vec<u8>, text in "[\\[\\]{}:,\"\\\\u0-9a-e \u{e4}.-]*") {
             Envelope::open(&bytes);
             open(&text);
             open(&alloc::format!("{{\"date\":{text}}}").to_string());

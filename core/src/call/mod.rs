@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_those_of_other_systems() {
+    fn service_keys_match_the_shared_wire_format() {
         let service = Service::new("sum").unwrap();
         assert_eq!(service.requests(minute(Wall(1_700_000_000_000))).as_str(), "req:sum:28333333");
         assert_eq!(minute(Wall(-1)), -1);

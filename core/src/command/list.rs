@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_wait_is_for_ever() {
+    fn a_zero_timeout_is_never_sent_as_block_forever() {
         assert_eq!([0, 50, 2_000].map(seconds), ["0.001", "0.050", "2.000"]);
     }
 }

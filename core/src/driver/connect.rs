@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_behind_which_nobody_is_holds_nobody_up() {
+    fn a_silent_address_does_not_delay_the_other_addresses_of_a_name() {
         assert!(matches!(answered(&[1, 3, 4, 6]), Poll::Ready(Ok(4))));
         assert!(answered(&[1, 3]).is_pending());
     }

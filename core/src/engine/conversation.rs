@@ -62,7 +62,7 @@ macro_rules! conversations {
         })*
 
         #[test]
-        fn every_file_is_held() {
+        fn every_conversation_file_is_listed() {
             let named = [$(stringify!($name)),*];
             for entry in fs::read_dir(directory()).expect("the conversations") {
                 let path = entry.expect("a file").path();
@@ -77,83 +77,83 @@ conversations! {
     announce_destinations
     backlog_full
     backoff
-    begun_anew
-    ask
-    ask_forgotten
-    ask_large
-    ask_lost
-    ask_memory_back
-    ask_own
-    ask_refused
-    ask_timeout
-    ask_unheard
+    group_reset_propagates
+    rpc_call
+    rpc_call_noscript
+    rpc_call_large_replies
+    rpc_call_broker_lost
+    rpc_call_memory_freed
+    rpc_call_own_reply_list
+    rpc_call_refused
+    rpc_call_timeout
+    rpc_call_reply_read_refused
     broadcast
-    broadcast_came_back
-    broadcast_copies
-    broadcast_full
-    broadcast_later
-    broadcast_look_forgotten
-    broadcast_looks_crossed
-    broadcast_misshapen
+    broadcast_broker_returns
+    broadcast_duplicates
+    broadcast_slow_listener
+    broadcast_late_broker
+    broadcast_check_noscript
+    broadcast_checks_out_of_order
+    broadcast_malformed_reply
     broadcast_one_quiet
     broadcast_refused
     broadcast_stalled
-    broadcast_surveyed
+    broadcast_checks_overlap
     broadcast_trimmed
-    calls
+    broker_command_not_repeated
     clock_set_back
     claims
     cold_start
-    data_moved
-    data_moved_per_key
+    store_moved
+    store_moved_per_key
     dead_letter_refused_in_order
     dead_letters
     deadlines
-    dealt_anew
+    credit_reallocated
     departed_and_closed
     departed_and_empty
     down_up
     down_up_while_parked
     drain
     drain_retry
-    copied
-    copied_given_up
-    copies
-    copies_given_back
-    copies_in_order
-    copies_unasked
+    cloned_store
+    cloned_store_unavailable
+    dedupe
+    dedupe_released
+    dedupe_in_order
+    dedupe_unavailable
     draining
-    draining_unheard
-    ends_lower
+    draining_stale_registration
+    stream_recreated_with_lower_ids
     expired
-    expired_in_line
-    expired_unheard
+    expired_in_ordering_queue
+    expired_awaiting_registration
     exclusive
-    exclusive_lapsed
+    exclusive_lease_expired
     exclusive_new_store
-    exclusive_new_store_lapsed
-    exclusive_heard_late
-    exclusive_forgotten
-    exclusive_once
+    exclusive_new_store_lease_expired
+    exclusive_read_after_lease_expiry
+    exclusive_server_lost_leases
+    exclusive_zero_max_deliveries
     exclusive_refused
     exclusive_slow_answer
-    exclusive_stillborn
+    exclusive_leave_before_registered
     exclusive_stopped
     exclusive_trimmed
-    for_ever
-    given_back_in_order
-    list_prolonged_clock_back
-    list_unnamed_process
+    unlimited_timeouts
+    released_in_order
+    list_lease_renewed_clock_back
+    list_without_run_id
     lost_claim_in_order
     order_by_key
-    other_type_and_restart
-    other_type_of_the_topic
-    other_type_while_away
+    wrongtype_and_restart
+    wrongtype_of_the_topic
+    wrongtype_while_unavailable
     retry_in_place
-    fate
-    fate_of_given_up
-    grown
-    grown_for_consumers
+    send_connection_lost
+    send_ambiguous_at_deadline
+    topic_grown
+    topic_grown_for_consumers
     handshake
     handshake_cluster
     handshake_old_server
@@ -169,31 +169,31 @@ conversations! {
     keys_wait
     kill_refused
     list_adopted
-    list_any_number
-    list_back
-    list_copied
-    list_copied_departed
+    list_arbitrary_moved_count
+    list_released
+    list_cloned_store
+    list_cloned_store_departed
     list_delayed
     list_draining
-    list_dead
+    list_expired_leases
     list_lost_read
     list_moved
     list_moved_unseen
-    list_named_later
-    list_other_data
-    list_older
+    list_late_store_id
+    list_store_replaced
+    list_legacy_clients
     list_plain
     list_plain_lost
     list_plain_closed
     list_plain_closed_elsewhere
     list_plain_forgotten
-    list_prolonged
+    list_lease_renewed
     list_push
     list_scan_turn
     list_take
-    list_told
+    list_keyspace_notification
     list_two_addresses
-    lost_again
+    lost_read_during_recovery
     lost_claim
     lost_read
     lost_read_and_commands
@@ -212,20 +212,20 @@ conversations! {
     memory_full_while_refusing
     memory_probe_lost
     memory_reclaimed
-    misshapen
+    malformed_reply
     new_guid
     new_guid_without_info
     new_guid_while_refusing
-    no_patience
-    no_time_to_wait
+    zero_timeouts
+    send_with_zero_wait
     nogroup
     nogroup_after_flush
     noscript
     old_guid
-    other_data
-    other_type
-    other_type_everywhere
-    overdue
+    store_replaced
+    wrongtype
+    wrongtype_everywhere
+    overdue_handler
     partitions
     partitions_differ
     paused
@@ -234,11 +234,11 @@ conversations! {
     poison
     read_deadline
     readonly
-    reap
+    idle_consumers_removed
     recovery_refused
-    refused_after_doubt
+    refused_after_ambiguous_send
     refused_reads
-    refusing
+    broker_refuses_writes
     registry
     renewal
     retention
@@ -252,21 +252,21 @@ conversations! {
     retry_memory_full_due
     retry_orphan
     retry_stream_gone
-    risks
+    data_loss_warnings
     round_robin
-    scarce
+    scarce_credit
     scheduled
     scheduled_elsewhere scheduled_idle
     serve
     serve_answer_too_large
-    serve_given_back
+    serve_released
     serve_lost
     serve_lost_refused
     serve_memory_full
     serve_minutes
     serve_stop
-    serve_strangers
-    serve_unnamed_process
+    serve_invalid_reply_to
+    serve_without_run_id
     shutdown
     shutdown_unanswered
     shutdown_with_work
@@ -278,11 +278,11 @@ conversations! {
     stop_unconnected
     stop_within_grace
     subscribe
-    suspects
-    suspects_lost
-    suspects_of_its_own
-    suspects_of_two_brokers
-    suspects_of_two_pages
+    poison_suspects
+    poison_suspects_lost_claim
+    poison_suspects_in_lost_read
+    poison_suspects_of_two_brokers
+    poison_suspects_of_two_pages
     trim
     unblocked
 }
@@ -392,7 +392,7 @@ fn matches(expected: &str, found: &str) -> bool {
 }
 
 #[test]
-fn stars_stand_for_anything() {
+fn a_star_matches_any_text() {
     assert!(matches("a * c *", "a b c d"));
     assert!(matches("*", ""));
     assert!(!matches("a * c", "a b d"));

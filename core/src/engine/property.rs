@@ -596,7 +596,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn whatever_happens_the_contract_holds(seed: u64, acts in list(act(), 1..400)) {
+        fn the_engine_contract_holds_for_any_inputs(seed: u64, acts in list(act(), 1..400)) {
             run(seed, acts, false);
         }
     }
@@ -605,7 +605,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn after_whatever_happened_everything_works_again(seed: u64, acts in list(act(), 1..300)) {
+        fn the_engine_recovers_after_any_inputs(seed: u64, acts in list(act(), 1..300)) {
             run(seed, acts, true);
         }
     }

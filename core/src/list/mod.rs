@@ -230,7 +230,7 @@ mod tests {
     use alloc::string::String;
 
     #[test]
-    fn names_collide_with_nothing() {
+    fn names_that_could_collide_with_other_keys_are_refused() {
         for good in ["mail", "UserClient-3f-0:client", "a.b_c", "delayed:a"] {
             assert!(ListSpec::new(PREFIX, good).is_ok(), "{good}");
         }
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_known_by_its_name() {
+    fn list_keys_parse_to_their_queue_name_and_kind() {
         let list = ListSpec::new("imq", "A-1:client").unwrap();
         let of = |key: &str| parse_list(key, "imq").map(|(name, holds)| (String::from(name), holds));
         assert_eq!(of(list.queue().as_str()), Some(("A-1:client".into(), Holds::Waiting)));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_those_of_the_other_clients() {
+    fn keys_match_the_imqueue_layout() {
         let list = ListSpec::new("imq", "A-1:client").unwrap();
         assert_eq!(list.queue().as_str(), "imq:A-1:client");
         assert_eq!(list.delayed().as_str(), "imq:A-1:client:delayed");

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::*;
 
 #[test]
-fn sizes() {
+fn reply_types_stay_small() {
     assert_eq!(size_of::<Node>(), 12);
     assert_eq!(size_of::<Short>(), 32);
     assert!(size_of::<Reply>() <= 40, "{}", size_of::<Reply>());
@@ -14,7 +14,7 @@ fn sizes() {
 }
 
 #[test]
-fn short_keeps_thirty_bytes_in_place_and_more_beside() {
+fn short_stores_thirty_bytes_inline_and_shares_longer_values() {
     for n in [0, 1, 29, 30, 31, 1000] {
         let bytes = vec![b'x'; n];
         let short = Short::new(&bytes);
@@ -87,7 +87,7 @@ fn every_kind() -> Reply {
 }
 
 #[test]
-fn access_answers_only_to_its_shape() {
+fn accessors_return_a_value_only_for_their_reply_type() {
     let reply = every_kind();
     let items: Vec<_> = reply.view().items().unwrap().collect();
     let kinds: Vec<_> = items.iter().map(|v| v.kind()).collect();
@@ -157,7 +157,7 @@ fn replies_are_equal_by_value() {
 }
 
 #[test]
-fn pushes_are_told_apart() {
+fn pushes_are_distinguished_from_replies() {
     let mut build = ReplyBuilder::new();
     build.push(1).bulk(b"invalidate");
     assert!(build.finish().is_push());
@@ -318,7 +318,7 @@ fn entries_of_another_shape_are_refused() {
 }
 
 #[test]
-fn entries_of_ranges_and_claims() {
+fn entries_are_parsed_from_range_and_claim_replies() {
     let mut build = ReplyBuilder::new();
     build.array(2).array(1).array(2).bulk(b"1-0").array(2).bulk(b"f").bulk(b"v");
     build.array(1).array(3).bulk(b"2-0").int(3).array(2).bulk(b"f").bulk(b"w");

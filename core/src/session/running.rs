@@ -52,7 +52,7 @@ mod tests {
     use crate::id::Id;
 
     #[test]
-    fn the_overdue_are_named_once_and_the_ended_are_not_kept() {
+    fn overdue_handlers_are_reported_once_and_finished_ones_are_dropped() {
         let id = |n| DeliveryId::from_parts(n, 0);
         let mut running = Running::default();
         // Every handler but the first ends before the next one starts.

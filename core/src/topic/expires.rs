@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn times_count_from_the_first_entry_or_are_those_of_the_clock() {
+    fn expiry_is_relative_to_the_original_entry_or_absolute() {
         let field = |expires: Expires| alloc::string::String::from_utf8(expires.to_field().to_vec()).unwrap();
         let after = field(Expires::After(Duration::from_millis(500)));
         let at = field(Expires::At(Wall(1_400)));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_does_not_expire() {
+    fn a_message_with_an_invalid_expiry_does_not_expire() {
         for odd in ["", "soon", "+", "-1", "99999999999999999999", "+18446744073709551615"] {
             assert!(!expired(&[("expires", odd)], false, i64::MAX), "{odd}");
         }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_version_wins_and_a_number_never_shrinks() {
+    fn the_later_version_wins_and_the_partition_count_never_shrinks() {
         let mut known = Count::default();
         assert!(known.learn(Count::stated(4)));
         assert!(!known.learn(Count::stated(4)));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn two_services_contradict_each_other_unless_a_growth_explains_it() {
+    fn differing_partition_counts_conflict_unless_the_topic_has_grown() {
         assert!(!count(4, 1).contradicts(4));
         assert!(count(4, 1).contradicts(8));
         assert!(count(8, 1).contradicts(4));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_and_nonsense_is_not() {
+    fn partition_counts_are_parsed_and_invalid_replies_are_ignored() {
         let mut build = ReplyBuilder::new();
         build.array(4).int(8).int(0);
         build.array(0).int(2);

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_broker_knows_is_told_to_the_others() {
+    fn groups_learned_from_one_broker_are_passed_to_the_others() {
         let mut registry = Registry::default();
         assert!(heard(&mut registry, &[("audit", "1 live 0"), ("billing", "2 live 5-0")]));
         assert!(!heard(&mut registry, &[("audit", "1 live 0")]), "no news");
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_are_counted_for_themselves() {
+    fn pauses_are_versioned_separately_from_resets() {
         let mut registry = Registry::default();
         heard(&mut registry, &[("audit", "1 live 0")]);
         assert!(heard(&mut registry, &[("audit", "1 live 0 1")]) && registry.is_paused("t", "audit"));
@@ -262,7 +262,7 @@ mod tests {
 
     #[cfg(feature = "std")]
     #[test]
-    fn a_group_can_be_deleted_whatever_a_broker_says_of_its_pauses() {
+    fn a_group_with_the_maximum_pause_version_can_be_deleted() {
         let mut registry = Registry::default();
         heard(&mut registry, &[("audit", "1 live 0 18446744073709551615")]);
         registry.delete("t", "audit");
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_began_anew_starts_where_it_was_told() {
+    fn a_reset_group_starts_at_its_reset_position() {
         let mut registry = Registry::default();
         registry.claim("t", "audit", "0");
         let own = (&Arc::from("audit"), "5-0");
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_not_spread() {
+    fn invalid_registry_entries_are_not_propagated() {
         let mut registry = Registry::default();
         assert!(!heard(&mut registry, &[("a:b", "1 live 0"), ("c", "live"), ("d", "1 asleep 0"), ("e", "x live 0")]));
         assert!(args(&registry).is_empty());

@@ -242,7 +242,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn a_rule_is_read_as_brokers_keep_it() {
+    fn retention_is_parsed_from_its_stored_form() {
         let week = Retention::acked().and_max_len(5).and_max_age(Duration::from_secs(7));
         assert_eq!(VersionedRetention::parse("3 1 5 7000"), Some(VersionedRetention { version: 3, retention: week }));
         assert_eq!(
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_word_is_learnt_and_an_earlier_one_is_not() {
+    fn only_a_newer_retention_version_is_adopted() {
         let told = |text: &str| {
             let mut build = ReplyBuilder::new();
             build.array(5).bulk(b"ok").int(4_999).int(3).bulk(b"slow").bulk(text.as_bytes());
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_it_means() {
+    fn display_describes_the_retention() {
         assert_eq!(Retention::acked().to_string(), "until every group has handled them");
         assert_eq!(Retention::forever().to_string(), "handled or not, forever");
         let both = Retention::max_len(9).and_max_age(Duration::from_secs(60));

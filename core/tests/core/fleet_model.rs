@@ -139,7 +139,7 @@ fn a_fifth_guid_pushes_out_the_earliest_deadline() {
 }
 
 #[test]
-fn a_member_goes_on_at_the_alternative_heard_latest() {
+fn a_member_moves_to_its_latest_announced_alternative() {
     let mut model = Model::default();
     model.up(0, 1, A, 0);
     model.up(1, 1, B, SECOND);

@@ -12,7 +12,7 @@ use std::path::Path;
 use resp_check::check;
 
 #[test]
-fn the_corpus_comes_to_the_same_in_any_pieces_and_reaches_both_ends() {
+fn the_corpus_decodes_the_same_in_any_chunking_and_covers_success_and_failure() {
     let seen: Vec<(usize, bool)> = corpus().iter().map(|input| check(input)).collect();
     assert!(seen.iter().any(|(replies, broken)| *replies > 3 && !broken), "no seed has several replies");
     assert!(seen.iter().any(|(replies, broken)| *replies > 0 && *broken), "no seed breaks after a reply");
@@ -20,7 +20,7 @@ fn the_corpus_comes_to_the_same_in_any_pieces_and_reaches_both_ends() {
 
 /// Cutting each seed anywhere, and changing any byte of it, reaches the neighbourhood of each boundary.
 #[test]
-fn so_does_what_is_near_the_corpus() {
+fn mutations_of_the_corpus_decode_the_same_in_any_chunking() {
     for input in corpus().iter().filter(|input| input.len() < 200) {
         for at in 0..input.len() {
             check(&input[..at]);

@@ -30,7 +30,7 @@ fn runtimes_are_small_and_know_nothing_of_the_protocol() {
 
 /// What the guide to embedding shows is a page or two, not a project.
 #[test]
-fn so_are_the_examples_of_embedding() {
+fn embedding_examples_stay_small() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for example in ["examples/src/bin", "core/no-std-proof/src"] {
         for entry in fs::read_dir(workspace.join(example)).expect("a folder of examples") {

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_every_length_are_read_and_nothing_else() {
+    fn only_arrays_of_strings_are_decoded() {
         let packed = |bytes: &[u8]| texts(&Bytes::copy_from_slice(bytes));
         assert_eq!(packed(b"\x92\xa1a\xa0"), Some(vec!["a".into(), "".into()]));
         let long = [&[0xdc, 0, 1, 0xd9, 40][..], &[b'x'; 40]].concat();

@@ -86,7 +86,7 @@ mod tests {
 
     /// What 6.2.5 and 7.0.15 made of these numbers.
     #[test]
-    fn seventeen_digits_as_c_prints_them() {
+    fn seventeen_digit_formatting_matches_printf() {
         for (n, text) in [
             (0.0, "0"),
             (-0.0, "-0"),
@@ -111,7 +111,7 @@ mod tests {
 
     /// What Valkey 8.1.8 made of these numbers.
     #[test]
-    fn shortest_digits_as_newer_servers_print_them() {
+    fn shortest_formatting_matches_newer_servers() {
         for (n, text) in [
             (-0.0, "0"),
             (3.99, "3.99"),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_cut_towards_zero() {
+    fn numbers_in_replies_are_truncated_towards_zero() {
         for (n, whole) in [(3.99, 3), (-3.99, -3), (1e300, i64::MIN), (f64::NAN, i64::MIN), (f64::INFINITY, i64::MIN)] {
             assert_eq!(truncated(n), whole, "{n}");
         }

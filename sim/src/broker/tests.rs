@@ -65,7 +65,7 @@ fn error(text: &str) -> Value {
 }
 
 #[test]
-fn a_string_is_kept_until_its_time_is_over() {
+fn a_string_is_kept_until_it_expires() {
     let mut bench = Bench::new();
     assert_eq!(bench.ask(1, "SET k v NX PX 100"), Value::OK);
     assert_eq!(bench.ask(1, "SET k w NX PX 100"), Value::Nil);
@@ -79,7 +79,7 @@ fn a_string_is_kept_until_its_time_is_over() {
 }
 
 #[test]
-fn unknown_commands_are_refused_in_the_servers_words_and_noted() {
+fn unknown_commands_get_the_real_error_text_and_are_recorded() {
     let mut bench = Bench::new();
     assert_eq!(bench.ask(1, "FOO a b"), error("ERR unknown command 'FOO', with args beginning with: 'a' 'b' "));
     assert_eq!(bench.ask(1, "client foo"), error("ERR unknown subcommand 'foo'. Try CLIENT HELP."));
@@ -116,7 +116,7 @@ fn waiting_connections_are_served_first_come_first_served() {
 }
 
 #[test]
-fn inside_a_transaction_who_waits_is_served_afterwards_in_the_order_keys_became_ready() {
+fn blocked_clients_are_served_after_exec_in_the_order_keys_became_ready() {
     let mut bench = Bench::new();
     bench.send(1, "BLPOP k1 k2 0");
     bench.send(2, "BLPOP k1 k2 0");
@@ -140,7 +140,7 @@ fn from_7_2_the_whole_command_runs_again_when_one_key_is_ready() {
 }
 
 #[test]
-fn a_key_that_becomes_something_else_leaves_its_waiters_waiting() {
+fn a_key_of_another_type_leaves_blocked_clients_blocked() {
     let mut bench = Bench::new();
     bench.send(1, "BLPOP k 0");
     assert_eq!(bench.ask(2, "SET k v"), Value::OK);
@@ -151,7 +151,7 @@ fn a_key_that_becomes_something_else_leaves_its_waiters_waiting() {
 }
 
 #[test]
-fn a_move_that_is_served_makes_its_target_ready() {
+fn a_served_blmove_wakes_clients_blocked_on_its_target() {
     let mut bench = Bench::new();
     bench.send(1, "BLMOVE a b LEFT RIGHT 0");
     bench.send(2, "BLPOP b 0");
@@ -163,7 +163,7 @@ fn a_move_that_is_served_makes_its_target_ready() {
 }
 
 #[test]
-fn a_wait_ends_when_the_server_looks_not_when_its_time_is_up() {
+fn a_blocking_timeout_fires_on_the_next_server_tick() {
     let mut bench = Bench::new();
     bench.at.0 += 1;
     bench.send(1, "BLPOP k 0.25");
@@ -181,7 +181,7 @@ fn a_wait_ends_when_the_server_looks_not_when_its_time_is_up() {
 }
 
 #[test]
-fn others_can_end_a_wait() {
+fn client_unblock_and_client_kill_end_a_blocking_command() {
     let mut bench = Bench::new();
     bench.send(1, "BLPOP k 0");
     bench.send(2, "BLPOP k 0");
@@ -218,7 +218,7 @@ fn a_transaction_is_all_or_nothing() {
 }
 
 #[test]
-fn what_is_watched_and_changed_or_expired_stops_the_transaction() {
+fn a_changed_or_expired_watched_key_aborts_the_transaction() {
     let mut bench = Bench::new();
     let run = |bench: &mut Bench, between: &str| {
         bench.send(1, "SET k v PX 50");
@@ -243,7 +243,7 @@ fn what_is_watched_and_changed_or_expired_stops_the_transaction() {
 }
 
 #[test]
-fn conditions_refuse_what_a_real_server_refuses() {
+fn fault_conditions_refuse_commands_like_a_real_server() {
     let mut bench = Bench::new();
     bench.broker.set_condition(Condition { loading: true, ..Condition::default() });
     let loading = error("LOADING Redis is loading the dataset in memory");
@@ -272,7 +272,7 @@ fn conditions_refuse_what_a_real_server_refuses() {
 }
 
 #[test]
-fn who_has_not_said_the_password_may_do_nothing_else() {
+fn an_unauthenticated_client_can_only_authenticate() {
     let profile = Profile { password: Some("secret".into()), clients_max: 4, ..Profile::redis_7_0() };
     let mut bench = Bench::with(profile);
     assert_eq!(bench.ask(1, "PING"), error("NOAUTH Authentication required."));
@@ -331,7 +331,7 @@ fn a_restart_keeps_the_data_and_nothing_else() {
 }
 
 #[test]
-fn an_iteration_meets_every_key_that_is_there_throughout() {
+fn scan_returns_every_key_that_exists_throughout() {
     let mut bench = Bench::new();
     for number in 0..40 {
         bench.send(1, &format!("SET key{number} v"));
@@ -374,7 +374,7 @@ fn patterns_match_as_in_a_real_server() {
 }
 
 #[test]
-fn a_server_that_becomes_a_replica_ends_all_waits() {
+fn becoming_a_replica_unblocks_blocked_clients() {
     let mut bench = Bench::new();
     bench.send(1, "BLPOP k 0");
     bench.broker.set_condition(Condition { read_only: true, ..Condition::default() });
@@ -386,7 +386,7 @@ fn a_server_that_becomes_a_replica_ends_all_waits() {
 }
 
 #[test]
-fn an_evicted_key_is_gone_for_the_log_too() {
+fn an_eviction_is_logged_as_del() {
     let mut bench = Bench::new();
     bench.send(1, "SET k v");
     bench.send(1, "WATCH k");
@@ -399,7 +399,7 @@ fn an_evicted_key_is_gone_for_the_log_too() {
 }
 
 #[test]
-fn who_asks_is_told_which_keys_expire_if_it_is_set_up_to() {
+fn expiry_notifications_are_published_only_if_enabled() {
     for notify in [false, true] {
         let mut bench = Bench::with(Profile { notify, ..Profile::redis_7_0() });
         bench.ask(1, "HELLO 3");

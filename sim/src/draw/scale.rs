@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_after_healing_takes_a_quarter() {
+    fn the_time_after_healing_takes_a_quarter_of_the_axis() {
         let scale = Scale::to(400, 50, RIGHT, 300);
         assert!(scale.is_bent() && !Scale::to(60, 50, RIGHT, 300).is_bent());
         assert_eq!((scale.x(0), scale.x(400), scale.x(999)), (LEFT, RIGHT, RIGHT));

@@ -5,7 +5,7 @@ use crate::scenario::Scenario;
 use crate::seen::What;
 
 #[test]
-fn a_page_stands_alone_and_says_what_happened() {
+fn a_page_is_self_contained_and_describes_the_run() {
     let mut plan = Scenario::Calm.draw(7, 3_000);
     plan.faults.push(Fault { at_ms: 3_100, for_ms: 500, what: Trouble::BrokerPause { broker: 0 } });
     let (trial, page) = run(plan);
@@ -22,7 +22,7 @@ fn a_page_stands_alone_and_says_what_happened() {
 }
 
 #[test]
-fn an_image_stands_alone_and_shows_the_same_run() {
+fn an_image_is_self_contained_and_shows_the_same_run() {
     let mut plan = Scenario::Calm.draw(7, 3_000);
     plan.scenario = "<by hand>".to_string();
     plan.faults.push(Fault { at_ms: 3_100, for_ms: 500, what: Trouble::BrokerPause { broker: 0 } });
@@ -59,12 +59,12 @@ fn renewing_a_message_in_flight_is_not_drawn_as_a_claim() {
 }
 
 #[test]
-fn watching_changes_nothing() {
+fn recording_a_run_does_not_change_its_hash() {
     let plan = Scenario::Churn.draw(5, 4_000);
     assert_eq!(run(plan.clone()).0.report.hash, Trial::run(plan).report.hash);
 }
 
 #[test]
-fn what_a_run_says_cannot_leave_its_place_in_the_page() {
+fn html_special_characters_are_escaped() {
     assert_eq!(text::escape("<a href=\"x\">&"), "&lt;a href=&quot;x&quot;&gt;&amp;");
 }

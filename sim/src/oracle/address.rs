@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_tells_addresses_apart_and_shows_them() {
+    fn addresses_are_ordered_and_displayed() {
         let [a, b, c, d] = ["10.1.2.3:6379", "10.1.2.3:6380", "10.1.2.4:1", "[::1]:1"]
             .map(|text| Address::from(&Endpoint::Ip(text.parse().unwrap())));
         assert!(a < b && b < c && c < d, "{a} {b} {c} {d}");

@@ -36,7 +36,7 @@ mod tests {
     use crate::oracle::testing::{Bench, NOTHING, plan};
 
     #[test]
-    fn what_belongs_to_members_must_expire() {
+    fn lease_keys_must_expire_but_topic_keys_need_not() {
         let mut bench = Bench::new(plan(1, 1, 0), |_| Box::new(Leftovers));
         let keeps = |bench: &mut Bench, key: &str| bench.see(Host::Broker(0), What::Keeps(key.to_string().into()));
         let lasting = [

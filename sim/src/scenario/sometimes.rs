@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_happens_too_seldom_is_named_in_proportion_to_the_runs() {
+    fn the_threshold_for_rare_marks_scales_with_the_runs() {
         let (mark, least) = Scenario::Crash.sometimes()[0];
         let mut marks = Marks::default();
         (0..least).for_each(|_| marks.hit(mark));

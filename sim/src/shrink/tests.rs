@@ -14,7 +14,7 @@ fn two_faults_in_order(plan: &Plan) -> Option<u8> {
 }
 
 #[test]
-fn what_does_not_matter_goes_and_what_does_stays() {
+fn shrinking_keeps_only_the_parts_that_the_failure_needs() {
     let mut shrunk = 0;
     for seed in 0..2_000 {
         let plan = Scenario::Swarm.draw(seed, 60_000);
@@ -36,7 +36,7 @@ fn what_does_not_matter_goes_and_what_does_stays() {
 }
 
 #[test]
-fn another_failure_is_not_the_same_failure() {
+fn shrinking_preserves_the_violated_invariant() {
     // With its faults gone the plan fails, too, but differently.
     let fails = |plan: &Plan| if plan.faults.len() > 3 { Some(1) } else { Some(2) };
     let plan = (0..).map(|seed| Scenario::Swarm.draw(seed, 60_000)).find(|plan| plan.faults.len() > 10);
@@ -45,13 +45,13 @@ fn another_failure_is_not_the_same_failure() {
 }
 
 #[test]
-fn a_plan_that_holds_is_left_alone() {
+fn a_passing_plan_is_not_shrunk() {
     let plan = Scenario::Calm.draw(3, 5_000);
     assert_eq!(shrink(plan.clone(), |_| None), plan);
 }
 
 #[test]
-fn hosts_move_up_together_with_what_names_them() {
+fn removing_a_host_renumbers_the_faults_that_refer_to_later_hosts() {
     let plan = (0..).map(|seed| Scenario::Partition.draw(seed, 60_000)).find(|plan| plan.brokers.len() == 5);
     let plan = plan.expect("a plan with five brokers");
     let last = plan.brokers[4].clone();
@@ -69,7 +69,7 @@ fn hosts_move_up_together_with_what_names_them() {
 }
 
 #[test]
-fn a_message_is_timed_when_many_were_needed_to_be_on_time_by_chance() {
+fn shrinking_retimes_one_message_to_replace_many() {
     // It takes a message on its way at the crash; and, unless they are timed, a dozen others.
     let fails = |plan: &Plan| {
         let crash = plan.faults.iter().find(|fault| matches!(fault.what, Trouble::BrokerCrash { .. }))?;

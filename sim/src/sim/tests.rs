@@ -39,7 +39,7 @@ fn each_group_has_every_message() {
 }
 
 #[test]
-fn what_a_closure_owns_dies_with_its_process_and_the_state_does_not() {
+fn a_crash_drops_closure_captures_but_keeps_the_shared_state() {
     let mut in_process = 0;
     let run = Sim::new(3, Vec::<(u32, u32)>::new())
         .service(|service| {
@@ -91,7 +91,7 @@ fn verdicts_have_their_effect() {
 }
 
 #[test]
-fn a_seed_is_a_run() {
+fn the_seed_determines_the_run() {
     let run = |seed| {
         let sim = Sim::new(seed, Counts::new()).services(3, |service| service.consume("orders", "billing", count));
         sim.send("orders", 50, |n| format!("order {n}")).chaos().run().report.hash
@@ -101,7 +101,7 @@ fn a_seed_is_a_run() {
 }
 
 #[test]
-fn what_does_not_hold_ends_the_run_and_says_how_it_came_about() {
+fn a_failed_check_ends_the_run_and_shows_the_relevant_events() {
     let run = Sim::new(6, Counts::new())
         .service(|service| service.consume("orders", "billing", count))
         .send("orders", 20, |n| format!("order {n}"))
@@ -116,7 +116,7 @@ fn what_does_not_hold_ends_the_run_and_says_how_it_came_about() {
 }
 
 #[test]
-fn checks_and_handlers_may_panic() {
+fn a_panic_in_a_check_or_handler_fails_the_run() {
     let sim = || Sim::new(7, Counts::new()).send("orders", 5, |n| format!("order {n}"));
     let run = sim().service(|service| service.consume("orders", "billing", count)).check(|counts, _| {
         assert!(counts.is_empty(), "somebody has handled something");
@@ -135,7 +135,7 @@ fn checks_and_handlers_may_panic() {
 
 #[test]
 #[should_panic(expected = "no such service")]
-fn a_fault_of_nobody_is_a_mistake() {
+fn a_fault_on_an_unknown_service_panics() {
     let sim = Sim::new(8, ()).service(|service| service.consume("orders", "billing", |_, _| Verdict::Done));
     let _ = sim.kill_service(2, seconds(1), seconds(1)).run();
 }

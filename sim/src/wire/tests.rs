@@ -52,7 +52,7 @@ fn commands_come_as_arrays_or_as_lines() {
 
 /// Each was sent to 6.2.5, 7.0.15 and Valkey 8.1.8. They show the carriage return as a space, which the encoder does.
 #[test]
-fn what_is_no_command_is_refused_as_servers_do() {
+fn malformed_commands_are_refused_as_on_a_real_server() {
     let long = vec![b'1'; LINE_MAX + 2];
     let with = |start: &[u8]| [start, &long].concat();
     for (bytes, error) in [
@@ -109,7 +109,7 @@ fn any_value() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn a_client_reads_what_was_meant_however_it_arrives(value in any_value(), resp in 2u8..=3, cut in any::<prop::sample::Index>()) {
+    fn replies_decode_correctly_in_any_chunking(value in any_value(), resp in 2u8..=3, cut in any::<prop::sample::Index>()) {
         let mut bytes = Vec::new();
         encode(&value, resp, &mut bytes);
         prop_assert_eq!(bytes.len(), encoded_len(&value, resp));
@@ -121,7 +121,7 @@ proptest! {
     }
 
     #[test]
-    fn commands_are_read_back_however_they_arrive(
+    fn commands_round_trip_in_any_chunking(
         all in proptest::collection::vec(
             proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 1..6), 0..5),
         piece in 1usize..30,
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(bytes in proptest::collection::vec(0u8..24, 0..200), piece in 1usize..30) {
+    fn arbitrary_bytes_never_panic_the_parser(bytes in proptest::collection::vec(0u8..24, 0..200), piece in 1usize..30) {
         let often = b"\r\n*$1\"'\\x -";
         let bytes: Vec<_> = bytes.into_iter().map(|n| often.get(usize::from(n)).copied().unwrap_or(n)).collect();
         let whole = read(&[&bytes]);

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_account_counts_messages_not_handlings() {
+    fn the_ledger_counts_messages_not_deliveries() {
         let (mut ledger, path) = ledger("account");
         let now = Instant::now();
         for n in 0..4 {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_gives_whole_lines_once() {
+    fn tailing_a_file_yields_each_complete_line_once() {
         let path = std::env::temp_dir().join(format!("flota-tail-{}", std::process::id()));
         let mut tail = Tail::new(&path).unwrap();
         let mut writer = File::options().append(true).open(&path).unwrap();

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn broken_json_is_told_from_other_text() {
+    fn broken_json_is_distinguished_from_other_text() {
         for broken in ["{", r#"  "a": 1,"#, "},", r#"{"a":1},"#, "{'a': 1}", r#"{"a":NaN}"#, "[1, 2", "[1,]", "\"a"] {
             assert!(broken_json(broken.as_bytes()).is_some(), "{broken}");
         }

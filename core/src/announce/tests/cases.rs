@@ -86,7 +86,7 @@ fn unrepeat<'a>(repeat: &'a str, out: &mut Vec<u8>) -> &'a str {
 }
 
 #[test]
-fn inputs_stand_for_their_bytes() {
+fn case_inputs_unescape_to_bytes() {
     assert_eq!(bytes(r"a\tb\n\r\0\xff\x20ü"), b"a\tb\n\r\0\xff \xc3\xbc");
     assert_eq!(bytes("x{rep:n:3}y"), b"xnnny");
     assert_eq!(bytes("{2cc7}"), b"{2cc7}");
@@ -94,7 +94,7 @@ fn inputs_stand_for_their_bytes() {
 }
 
 #[test]
-fn the_file_is_complete() {
+fn the_case_file_has_all_its_cases() {
     let cases = all();
     assert_eq!(cases.len(), 87);
     assert_eq!(cases.iter().filter(|case| case.is_about_members()).count(), 15);

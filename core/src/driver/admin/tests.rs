@@ -50,7 +50,7 @@ fn groups_are_read_from_both_protocols() {
 }
 
 #[test]
-fn the_oldest_pending_entry() {
+fn the_oldest_pending_id_is_parsed_from_xpending() {
     let some = reply(|build| build.array(4).int(1).bulk(b"5-1").bulk(b"6-0").array(0));
     assert_eq!(parse::oldest_pending(&some), Some(Some(StreamId { ms: 5, seq: 1 })));
     let none = reply(|build| build.array(4).int(0).nil().nil().nil());
@@ -59,7 +59,7 @@ fn the_oldest_pending_entry() {
 }
 
 #[test]
-fn scans_times_and_numbers() {
+fn scan_time_integer_and_replay_replies_are_parsed() {
     let page = reply(|build| build.array(2).bulk(b"17").array(3).bulk(b"a").bulk(b"\xff").bulk(b"b"));
     assert_eq!(parse::scan(&page), Some(("17".into(), vec!["a".into(), "b".into()])));
     assert_eq!(parse::scan(&Reply::Nil), None);

@@ -27,7 +27,7 @@ impl Timer for Own {
 }
 
 #[test]
-fn a_timer_that_stood_still_while_the_machine_slept_is_set_anew() {
+fn a_timer_that_stalled_during_system_sleep_is_rearmed() {
     let mut alarm = Alarm::new(Own::default());
     let mut poll = |at: u64, now: u64, rings: bool| {
         alarm.timer.rings |= rings;

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn results_mean_what_the_table_says() {
+    fn handler_results_map_to_the_documented_verdicts() {
         assert_eq!(().into_verdict(), Verdict::Done);
         assert_eq!(Ok::<_, fmt::Error>(()).into_verdict(), Verdict::Done);
         assert_eq!(reason(Err("later").into_verdict()), "retry later");

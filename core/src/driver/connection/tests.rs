@@ -107,7 +107,7 @@ impl Loop {
 }
 
 #[test]
-fn everything_is_answered_however_little_a_stream_takes() {
+fn all_sends_complete_despite_short_writes() {
     let mut own = Loop::new();
     let topic = TopicSpec::new("t", 1).unwrap();
     // More than is ever under way at once: answers make room for the rest.
@@ -122,7 +122,7 @@ fn everything_is_answered_however_little_a_stream_takes() {
 }
 
 #[test]
-fn what_a_stream_does_not_take_waits() {
+fn a_blocked_write_resumes_when_the_stream_is_writable() {
     let mut own = Loop::new();
     own.connection.as_ref().unwrap().stream().0.ends().blocked = true;
     own.engine.submit(NOW, Send::new(TopicSpec::new("t", 1).unwrap(), "x")).unwrap();
@@ -134,7 +134,7 @@ fn what_a_stream_does_not_take_waits() {
 }
 
 #[test]
-fn the_engine_hears_why_a_connection_is_over() {
+fn eof_and_write_errors_are_reported_to_the_engine_as_closed() {
     for broken in [false, true] {
         let mut own = Loop::new();
         assert!(own.engine.fleet().next().unwrap().ready);
@@ -152,7 +152,7 @@ fn the_engine_hears_why_a_connection_is_over() {
 }
 
 #[test]
-fn a_server_that_freezes_in_the_middle_of_a_reply_is_given_up() {
+fn a_server_that_freezes_mid_reply_times_out() {
     let mut own = Loop::new();
     own.freezes = true;
     own.engine.submit(own.now, Send::new(TopicSpec::new("t", 1).unwrap(), "x")).unwrap();
@@ -188,7 +188,7 @@ impl Write for Chatter {
 }
 
 #[test]
-fn a_server_that_talks_without_pause_does_not_hold_up_the_loop() {
+fn a_server_that_sends_endlessly_does_not_block_the_loop() {
     let mut own = Loop::new();
     let conn = own.connection.unwrap().conn;
     let mut pushes = Connection::new(conn, Chatter(b">1\r\n+invalidate\r\n"));

@@ -30,7 +30,7 @@ fn an_empty_environment_discovers() {
 }
 
 #[test]
-fn brokers_given_here_come_before_the_older_names() {
+fn flota_variables_override_the_legacy_variables() {
     let older = [("DISABLE_CLUSTER_MANAGER", "1"), ("REDIS_CLUSTER", "a:1,b:2")];
     let config = from(&older).unwrap();
     assert_eq!(brokers(&config), ["a:1", "b:2"]);
@@ -48,7 +48,7 @@ fn brokers_given_here_come_before_the_older_names() {
 }
 
 #[test]
-fn the_older_list_is_dormant_without_its_switch() {
+fn redis_cluster_is_ignored_unless_the_cluster_manager_is_disabled() {
     for switch in ["", "0", "0.0", "no", "-"] {
         let config = from(&[("DISABLE_CLUSTER_MANAGER", switch), ("REDIS_CLUSTER", "a:1")]).unwrap();
         assert!(config.brokers.is_empty() && config.discovery.is_some(), "{switch}");
@@ -60,14 +60,14 @@ fn the_older_list_is_dormant_without_its_switch() {
 }
 
 #[test]
-fn brokers_and_announcements_go_together() {
+fn fixed_brokers_and_discovery_can_be_combined() {
     let config = from(&[("FLOTA_BROKERS", "a:1"), ("FLOTA_DISCOVER", "1")]).unwrap();
     assert_eq!(brokers(&config), ["a:1"]);
     assert_eq!(config.discovery.unwrap().listen.port(), 63000);
 }
 
 #[test]
-fn names_and_networks_restrict_what_is_believed() {
+fn name_and_allow_variables_restrict_discovery() {
     let config = from(&[("REDIS_BROADCAST_NAME", "blue"), ("FLOTA_ALLOW", "10.0.0.0/8, fd00::/8")]).unwrap();
     let discovery = config.discovery.unwrap();
     assert_eq!(discovery.name.as_deref(), Some("blue"));
@@ -76,7 +76,7 @@ fn names_and_networks_restrict_what_is_believed() {
 }
 
 #[test]
-fn the_older_timeout_means_what_it_means_in_the_field() {
+fn imq_send_init_timeout_keeps_its_legacy_parsing() {
     let wait = |text| from(&[("IMQ_SEND_INIT_TIMEOUT", text)]).unwrap().timing.send_init.as_millis();
     for default in ["", "0", "-0", "0.0", "soon", "1e3", ".", "-", "99999999999999999999999"] {
         assert_eq!(wait(default), 30_000, "{default}");
@@ -88,7 +88,7 @@ fn the_older_timeout_means_what_it_means_in_the_field() {
 }
 
 #[test]
-fn credentials_come_in_pairs_or_as_a_password() {
+fn a_user_needs_a_password_but_a_password_needs_no_user() {
     let given = |variables: &[_]| from(variables).unwrap().credentials.unwrap();
     assert_eq!(given(&[("FLOTA_PASSWORD", "p")]).user, "");
     assert_eq!(given(&[("FLOTA_USER", "u"), ("FLOTA_PASSWORD", "p")]).user, "u");
@@ -96,7 +96,7 @@ fn credentials_come_in_pairs_or_as_a_password() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn an_error_names_the_invalid_field_or_variable() {
     assert_eq!(from(&[("FLOTA_BROKERS", "a:0")]).unwrap_err().value, "a:0");
     assert_eq!(from(&[("FLOTA_BROKERS", "a:0")]).unwrap_err().field, "brokers");
     assert_eq!(options(&[("FLOTA_BROKERS", "a:0")]).unwrap_err().field, "FLOTA_BROKERS");

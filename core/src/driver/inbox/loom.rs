@@ -147,7 +147,7 @@ fn a_drop_that_races_the_completion_frees_the_slot_once() {
 
 /// Fails when `complete` does not grant, and when dropping who was granted keeps the credit.
 #[test]
-fn credits_are_never_exceeded_nor_leaked_and_who_waits_is_woken() {
+fn credits_are_never_exceeded_or_leaked_and_waiters_are_woken() {
     model(|| {
         let inbox = Small::new(Credits { ops: 1, bytes: 100 });
         let quitter = Arc::clone(&inbox);
@@ -188,12 +188,12 @@ impl Drop for Closer {
 
 /// Fails when `close` resolves only what is still queued, and when it leaves those who wait for credit alone.
 #[test]
-fn a_driver_that_is_dropped_leaves_nobody_waiting() {
+fn a_dropped_driver_wakes_every_waiter() {
     ends_everybodys_wait(drop);
 }
 
 #[test]
-fn nor_does_one_that_panics() {
+fn a_panicking_driver_wakes_every_waiter() {
     ends_everybodys_wait(|driver| {
         // Without a panic's message, thousands of times.
         let turn = move || {
@@ -228,7 +228,7 @@ fn ends_everybodys_wait(end: fn(Closer)) {
 
 /// Fails when `clone` loads and stores the count instead of adding to it, and when the flag is set without a wake.
 #[test]
-fn the_last_handle_is_the_last_even_when_one_is_being_cloned() {
+fn the_last_handle_is_detected_correctly_during_a_concurrent_clone() {
     model(|| {
         let inbox = Small::new(PLENTY);
         let first = Handle::new(&inbox);

@@ -188,7 +188,7 @@ fn the_driver_that_slept_last_is_woken() {
 }
 
 #[test]
-fn a_submit_hands_in_at_its_first_poll_and_reads_its_own_result() {
+fn a_submit_enqueues_on_its_first_poll_and_gets_its_own_result() {
     let inbox = Small::new(PLENTY);
     let (count, waker) = Count::new();
     let (mut first, mut second) = (send(&inbox, 1, 10), send(&inbox, 2, 10));
@@ -243,7 +243,7 @@ fn credit_limits_messages_and_is_handed_over_in_order_of_arrival() {
 }
 
 #[test]
-fn bytes_are_credit_too_and_the_line_does_not_let_light_messages_overtake() {
+fn bytes_count_as_credit_and_small_messages_do_not_overtake_waiters() {
     let inbox = Small::new(Credits { ops: 10, bytes: 100 });
     let waker = Waker::noop();
     let mut heavy = send(&inbox, 0, 90);
@@ -302,7 +302,7 @@ fn a_granted_credit_that_is_dropped_goes_to_the_next() {
 }
 
 #[test]
-fn those_who_give_up_behind_a_stuck_head_are_swept_out() {
+fn cancelled_waiters_behind_a_stuck_head_are_removed() {
     let inbox = Small::new(Credits { ops: 1, bytes: 100 });
     let mut stuck: Vec<_> = (0..4).map(|n| send(&inbox, n, 1)).collect();
     for future in &mut stuck {
@@ -325,7 +325,7 @@ fn those_who_give_up_behind_a_stuck_head_are_swept_out() {
 }
 
 #[test]
-fn dropping_detaches_the_message_takes_its_course() {
+fn dropping_a_submit_future_does_not_cancel_its_message() {
     let inbox = Small::new(PLENTY);
     let mut early = send(&inbox, 1, 10);
     assert!(poll(&mut early, Waker::noop()).is_pending());
@@ -345,7 +345,7 @@ fn dropping_detaches_the_message_takes_its_course() {
 }
 
 #[test]
-fn a_slot_that_nobody_awaits_can_be_freed_without_a_result() {
+fn an_abandoned_slot_can_be_freed_without_a_result() {
     let inbox = Small::new(Credits { ops: 1, bytes: 10 });
     let (_, waker) = Count::new();
     let awaited = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
@@ -377,7 +377,7 @@ fn a_receipt_needs_no_credit_and_may_be_answered_before_it_is_polled() {
 }
 
 #[test]
-fn closing_resolves_everything_and_refuses_what_comes() {
+fn close_resolves_all_pending_submits_and_refuses_new_ones() {
     let inbox = Small::new(Credits { ops: 2, bytes: 100 });
     let (count, waker) = Count::new();
     let mut done = send(&inbox, 0, 1);
@@ -427,7 +427,7 @@ fn results_that_come_after_the_close_are_ignored() {
 
 #[test]
 #[should_panic(expected = "was completed twice")]
-fn completing_twice_is_a_bug_of_the_driver() {
+fn completing_a_ticket_twice_is_a_driver_bug() {
     let inbox = Small::new(PLENTY);
     let receipt = inbox.push_with_ticket(|ticket| (1, Some(ticket)));
     answer(&inbox, receipt.ticket(), 1);
@@ -450,7 +450,7 @@ fn a_stale_ticket_never_completes_its_successor() {
 }
 
 #[test]
-fn the_last_handle_is_reported_after_what_it_pushed() {
+fn the_driver_is_woken_when_the_last_handle_is_dropped() {
     let inbox = Small::new(PLENTY);
     let (count, waker) = Count::new();
     let first = Handle::new(&inbox);
@@ -482,7 +482,7 @@ impl Wake for Settles {
 }
 
 #[test]
-fn nothing_foreign_is_dropped_under_the_lock() {
+fn user_values_and_wakers_are_never_dropped_under_the_lock() {
     // Each step deadlocks when it is wrong, so a watchdog turns that into a failure.
     let (finished, verdict) = mpsc::channel();
     thread::spawn(move || {
@@ -591,11 +591,11 @@ fn eight_producers_share_few_credits() {
 
 /// What handing over costs with nothing behind it. To see it:
 ///
-/// `cargo test --release -p flota-core --features std --lib what_sharing_costs -- --ignored --nocapture`
+/// `cargo test --release -p flota-core --features std --lib cost_of_sharing_the_inbox -- --ignored --nocapture`
 #[test]
 #[ignore = "a measurement, for who reads what it prints"]
 #[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "it measures real time")]
-fn what_sharing_costs() {
+fn cost_of_sharing_the_inbox() {
     const ALL: u32 = 1 << 22;
     const AT_ONCE: u32 = 256;
     for producers in [1, 2, 4, 8] {

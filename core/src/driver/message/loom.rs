@@ -29,7 +29,7 @@ fn fleet(members: u64) -> Vec<BrokerInfo> {
 
 /// Fails when `poll_until` leaves its waker without a second look, and when `replace` forgets to wake.
 #[test]
-fn whoever_waits_for_the_fleet_is_woken_and_sees_all_of_it_or_nothing() {
+fn a_fleet_waiter_is_woken_and_never_sees_a_partial_update() {
     model(|| {
         let view = Arc::new(FleetView::new());
         let driver = thread::spawn({

@@ -34,7 +34,7 @@ fn pushed(queue: &Queue, deliveries: core::ops::Range<u32>) {
 }
 
 #[test]
-fn a_queue_hands_over_in_order_and_wakes_once() {
+fn a_queue_delivers_in_order_and_wakes_once() {
     let (wakes, waker) = Wakes::new();
     let mut cx = Context::from_waker(&waker);
     let queue = Queue::new();
@@ -52,7 +52,7 @@ fn a_queue_hands_over_in_order_and_wakes_once() {
 }
 
 #[test]
-fn a_batch_is_bounded_and_brings_what_is_overdue() {
+fn a_batch_is_bounded_and_includes_overdue_deliveries() {
     let (wakes, waker) = Wakes::new();
     let mut cx = Context::from_waker(&waker);
     let queue = Queue::new();
@@ -72,7 +72,7 @@ fn a_batch_is_bounded_and_brings_what_is_overdue() {
 }
 
 #[test]
-fn what_nobody_took_can_be_taken_back() {
+fn undelivered_messages_can_be_reclaimed_from_the_queue() {
     let (_, waker) = Wakes::new();
     let queue = Queue::new();
     pushed(&queue, 0..3);
@@ -82,7 +82,7 @@ fn what_nobody_took_can_be_taken_back() {
 }
 
 #[test]
-fn a_slow_watcher_loses_the_oldest_and_hears_how_many() {
+fn a_slow_watcher_loses_the_oldest_events_and_gets_their_count() {
     let (_, waker) = Wakes::new();
     let mut cx = Context::from_waker(&waker);
     let events = Events::new();
@@ -95,7 +95,7 @@ fn a_slow_watcher_loses_the_oldest_and_hears_how_many() {
 }
 
 #[test]
-fn events_end_with_their_watcher_however_it_goes() {
+fn the_event_stream_ends_when_its_watcher_is_dropped() {
     let events = Events::new();
     let message = Message::Watch(Watcher::new(&events));
     let (wakes, waker) = Wakes::new();
@@ -106,7 +106,7 @@ fn events_end_with_their_watcher_however_it_goes() {
 }
 
 #[test]
-fn a_view_wakes_who_waits_for_a_change() {
+fn a_fleet_view_wakes_its_waiters_on_a_change() {
     let (wakes, waker) = Wakes::new();
     let mut cx = Context::from_waker(&waker);
     let view = FleetView::new();

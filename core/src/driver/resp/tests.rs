@@ -187,14 +187,14 @@ fn malformed_bytes_are_refused_by_name() {
 }
 
 #[test]
-fn an_error_stays() {
+fn a_protocol_error_is_sticky() {
     let mut scan = Scan::new(Limits::default());
     let first = scan.poll(b"$x\r\n").unwrap_err();
     assert_eq!(scan.poll(b"+OK\r\n"), Err(first));
 }
 
 #[test]
-fn who_is_not_a_server_is_told_apart_from_a_slipped_stream() {
+fn a_non_resp_server_is_distinguished_from_a_desynchronized_stream() {
     let message = |bytes: &[u8]| error(bytes, Limits::default()).to_string();
     let http = message(b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n");
     assert!(http.starts_with("not a RESP server: received \"HTTP/1.1 400 Bad Request\\r\\n"), "{http}");
@@ -208,7 +208,7 @@ fn who_is_not_a_server_is_told_apart_from_a_slipped_stream() {
 }
 
 #[test]
-fn every_message_says_what_to_do() {
+fn every_protocol_error_suggests_a_remedy() {
     for bytes in ["$x\r\n", ":x\r\n", "$?\r\n", "+a\n", "$1\r\nabc", "=1\r\na\r\n", "*1\r\n>0\r\n", "*1\r\nx", "x"] {
         let text = error(bytes.as_bytes(), Limits::default()).to_string();
         assert!(text.contains("reconnect") || text.contains("check"), "{text}");
@@ -216,7 +216,7 @@ fn every_message_says_what_to_do() {
 }
 
 #[test]
-fn limits_hold_at_the_header_and_not_one_before() {
+fn limits_are_exact_and_enforced_at_the_header() {
     let limits = Limits { depth: 2, elements: 4, bytes: 64 };
     let fine = |bytes: &str| {
         let bytes = bytes.as_bytes();
@@ -249,7 +249,7 @@ fn limits_hold_at_the_header_and_not_one_before() {
 }
 
 #[test]
-fn lines_end_somewhere() {
+fn an_overlong_line_is_refused() {
     let most = format!("-{}\r\n", "x".repeat(ProtocolError::LINE));
     assert!(matches!(whole(most.as_bytes()), Ok(Some(_))));
     for end in ["", "\r\n", "xxx\r\n"] {
@@ -260,7 +260,7 @@ fn lines_end_somewhere() {
 }
 
 #[test]
-fn nesting_is_refused_and_never_recursed_into() {
+fn excessive_nesting_is_refused_without_recursion() {
     let deep = "*1\r\n".repeat(200_000);
     assert_eq!(whole(deep.as_bytes()), Err(ProtocolError::TooDeep { limit: 16 }));
     let mut fine = "*1\r\n".repeat(16);
@@ -269,7 +269,7 @@ fn nesting_is_refused_and_never_recursed_into() {
 }
 
 #[test]
-fn the_scan_tells_how_much_room_a_body_needs() {
+fn the_scan_reports_the_bytes_needed_for_a_body() {
     let mut scan = Scan::new(Limits::default());
     assert_eq!(scan.poll(b"*1\r\n$1000\r\nabc"), Ok(None));
     assert_eq!(scan.needed(), 11 + 1000 + 2);

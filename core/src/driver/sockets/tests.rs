@@ -32,7 +32,7 @@ fn an_address_of_another_machine_is_refused_with_a_hint() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn what_the_kernel_drops_is_counted() {
+fn datagrams_dropped_by_the_kernel_are_counted() {
     let listener = listening();
     assert!(listener.gauge.read().receive_buffer_bytes > 0);
     assert_eq!(listener.gauge.read().dropped, Some(0));
@@ -56,7 +56,7 @@ fn the_kernels_table_is_read_by_inode() {
 }
 
 #[test]
-fn the_clock_goes_forward_and_knows_the_year() {
+fn the_clock_is_monotonic_and_its_wall_time_is_plausible() {
     let clock = Clock::new();
     let (first, second) = (clock.now(), clock.now());
     assert!(second.mono >= first.mono && first.mono.0 > 0);

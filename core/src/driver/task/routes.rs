@@ -57,7 +57,7 @@ mod tests {
     use crate::id::OpId;
 
     #[test]
-    fn an_index_used_again_too_early_does_not_lose_the_first() {
+    fn reusing_an_index_early_keeps_the_first_route() {
         let (first, second) = (OpId::from_parts(3, 0), OpId::from_parts(3, 1));
         let mut routes = Routes::new();
         routes.insert(first, 'a');

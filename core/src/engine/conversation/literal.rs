@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn literals_read_as_they_are_written() {
+    fn reply_literals_are_parsed() {
         assert_eq!(format!("{:?}", reply("[a [:1 _] {k :5}]").view()), "[\"a\", [1, nil], {\"k\": 5}]");
         assert!(matches!(reply("+OK"), Reply::Status(_)));
         assert!(matches!(reply("-ERR no such thing"), Reply::Error(e) if e.text() == "ERR no such thing"));

@@ -629,7 +629,7 @@ fn time(at: Mono) -> String {
 }
 
 #[test]
-fn times_read_as_they_are_shown() {
+fn durations_are_parsed_and_formatted() {
     for (text, us) in [("2s", 2_000_000), ("1.5s", 1_500_000), ("200ms", 200_000), ("0.000001s", 1)] {
         assert_eq!(duration(text), Duration::from_micros(us));
     }

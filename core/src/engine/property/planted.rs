@@ -57,7 +57,7 @@ impl World {
 }
 
 #[test]
-fn bytes_that_are_not_given_back() {
+fn the_audit_detects_leaked_backlog_bytes() {
     let mut world = planted(Mutant::BacklogBytesLeaked);
     world.send();
     world.act(Act::Cancel(0));
@@ -65,14 +65,14 @@ fn bytes_that_are_not_given_back() {
 }
 
 #[test]
-fn a_deadline_of_what_does_not_wait() {
+fn the_audit_detects_a_stale_backlog_deadline() {
     let mut world = planted(Mutant::DeadlineSurvivesPlacement);
     world.send();
     world.up().assert_complains("backlog: o0.0 has a deadline", "does not wait until then");
 }
 
 #[test]
-fn a_watermark_beyond_what_was_sent() {
+fn the_audit_detects_a_reply_slot_removed_by_a_cancel() {
     let mut world = planted(Mutant::CancelRemovesSlot).up();
     // The first one makes its topic known.
     world.send();
@@ -84,7 +84,7 @@ fn a_watermark_beyond_what_was_sent() {
 }
 
 #[test]
-fn two_readers_where_one_was_asked_for() {
+fn the_audit_detects_a_duplicate_reader() {
     let mut world = planted(Mutant::ReaderDoubled).up().subscribe();
     world.cut();
     world.pass(Duration::from_secs(1));
@@ -93,14 +93,14 @@ fn two_readers_where_one_was_asked_for() {
 }
 
 #[test]
-fn credit_that_an_answer_does_not_give_back() {
+fn the_audit_detects_leaked_credit() {
     let mut world = planted(Mutant::CreditLeaked).up().subscribe();
     world.answer_read(1);
     world.assert_complains("credit: s0.0 reserved: ", "");
 }
 
 #[test]
-fn credit_that_is_given_back_twice() {
+fn the_audit_detects_credit_freed_twice() {
     let mut world = planted(Mutant::CreditFreedTwice).up().subscribe();
     world.answer_read(3 * 256 + 1);
     world.act(Act::Settle(0, 7, false));
@@ -108,7 +108,7 @@ fn credit_that_is_given_back_twice() {
 }
 
 #[test]
-fn more_members_than_there_may_be() {
+fn the_audit_detects_a_fleet_over_its_limit() {
     let mut config = Config { mutant: Some(Mutant::FullTableGrows), ..Config::discover() };
     config.limits.brokers = 1;
     let mut world = with_config(config).up();
@@ -117,14 +117,14 @@ fn more_members_than_there_may_be() {
 }
 
 #[test]
-fn a_timer_of_nobody() {
+fn the_audit_detects_a_leaked_timer() {
     let mut world = planted(Mutant::ConnTimerLeaked).up();
     world.cut();
     world.assert_complains("timers: ", "which is gone or has another");
 }
 
 #[test]
-fn the_footprint_is_what_is_held() {
+fn the_footprint_counts_the_resources_in_use() {
     let mut world = World::new(1);
     world.send();
     let waiting = world.watched.engine.footprint();

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn it_speaks_for_a_server_that_answers() {
+    fn a_server_is_announced_only_after_it_replies() {
         let mut bench = Bench::new();
         assert!(bench.second().is_empty(), "announced before it answered");
         bench.up();
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn two_misses_are_a_goodbye_and_a_refusal_is_one_at_once() {
+    fn two_missed_pings_or_one_refused_connection_send_down() {
         let mut bench = Bench::new();
         bench.up();
         assert_eq!(bench.second(), ["ping"]);
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn after_its_goodbyes_it_is_silent() {
+    fn a_stopped_announcer_is_silent_after_its_final_downs() {
         let mut bench = Bench::new();
         bench.up();
         assert_eq!(bench.second(), ["ping"]);
@@ -372,13 +372,13 @@ mod tests {
     }
 
     #[test]
-    fn a_guid_follows_the_run_id() {
+    fn the_guid_is_derived_from_the_run_id() {
         assert_eq!(guid_of(RUN).to_string(), "01234567-89ab-8def-8123-456789abcdef");
         assert_ne!(guid_of(RUN), guid_of("1123456789abcdef0123456789abcdef01234567"));
     }
 
     #[test]
-    fn brokers_that_do_not_say_their_run_id_are_not_one() {
+    fn brokers_without_a_run_id_get_distinct_guids() {
         let guid = |at: &str| {
             let mut bench = Bench::new();
             bench.announcer.what.advertise = at.parse().unwrap();
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_server_says_goodbye_under_its_old_guid() {
+    fn a_restarted_server_is_announced_down_under_its_old_guid() {
         let mut bench = Bench::new();
         bench.up();
         let broker = BrokerId::from_parts(0, 0);

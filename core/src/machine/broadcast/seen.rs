@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_new_once_wherever_its_copies_lie() {
+    fn a_message_is_deduplicated_across_brokers() {
         let mut seen = Seen::new(Seed::from_u64(1));
         let (mut a, mut b) = (Ring::for_stream_of(0), Ring::for_stream_of(0));
         assert!(seen.note(id(1), &mut a));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_broker_does_not_make_the_messages_of_a_quiet_one_forgotten() {
+    fn a_busy_broker_does_not_evict_the_seen_ids_of_a_quiet_one() {
         let mut seen = Seen::new(Seed::from_u64(1));
         let (mut quiet, mut busy) = (Ring::for_stream_of(0), Ring::for_stream_of(0));
         assert!(seen.note(id(255), &mut quiet));

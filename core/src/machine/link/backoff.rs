@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stable_connection_starts_the_count_over() {
+    fn only_a_stable_connection_resets_the_backoff() {
         let timing = Timing::default();
         let mut rng = Rng::new(Seed::from_u64(1), Purpose::Backoff);
         let mut backoff = Backoff::default();
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_load_does_not_lengthen_what_comes_afterwards() {
+    fn a_long_loading_phase_does_not_lengthen_later_backoff() {
         let timing = Timing::default();
         let mut rng = Rng::new(Seed::from_u64(1), Purpose::Backoff);
         let mut backoff = Backoff::default();
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_credentials_wait_long_from_the_first_time() {
+    fn wrong_credentials_get_a_long_backoff_from_the_first_failure() {
         let mut rng = Rng::new(Seed::from_u64(1), Purpose::Backoff);
         let delay = Backoff::default().after_loss(UnreadyReason::Auth, Mono(0), &Timing::default(), &mut rng);
         assert!(delay >= Duration::from_secs(15), "{delay:?}");

@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_beyond_the_watermark_was_never_sent() {
+    fn commands_beyond_the_watermark_count_as_unsent() {
         let mut conn = conn();
         for _ in 0..4 {
             conn.push(&Command::Ping, Route::Announcer, Mono(1));
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watermark_never_passes_what_was_emitted() {
+    fn the_watermark_never_passes_the_emitted_commands() {
         let mut conn = conn();
         conn.push(&Command::Ping, Route::Announcer, Mono(1));
         conn.accept(u64::MAX, &Timing::default(), Mono(0));
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_in_the_order_of_the_questions() {
+    fn replies_match_commands_in_order() {
         let mut conn = conn();
         conn.push(&Command::Ping, Route::Announcer, Mono(1));
         conn.push(&Command::Ping, Route::Own(Own::Ping), Mono(1));
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_elsewhere_casts_doubt_on_older_questions_alone() {
+    fn a_reply_on_another_connection_makes_only_older_commands_suspect() {
         let timing = Timing::default();
         let mut conn = conn();
         assert!(!conn.suspect_dead(Mono(5), Mono(10)), "nothing was asked");
@@ -557,14 +557,14 @@ mod tests {
     }
 
     #[test]
-    fn another_shape_does_not_fit() {
+    fn a_reply_of_the_wrong_type_is_flagged() {
         let mut conn = conn();
         conn.push(&Command::ClientId, Route::Announcer, Mono(1));
         assert!(!conn.pop(&pong(), Mono(2)).unwrap().fits);
     }
 
     #[test]
-    fn a_server_that_keeps_nothing_is_a_risk_and_one_that_does_not_say_is_none() {
+    fn eviction_and_no_persistence_are_risks_only_if_info_reports_them() {
         let flagged = |info: &str| {
             let mut facts = Facts { started_ms: 1_000_500, ..Facts::default() };
             read_info(info, &mut facts);
@@ -578,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn info_is_read_by_name() {
+    fn info_fields_are_parsed_by_name() {
         let mut facts = Facts::default();
         read_info(
             "# Server\r\nredis_version:7.0.15\r\nrun_id:abc\r\nrole:slave\r\nloading:0\r\nmaxmemory:100\r\nmaxmemory_policy:allkeys-lru\r\n",

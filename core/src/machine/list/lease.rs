@@ -104,7 +104,7 @@ mod tests {
     use crate::list::ListSpec;
 
     #[test]
-    fn names_say_until_when_whatever_is_in_the_queues_name() {
+    fn lease_keys_encode_their_deadline_even_if_the_queue_name_has_colons() {
         let sub = ListSub::new(ListSpec::new("imq", "A-1:client").unwrap(), "pid:7:host:web");
         let mut leases = Leases::new(5);
         for apart in [false, true] {

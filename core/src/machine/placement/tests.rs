@@ -104,7 +104,7 @@ fn keys_follow_their_store_to_a_promoted_replica_at_once() {
 }
 
 #[test]
-fn a_full_lane_takes_no_unkeyed_message_and_keeps_its_keys() {
+fn a_full_connection_takes_no_unkeyed_message_and_keeps_its_keys() {
     let mut world = World::ready();
     let home = world.pick(Some(7)).unwrap();
     world.with(|placement, cx| placement.on_room(home, false, cx));
@@ -129,7 +129,7 @@ fn full_memory_lets_one_probe_through_at_a_time() {
 }
 
 #[test]
-fn an_audit_finds_who_is_in_a_rotation_and_should_not_be_or_the_other_way_round() {
+fn the_audit_detects_a_rotation_that_disagrees_with_broker_state() {
     let mut world = World::ready();
     let placement = &mut world.placement;
     placement.router.remove(id(0));
@@ -143,7 +143,7 @@ fn an_audit_finds_who_is_in_a_rotation_and_should_not_be_or_the_other_way_round(
 }
 
 #[test]
-fn who_has_left_or_is_unready_is_not_picked() {
+fn a_departed_or_unready_broker_is_not_picked() {
     let mut world = World::ready();
     world.with(|placement, cx| placement.set_present(id(0), false, cx));
     world.lose(id(1));
@@ -153,7 +153,7 @@ fn who_has_left_or_is_unready_is_not_picked() {
 }
 
 #[test]
-fn a_key_waits_for_its_home_then_moves_and_returns_when_that_is_steady() {
+fn a_key_waits_for_its_broker_then_moves_and_returns_once_it_is_stable() {
     let mut world = World::ready();
     let home = world.pick(Some(7)).unwrap();
     world.lose(home);
@@ -175,7 +175,7 @@ fn a_key_waits_for_its_home_then_moves_and_returns_when_that_is_steady() {
 }
 
 #[test]
-fn keys_stay_where_they_are_while_nobody_else_could_have_them() {
+fn keys_do_not_move_while_no_other_broker_is_ready() {
     let mut world = World::ready();
     let home = world.pick(Some(7)).unwrap();
     IDS.into_iter().for_each(|n| world.lose(id(n)));
@@ -223,7 +223,7 @@ fn a_strict_key_never_leaves_its_address() {
 }
 
 #[test]
-fn news_say_whose_keys_moved() {
+fn key_changes_report_which_brokers_keys_moved() {
     let mut world = World::ready();
     world.placement.take_key_changes();
     let home = world.pick(Some(7)).unwrap();

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_for_each_user_is_forgotten_when_nothing_is_sent_there() {
+    fn idle_channels_are_evicted_from_the_producer() {
         let mut world = World::new();
         let waiting = world.publish("waits", broker(1));
         let always = world.publish("always", broker(0));

@@ -130,7 +130,7 @@ fn due(lease: &Lease) -> Mono {
 }
 
 #[test]
-fn a_tick_says_everything_in_its_place() {
+fn a_tick_has_the_expected_keys_and_arguments() {
     let mut lease = holding(&[(3, 100), (5, 101)]);
     let now = due(&lease);
     let Some(Want::Tick(eval)) = lease.poll(now) else { panic!("no tick") };
@@ -156,7 +156,7 @@ fn a_tick_says_everything_in_its_place() {
 }
 
 #[test]
-fn one_tick_is_in_flight_and_an_answer_that_is_overdue_costs_the_connection() {
+fn one_tick_is_in_flight_and_an_overdue_reply_closes_the_connection() {
     let mut lease = holding(&[(0, 9)]);
     let now = due(&lease);
     let first = tick(&mut lease, now);
@@ -177,7 +177,7 @@ fn one_tick_is_in_flight_and_an_answer_that_is_overdue_costs_the_connection() {
 }
 
 #[test]
-fn belief_lasts_from_the_emission_and_ends_before_the_server_s() {
+fn a_lease_is_valid_from_the_tick_and_expires_locally_before_the_server() {
     let lease = holding(&[(0, 9)]);
     let end = at(200) + BELIEF;
     assert_eq!(lease.belief_ends(), Some(end));
@@ -189,7 +189,7 @@ fn belief_lasts_from_the_emission_and_ends_before_the_server_s() {
 }
 
 #[test]
-fn what_lapses_is_lost_at_once_and_told_as_soon_as_may_be() {
+fn an_expired_lease_is_lost_at_once_and_omitted_from_the_next_tick() {
     let mut lease = holding(&[(0, 9), (1, 10)]);
     lease.on_contact_lost(at(300));
     let end = at(200) + BELIEF;
@@ -203,7 +203,7 @@ fn what_lapses_is_lost_at_once_and_told_as_soon_as_may_be() {
 }
 
 #[test]
-fn same_prolongs_what_was_presented() {
+fn a_same_reply_extends_the_presented_leases() {
     let mut lease = holding(&[(0, 9)]);
     let emitted = due(&lease);
     assert_eq!(tick(&mut lease, emitted).known, 7);
@@ -213,7 +213,7 @@ fn same_prolongs_what_was_presented() {
 }
 
 #[test]
-fn after_a_lapse_same_proves_no_agreement() {
+fn a_same_reply_after_expiry_does_not_restore_a_lease() {
     let mut lease = holding(&[(0, 9)]);
     // Emitted before the lapse, answered after it.
     let emitted = at(200) + BELIEF - Duration::from_millis(10);
@@ -229,7 +229,7 @@ fn after_a_lapse_same_proves_no_agreement() {
 }
 
 #[test]
-fn what_was_lost_is_not_had_again_under_its_old_token() {
+fn a_lost_lease_is_not_reacquired_under_its_old_token() {
     let mut lease = holding(&[(0, 9)]);
     let emitted = at(200) + BELIEF - Duration::from_millis(10);
     tick(&mut lease, emitted);
@@ -242,7 +242,7 @@ fn what_was_lost_is_not_had_again_under_its_old_token() {
 }
 
 #[test]
-fn an_answer_that_comes_after_the_belief_it_would_give_gives_none() {
+fn a_grant_that_arrives_after_it_would_expire_is_ignored() {
     let mut lease = joined();
     tick(&mut lease, at(200));
     let late = at(200) + BELIEF;
@@ -254,7 +254,7 @@ fn an_answer_that_comes_after_the_belief_it_would_give_gives_none() {
 }
 
 #[test]
-fn a_full_answer_is_the_whole_truth() {
+fn a_full_reply_replaces_the_held_leases() {
     let mut lease = holding(&[(0, 9), (1, 10), (2, 11)]);
     let emitted = due(&lease);
     tick(&mut lease, emitted);
@@ -299,7 +299,7 @@ fn a_tick_that_was_not_sent_is_repeated() {
 }
 
 #[test]
-fn another_generation_than_asked_for_is_no_agreement() {
+fn a_same_reply_with_another_generation_forces_a_full_tick() {
     let mut lease = holding(&[(0, 9)]);
     let now = due(&lease);
     tick(&mut lease, now);
@@ -308,7 +308,7 @@ fn another_generation_than_asked_for_is_no_agreement() {
 }
 
 #[test]
-fn misshapen_answers_are_errors_and_nothing_of_them_is_used() {
+fn malformed_replies_are_errors_and_change_no_lease() {
     let scalar = |build: &mut ReplyBuilder| _ = build.bulk(b"full");
     let short = |build: &mut ReplyBuilder| _ = build.array(2).bulk(b"same").bulk(b"1");
     let word = |build: &mut ReplyBuilder| _ = build.array(1).bulk(b"other");
@@ -364,7 +364,7 @@ fn misshapen_answers_are_errors_and_nothing_of_them_is_used() {
 }
 
 #[test]
-fn the_last_acquired_go_first_and_come_back_last() {
+fn the_newest_leases_drain_first_and_resume_last() {
     let mut lease = holding(&[(0, 9), (1, 10)]);
     let now = due(&lease);
     tick(&mut lease, now);
@@ -387,7 +387,7 @@ fn the_last_acquired_go_first_and_come_back_last() {
 }
 
 #[test]
-fn what_is_released_is_not_believed_and_told_at_once_in_a_tick_of_its_own() {
+fn a_released_lease_is_invalid_at_once_and_triggers_a_tick() {
     let mut lease = holding(&[(0, 9), (1, 10)]);
     lease.released(at(400), 1);
     assert_eq!(lease.held(), 2, "only what has to go can be released");
@@ -405,7 +405,7 @@ fn what_is_released_is_not_believed_and_told_at_once_in_a_tick_of_its_own() {
 }
 
 #[test]
-fn an_answer_from_before_a_release_does_not_bring_it_back() {
+fn a_reply_from_before_a_release_does_not_restore_the_lease() {
     let mut lease = holding(&[(0, 9), (1, 10)]);
     lease.leave(at(300));
     assert_eq!(lease.take_changes(), [Change::Drain(1), Change::Drain(0)]);
@@ -417,7 +417,7 @@ fn an_answer_from_before_a_release_does_not_bring_it_back() {
 }
 
 #[test]
-fn what_does_not_drain_in_time_is_given_up() {
+fn a_lease_that_does_not_drain_in_time_is_dropped() {
     let mut lease = holding(&[(0, 9)]);
     lease.leave(at(300));
     lease.take_changes();
@@ -437,7 +437,7 @@ fn what_does_not_drain_in_time_is_given_up() {
 }
 
 #[test]
-fn ticks_come_at_their_times() {
+fn tick_intervals_follow_the_share_and_are_jittered() {
     let mut lease = joined();
     assert!(lease.poll(at(199)).is_none());
     tick(&mut lease, at(200));
@@ -468,7 +468,7 @@ fn ticks_come_at_their_times() {
 }
 
 #[test]
-fn a_lost_connection_ends_no_belief_and_what_is_held_is_presented_to_the_next_process() {
+fn leases_survive_a_lost_connection_and_are_presented_to_the_next_server() {
     let mut lease = holding(&[(0, 9)]);
     lease.on_contact_lost(at(1_000));
     assert_eq!(lease.believed(at(5_000), 0), Some(Token(9)));
@@ -490,7 +490,7 @@ fn a_registration_that_was_not_answered_is_repeated() {
 }
 
 #[test]
-fn a_member_none_of_whose_reads_ends_leaves_the_line() {
+fn a_member_whose_reads_never_complete_leaves_the_group() {
     let mut lease = holding(&[(0, 9)]);
     lease.terms.deaf = Duration::from_secs(6);
     let quiet = at(210) + lease.terms.deaf;
@@ -514,7 +514,7 @@ fn a_member_none_of_whose_reads_ends_leaves_the_line() {
 }
 
 #[test]
-fn whoever_has_nothing_to_read_is_not_deaf() {
+fn a_member_with_nothing_to_read_stays_in_the_group() {
     let mut lease = holding(&[(0, 9)]);
     lease.terms.deaf = Duration::from_secs(6);
     let mut now = at(210);
@@ -535,7 +535,7 @@ fn whoever_has_nothing_to_read_is_not_deaf() {
 }
 
 #[test]
-fn whoever_leaves_drains_and_says_a_last_word() {
+fn a_leaving_member_drains_and_sends_a_final_tick() {
     let mut lease = holding(&[(0, 9), (1, 10)]);
     lease.leave(at(300));
     assert_eq!(tick(&mut lease, at(300)).mode, "leave");
@@ -557,7 +557,7 @@ fn whoever_leaves_drains_and_says_a_last_word() {
 }
 
 #[test]
-fn a_grant_that_was_under_way_to_whoever_leaves_is_not_taken() {
+fn a_leaving_member_ignores_a_grant_that_was_in_flight() {
     let mut lease = joined();
     tick(&mut lease, at(200));
     lease.leave(at(205));
@@ -568,7 +568,7 @@ fn a_grant_that_was_under_way_to_whoever_leaves_is_not_taken() {
 }
 
 #[test]
-fn whoever_changes_its_mind_keeps_what_has_not_gone() {
+fn a_rejoining_member_keeps_its_unreleased_leases() {
     let mut lease = holding(&[(0, 9), (1, 10)]);
     lease.leave(at(300));
     lease.released(at(310), 1);
@@ -602,7 +602,7 @@ fn fences_compare_within_one_scope_and_partition() {
 }
 
 #[test]
-fn members_stand_in_another_order_on_each_broker() {
+fn members_rank_differently_on_each_broker() {
     let order = |store: &str| {
         let mut members: Vec<_> = (0..6).map(|n| format!("service.0123456789abcdef.{n}")).collect();
         members.sort_by_key(|member| Lease::new(terms(store, member)).place);
@@ -613,7 +613,7 @@ fn members_stand_in_another_order_on_each_broker() {
 }
 
 #[test]
-fn any_time_to_live_that_is_allowed_leaves_some_belief() {
+fn the_shortest_ttl_still_gives_a_valid_lease() {
     let mut lease = Lease::new(Terms { ttl: Duration::from_secs(3), ..terms("s", "m") });
     lease.on_contact(at(0), contact("r"));
     tick(&mut lease, at(0));

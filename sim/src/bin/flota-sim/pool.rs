@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_ends_it() {
+    fn an_error_stops_the_pool() {
         let result = run(
             0..u64::MAX,
             Some(2),

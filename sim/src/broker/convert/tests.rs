@@ -51,7 +51,7 @@ fn commands() -> Vec<Command> {
 }
 
 #[test]
-fn words_and_lengths_are_those_of_the_wire() {
+fn converted_arguments_and_lengths_match_the_wire_encoding() {
     for command in commands() {
         let mut bytes = Vec::new();
         let mut writer = Writer::new(&mut bytes);
@@ -66,7 +66,7 @@ fn words_and_lengths_are_those_of_the_wire() {
 }
 
 #[test]
-fn a_body_is_shared() {
+fn conversion_does_not_copy_the_body() {
     let body = Bytes::from(vec![b'x'; 1000]);
     let add = Add { key: key::partition("t", 0), body: body.clone(), id: [0; 16], extra: None, keep: None };
     let words = words(&Command::Add(add));

@@ -65,7 +65,7 @@ fn shown(value: &Value) -> String {
 }
 
 #[test]
-fn what_scripts_return_is_converted_as_servers_do() {
+fn script_return_values_are_converted_as_on_a_real_server() {
     for (text, reply) in [
         ("return 3.99", "3"),
         ("return -3.99", "-3"),
@@ -99,7 +99,7 @@ fn what_scripts_return_is_converted_as_servers_do() {
 
 /// Each line was asked of 6.2.5 and 7.0.15; `@` stands for what follows the text in the latter.
 #[test]
-fn errors_read_as_on_a_server() {
+fn script_errors_match_a_real_server() {
     for (text, old, seven) in [
         (
             "return redis.call('get','list')",
@@ -171,7 +171,7 @@ fn errors_read_as_on_a_server() {
 }
 
 #[test]
-fn errors_that_are_caught_look_as_on_a_server() {
+fn caught_script_errors_match_a_real_server() {
     for (text, old, seven) in [
         ("local ok,e = pcall(redis.call,'get','list') return type(e)", "'string'", "'string'"),
         (
@@ -213,7 +213,7 @@ fn errors_that_are_caught_look_as_on_a_server() {
 }
 
 #[test]
-fn the_environment_is_closed_and_forgets() {
+fn scripts_are_sandboxed_and_keep_no_state() {
     for name in ["os", "io", "require", "dofile", "loadfile", "print", "debug", "module", "package", "struct"] {
         for era in Era::ALL {
             let reply = shown(&run(era, &format!("return {name}")));
@@ -261,7 +261,7 @@ fn the_environment_is_closed_and_forgets() {
 }
 
 #[test]
-fn what_was_written_before_an_error_stays() {
+fn writes_before_a_script_error_persist() {
     for era in Era::ALL {
         let mut host = Paper::default();
         let reply = on(era, &mut host, "redis.call('set', KEYS[1], 'x') error('boom')");
@@ -271,7 +271,7 @@ fn what_was_written_before_an_error_stays() {
 }
 
 #[test]
-fn numbers_become_words_as_on_a_server() {
+fn numeric_arguments_are_formatted_as_on_a_real_server() {
     for (number, old, new) in [
         ("3.99", "3.9900000000000002", "3.99"),
         ("5", "5", "5"),
@@ -326,7 +326,7 @@ fn an_endless_loop_ends() {
 }
 
 #[test]
-fn compiling_reports_and_checks() {
+fn syntax_errors_are_reported_and_all_flota_scripts_compile() {
     let body = Bytes::from_static(b"return syntax error here");
     let refused = shown(&machine::check(Era::Valkey, &body).unwrap_err());
     assert!(refused.starts_with("-ERR Error compiling script (new function): user_script:1:"), "{refused}");
@@ -341,7 +341,7 @@ fn compiling_reports_and_checks() {
 }
 
 #[test]
-fn json_goes_there_and_back() {
+fn cjson_encodes_and_decodes_like_a_real_server() {
     for (text, reply) in [
         ("return cjson.encode({b={1,2,3}})", "'{\"b\":[1,2,3]}'"),
         ("return cjson.encode({})", "'{}'"),
@@ -369,7 +369,7 @@ fn json_goes_there_and_back() {
 }
 
 #[test]
-fn packed_messages_are_those_of_the_server() {
+fn cmsgpack_matches_a_real_server() {
     for (text, reply) in [
         ("return cmsgpack.pack({'payload','a','id',''})", r"'\x94\xa7payload\xa1a\xa2id\xa0'"),
         ("return string.sub(cmsgpack.pack({string.rep('x', 40)}), 1, 4)", r"'\x91\xd9(x'"),
@@ -385,7 +385,7 @@ fn packed_messages_are_those_of_the_server() {
 }
 
 #[test]
-fn bits_are_those_of_32() {
+fn bit_operations_are_32_bit() {
     let text = "return {bit.band(7,3),bit.bor(4,1),bit.bxor(7,2),bit.lshift(1,4),bit.rshift(-1,4),bit.arshift(-16,2),\
         bit.bnot(0),bit.tohex(255),bit.tobit(4294967295),bit.rol(1,33),bit.ror(1,1),bit.bswap(1)}";
     assert_eq!(shown(&run(Era::Seven, text)), "[3 5 5 16 268435455 -4 -1 '000000ff' -1 2 -2147483648 16777216]");
@@ -442,7 +442,7 @@ fn connected(profile: Profile) -> Broker {
 
 /// What a server holds was lost, and a request was moved there before its next look.
 #[test]
-fn what_is_held_of_a_service_never_stays_without_its_end_and_a_time_to_live() {
+fn a_held_request_list_always_gets_its_end_marker_and_a_ttl() {
     let mut broker = connected(Profile::redis_7_0());
     let take = ours(Script::CallTake, &["held", "holders", "requests"], &["me", "1", "5000", "90000", "1000"]);
     let take: Vec<&str> = take.iter().map(String::as_str).collect();
@@ -459,7 +459,7 @@ fn what_is_held_of_a_service_never_stays_without_its_end_and_a_time_to_live() {
 }
 
 #[test]
-fn an_answer_with_messages_of_a_list_queue_ends_when_it_is_large() {
+fn list_take_stops_at_the_reply_size_limit() {
     let mut broker = connected(Profile::redis_7_0());
     for kept in [&["queue"][..], &["queue", "h1", "h2", "h3", "h4"]] {
         ask(&mut broker, &["LPUSH", "queue", "1", "2", "large", "large", "last"]);

@@ -113,7 +113,7 @@ fn approximate_trimming_leaves_whole_nodes() {
 }
 
 #[test]
-fn removed_entries_keep_their_room_in_a_node() {
+fn deleted_entries_still_count_towards_the_node_size() {
     let mut bench = Bench::new(Profile::redis_7_0());
     bench.add("s", 100);
     bench.ask("XDEL s 1-11 1-21");
@@ -134,7 +134,7 @@ fn a_node_is_full_by_bytes_as_each_version_counts_them() {
 }
 
 #[test]
-fn the_lag_is_unknown_only_while_it_cannot_be_reckoned() {
+fn the_lag_is_unknown_only_while_it_cannot_be_computed() {
     let mut bench = Bench::new(Profile::redis_7_0());
     for seq in 0..10 {
         bench.ask(&format!("XADD s 2-{seq} a b"));
@@ -155,7 +155,7 @@ fn the_lag_is_unknown_only_while_it_cannot_be_reckoned() {
 }
 
 #[test]
-fn claims_drop_what_is_not_in_the_stream_from_7_0_on() {
+fn claims_drop_deleted_entries_since_7_0() {
     let mut bench = delivered(Profile::redis_7_0());
     bench.ask("XDEL s 1-1 1-21");
     bench.changes();
@@ -172,7 +172,7 @@ fn claims_drop_what_is_not_in_the_stream_from_7_0_on() {
 }
 
 #[test]
-fn a_claim_takes_only_what_is_idle_for_long_enough() {
+fn a_claim_respects_the_minimum_idle_time() {
     let mut bench = delivered(Profile::redis_7_0());
     bench.at.0 += 500_000;
     assert_eq!(bench.ask("XCLAIM s g d 501 1-1"), "[]");
@@ -201,7 +201,7 @@ fn reading_the_history_counts_as_a_delivery_but_is_not_logged() {
 }
 
 #[test]
-fn a_consumer_that_is_removed_takes_its_pending_entries_along() {
+fn deleting_a_consumer_deletes_its_pending_entries() {
     let mut bench = delivered(Profile::redis_7_0());
     assert_eq!(bench.ask("XGROUP DELCONSUMER s g c"), "3");
     let consumer = bytes("c");
@@ -258,7 +258,7 @@ fn readers_of_a_group_learn_that_it_is_gone() {
 }
 
 #[test]
-fn the_log_gives_the_same_stream_again() {
+fn replaying_the_log_rebuilds_the_stream() {
     for profile in [Profile::redis_6_2(), Profile::redis_7_0(), Profile::valkey_8_1()] {
         let mut bench = delivered(profile.clone());
         bench.send(2, "XREADGROUP GROUP g d COUNT 1 BLOCK 0 STREAMS s >");

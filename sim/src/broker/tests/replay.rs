@@ -105,7 +105,7 @@ impl Draws {
 }
 
 #[test]
-fn the_log_gives_the_same_data_whatever_was_done() {
+fn replaying_the_log_rebuilds_the_data_for_any_commands() {
     let mut served = 0;
     for profile in [Profile::redis_6_2(), Profile::redis_7_0(), Profile::valkey_8_1()] {
         for seed in 0..150_u64 {
@@ -144,7 +144,7 @@ fn the_log_gives_the_same_data_whatever_was_done() {
 }
 
 #[test]
-fn what_a_transaction_did_is_applied_as_a_whole() {
+fn a_partly_logged_transaction_is_not_applied() {
     let mut bench = Bench::new();
     for command in ["MULTI", "SET a 1", "SET b 2", "EXEC"] {
         bench.send(1, command);

@@ -37,7 +37,7 @@ fn got(entries: &[(&str, i64)]) -> Vec<(String, Value)> {
 }
 
 #[test]
-fn what_a_lost_answer_brought_has_not_been_delivered() {
+fn reclaiming_after_a_lost_reply_does_not_count_a_delivery() {
     for from in ["me", ""] {
         let mut bench = Bench::new();
         bench.ask(1, &format!("XGROUP CREATE {STREAM} billing 0 MKSTREAM"));
@@ -48,7 +48,7 @@ fn what_a_lost_answer_brought_has_not_been_delivered() {
 }
 
 #[test]
-fn what_somebody_else_left_has_been_delivered() {
+fn claiming_from_another_consumer_counts_a_delivery() {
     let mut bench = Bench::new();
     bench.ask(1, &format!("XGROUP CREATE {STREAM} billing 0 MKSTREAM"));
     bench.ask(1, &format!("XADD {STREAM} 1-1 payload a"));
@@ -97,7 +97,7 @@ fn no_request_is_lost_to_a_key_of_another_type() {
 
 /// The index is of another type, and is deleted. A message that was refused meanwhile has no time there: it gets one.
 #[test]
-fn a_scheduled_message_that_was_refused_is_taken_when_it_comes_again() {
+fn a_refused_scheduled_message_is_accepted_when_sent_again() {
     let mut bench = Bench::new();
     bench.ask(1, "SET index text");
     let mut schedule = || {
@@ -125,7 +125,7 @@ fn a_message_that_cannot_become_a_dead_letter_holds_up_no_other() {
 
 /// Whoever puts a group back to a time puts it behind the last id that the millisecond before may have.
 #[test]
-fn a_group_that_was_put_at_a_time_does_not_keep_a_topic_from_being_trimmed() {
+fn a_group_reset_to_a_timestamp_does_not_block_trimming() {
     let mut bench = Bench::new();
     (1..=300).for_each(|n| drop(bench.ask(1, &format!("XADD {STREAM} {n}-0 payload a"))));
     bench.ask(1, &format!("XGROUP CREATE {STREAM} billing 50-{}", u64::MAX));

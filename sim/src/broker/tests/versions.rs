@@ -53,13 +53,13 @@ fn a_bracket_without_a_number_is_exclusive_zero() {
 }
 
 #[test]
-fn an_unknown_name_is_repeated_up_to_its_first_zero() {
+fn an_unknown_command_error_cuts_arguments_at_the_first_nul() {
     let text = "-ERR unknown command 'bogus', with args beginning with: 'a' |";
     assert_eq!(last(SEVEN, &["bogus a\0b"]), text);
 }
 
 #[test]
-fn hello_refuses_a_name_first_or_the_password_first_by_version() {
+fn hello_checks_the_name_or_the_password_first_by_version() {
     let command = "HELLO 3 AUTH nobody secret SETNAME \x01";
     assert!(last(SEVEN, &[command]).starts_with("-WRONGPASS"));
     assert!(last(OLD, &[command]).starts_with("-WRONGPASS"));
@@ -67,7 +67,7 @@ fn hello_refuses_a_name_first_or_the_password_first_by_version() {
 }
 
 #[test]
-fn hello_tells_who_has_not_logged_in_how_to() {
+fn hello_without_auth_explains_how_to_authenticate() {
     let say = |profile: Profile| {
         let mut bench = Bench::with(Profile { password: Some("secret".into()), ..profile });
         written(&bench.ask(1, "HELLO 3"))
@@ -85,14 +85,14 @@ fn options_of_hello_take_effect_one_by_one_before_7_2() {
 }
 
 #[test]
-fn exec_of_a_subscriber_is_refused_without_the_code() {
+fn exec_in_subscriber_mode_aborts_without_the_inner_error_code() {
     let text = "-EXECABORT Transaction discarded because of: Can't execute 'exec': only (P|S)SUBSCRIBE / \
                 (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context|";
     assert_eq!(last(SEVEN, &["SUBSCRIBE c", "EXEC"]), text);
 }
 
 #[test]
-fn a_subscriber_of_6_2_is_told_so_without_subcommands_and_shards() {
+fn the_subscriber_mode_error_of_6_2_omits_subcommands_and_shard_commands() {
     let text = "-ERR Can't execute 'client': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
                 this context|";
     assert_eq!(last(OLD, &["SUBSCRIBE c", "CLIENT ID"]), text);
@@ -116,7 +116,7 @@ fn client_info_shows_a_subscriber_and_a_touched_watch() {
 }
 
 #[test]
-fn a_spoiled_transaction_keeps_no_commands() {
+fn an_aborted_transaction_queues_no_more_commands() {
     let mut bench = Bench::new();
     for command in ["MULTI", "PING", "bogus", "PING"] {
         bench.send(1, command);
@@ -151,7 +151,7 @@ fn xautoclaim_of_6_2_takes_any_count() {
 }
 
 #[test]
-fn multi_and_watch_in_a_transaction_spoil_it_since_7_2() {
+fn multi_and_watch_in_a_transaction_abort_it_since_7_2() {
     for command in ["MULTI", "WATCH k"] {
         assert_eq!(last(VALKEY, &["MULTI", command]), "-ERR Command not allowed inside a transaction|");
         assert!(last(VALKEY, &["MULTI", command, "EXEC"]).starts_with("-EXECABORT"));
@@ -160,14 +160,14 @@ fn multi_and_watch_in_a_transaction_spoil_it_since_7_2() {
 }
 
 #[test]
-fn who_publishes_to_itself_has_the_reply_first_since_7_2() {
+fn a_client_that_publishes_to_itself_gets_the_reply_first_since_7_2() {
     let message = ">3|$7|message|$1|c|$1|m|";
     assert_eq!(last(SEVEN, &["HELLO 3", "SUBSCRIBE c", "PUBLISH c m"]), format!("{message}:1|"));
     assert_eq!(last(VALKEY, &["HELLO 3", "SUBSCRIBE c", "PUBLISH c m"]), format!(":1|{message}"));
 }
 
 #[test]
-fn client_kill_says_what_is_wrong_with_a_number_by_version() {
+fn client_kill_errors_for_an_invalid_id_differ_by_version() {
     let say = |profile, word: &str| last(profile, &[&format!("CLIENT KILL ID {word}")]);
     assert_eq!(say(OLD, "abc"), "-ERR value is not an integer or out of range|");
     assert_eq!(say(OLD, "0"), ":0|");
@@ -177,21 +177,21 @@ fn client_kill_says_what_is_wrong_with_a_number_by_version() {
 }
 
 #[test]
-fn an_expiry_out_of_range_is_refused_in_other_words_before_7_0() {
+fn the_invalid_expiry_error_text_differs_before_7_0() {
     assert_eq!(last(OLD, &["SET k v EX 0"]), "-ERR invalid expire time in set|");
     assert_eq!(last(SEVEN, &["SET k v EX 0"]), "-ERR invalid expire time in 'set' command|");
     assert_eq!(last(OLD, &["SET k v", "PEXPIRE k 9223372036854775807"]), "-ERR invalid expire time in pexpire|");
 }
 
 #[test]
-fn seconds_wrap_round_in_6_2() {
+fn expire_seconds_overflow_in_6_2() {
     assert_eq!(last(OLD, &["SET k v", "EXPIRE k 9223372036854775807"]), ":1|");
     assert_eq!(last(OLD, &["SET k v", "EXPIRE k 9223372036854775807", "TTL k"]), ":-2|");
     assert!(last(SEVEN, &["SET k v", "EXPIRE k 9223372036854775807"]).starts_with("-ERR invalid expire time"));
 }
 
 #[test]
-fn popping_nothing_is_no_array_whatever_the_key_in_6_2() {
+fn lpop_with_count_zero_returns_a_nil_array_in_6_2() {
     for before in ["PING", "RPUSH k v", "SET k v"] {
         assert_eq!(last(OLD, &[before, "LPOP k 0"]), "*-1|", "{before}");
     }
@@ -199,7 +199,7 @@ fn popping_nothing_is_no_array_whatever_the_key_in_6_2() {
 }
 
 #[test]
-fn lrem_of_the_least_number_is_refused_since_7_2() {
+fn lrem_with_the_minimum_integer_is_refused_since_7_2() {
     let command = "LREM k -9223372036854775808 v";
     assert_eq!(last(SEVEN, &[command]), ":0|");
     assert!(last(VALKEY, &[command]).starts_with("-ERR value is out of range, value must between"));
@@ -213,7 +213,7 @@ fn scan_refuses_a_type_that_valkey_does_not_know() {
 }
 
 #[test]
-fn valkey_says_who_it_is() {
+fn valkey_identifies_itself_in_hello_and_info() {
     assert!(last(VALKEY, &["HELLO 2"]).contains("valkey|$7|version|$5|8.1.8|"));
     let text = last(VALKEY, &["INFO server"]);
     assert!(text.contains("server_mode:standalone|") && text.contains("valkey_version:8.1.8|"), "{text}");
@@ -221,19 +221,19 @@ fn valkey_says_who_it_is() {
 }
 
 #[test]
-fn blocking_commands_on_lists_go_in_scripts_since_7_2() {
+fn blocking_list_commands_are_allowed_in_scripts_since_7_2() {
     let script = "EVAL return(redis.call('BLPOP',KEYS[1],0)) 1 k";
     assert_eq!(last(VALKEY, &[script]), "$-1|");
     assert!(last(SEVEN, &[script]).starts_with("-ERR This Redis command is not allowed from script"));
 }
 
 #[test]
-fn a_status_of_a_script_ends_at_its_first_zero() {
+fn a_script_status_reply_is_cut_at_the_first_nul() {
     assert_eq!(last(SEVEN, &["EVAL return({ok=ARGV[1]}) 0 a\0b"]), "+a|");
 }
 
 #[test]
-fn a_script_of_6_2_ends_with_end() {
+fn trailing_script_text_gets_an_end_expected_error_in_6_2() {
     let say = |profile| last(profile, &["SCRIPT LOAD return(1)x"]);
     assert_eq!(say(OLD), "-ERR Error compiling script (new function): user_script:1: 'end' expected near 'x'|");
     assert_eq!(say(SEVEN), "-ERR Error compiling script (new function): user_script:1: '<eof>' expected near 'x'|");
@@ -281,7 +281,7 @@ fn scripts_of_6_2_write_without_replicas() {
 }
 
 #[test]
-fn a_script_of_6_2_sees_the_refusal_with_its_place_its_sign_and_its_end() {
+fn a_script_error_in_6_2_includes_the_location_and_the_raw_error_line() {
     let script = "EVAL return(redis.pcall('SET',KEYS[1],'v')) 1 k";
     let text = "OOM command not allowed when used memory > 'maxmemory'.|";
     assert_eq!(when_full(OLD, &[script]), format!("-@user_script: 1: -{text}"));
@@ -294,7 +294,7 @@ fn a_script_of_6_2_sees_the_refusal_with_its_place_its_sign_and_its_end() {
 }
 
 #[test]
-fn line_ends_of_what_a_script_returns() {
+fn line_ends_are_removed_from_script_errors_and_statuses() {
     for profile in [OLD, SEVEN, VALKEY] {
         assert_eq!(last(profile, &["EVAL return{err='a\\r\\nb\\r\\n'} 0"]), "-a  b|");
         assert_eq!(last(profile, &["EVAL return{err='a\\32'} 0"]), "-a |");
@@ -303,14 +303,14 @@ fn line_ends_of_what_a_script_returns() {
 }
 
 #[test]
-fn an_unknown_checksum_comes_without_advice_in_valkey() {
+fn the_noscript_error_of_valkey_has_no_advice() {
     let command = "EVALSHA ffffffffffffffffffffffffffffffffffffffff 0";
     assert_eq!(last(SEVEN, &[command]), "-NOSCRIPT No matching script. Please use EVAL.|");
     assert_eq!(last(VALKEY, &[command]), "-NOSCRIPT No matching script.|");
 }
 
 #[test]
-fn an_error_of_a_script_is_cut_at_its_first_zero_but_names_its_place() {
+fn a_script_error_is_cut_at_the_first_nul_but_keeps_its_location() {
     let command = "EVAL error('a'..ARGV[1]) 0 b\0c";
     assert_eq!(
         last(SEVEN, &[command]),
@@ -319,7 +319,7 @@ fn an_error_of_a_script_is_cut_at_its_first_zero_but_names_its_place() {
 }
 
 #[test]
-fn a_spoiled_transaction_of_valkey_is_refused_for_that_only() {
+fn valkey_reports_an_aborted_transaction_before_noreplicas() {
     let mut bench = Bench::with(VALKEY());
     for command in ["MULTI", "SET k v", "bogus"] {
         bench.send(1, command);
@@ -330,7 +330,7 @@ fn a_spoiled_transaction_of_valkey_is_refused_for_that_only() {
 }
 
 #[test]
-fn who_is_killed_is_not_sent_what_the_same_transaction_gave_it() {
+fn a_client_killed_in_a_transaction_gets_no_reply_from_it() {
     let mut bench = Bench::new();
     for command in ["MULTI", "RPUSH k v", "CLIENT UNBLOCK 2", "CLIENT KILL ID 2"] {
         bench.send(1, command);
@@ -343,7 +343,7 @@ fn who_is_killed_is_not_sent_what_the_same_transaction_gave_it() {
 }
 
 #[test]
-fn reset_is_for_who_has_logged_in_in_6_2() {
+fn reset_needs_authentication_in_6_2() {
     let say = |profile: Profile| {
         let mut bench = Bench::with(Profile { password: Some("secret".into()), ..profile });
         written(&bench.ask(1, "RESET"))
@@ -353,7 +353,7 @@ fn reset_is_for_who_has_logged_in_in_6_2() {
 }
 
 #[test]
-fn an_odd_field_is_refused_in_other_words_before_7_0() {
+fn the_xadd_error_text_for_an_odd_field_count_differs_before_7_0() {
     assert_eq!(last(OLD, &["XADD s * f v odd"]), "-ERR wrong number of arguments for XADD|");
     assert_eq!(last(SEVEN, &["XADD s * f v odd"]), "-ERR wrong number of arguments for 'xadd' command|");
 }

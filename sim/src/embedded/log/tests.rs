@@ -48,13 +48,13 @@ fn records() -> Vec<Logged> {
 }
 
 #[test]
-fn the_checksum_is_the_one_everybody_has() {
+fn the_checksum_is_standard_crc32() {
     assert_eq!(crc32(b"123456789"), 0xcbf4_3926);
     assert_eq!(crc32(b""), 0);
 }
 
 #[test]
-fn what_was_written_is_read_and_written_after() {
+fn records_round_trip_and_a_reopened_log_is_appended_to() {
     let folder = Folder::new("roundtrip");
     let records = records();
     assert_eq!(folder.read().unwrap().0, []);
@@ -88,7 +88,7 @@ fn a_log_cut_anywhere_keeps_its_whole_records_and_can_be_written_on() {
 }
 
 #[test]
-fn a_transaction_is_there_as_a_whole_or_not_at_all() {
+fn a_transaction_is_replayed_whole_or_not_at_all() {
     let folder = Folder::new("whole");
     let word = |word: &'static str| Logged { at: ServerTime(5), args: vec![Bytes::from_static(word.as_bytes())] };
     let whole = [word("MULTI"), word("A"), word("B"), word("EXEC"), word("C")];
@@ -123,7 +123,7 @@ fn every_flipped_bit_before_the_last_record_is_an_error_that_changes_nothing() {
 }
 
 #[test]
-fn a_file_that_grew_before_its_contents_were_there_is_cut_off() {
+fn an_unwritten_tail_of_the_file_is_truncated() {
     let folder = Folder::new("zeros");
     folder.write(&records());
     let whole = fs::read(folder.file()).unwrap();

@@ -49,7 +49,7 @@ fn missed(bench: &mut Bench, after: StreamId, before: StreamId) {
 }
 
 #[test]
-fn what_lies_there_must_have_been_heard_in_the_end() {
+fn a_stored_broadcast_must_eventually_be_received() {
     let mut bench = bench();
     (0..2).for_each(|n| stored(&mut bench, 0, n));
     heard(&mut bench, 0, 0);
@@ -58,7 +58,7 @@ fn what_lies_there_must_have_been_heard_in_the_end() {
 }
 
 #[test]
-fn what_was_published_before_or_after_need_not_be() {
+fn a_broadcast_published_while_not_listening_need_not_be_received() {
     let mut bench = bench();
     bench.service(What::Unlistening(0));
     stored(&mut bench, 0, 0);
@@ -71,7 +71,7 @@ fn what_was_published_before_or_after_need_not_be() {
 }
 
 #[test]
-fn a_message_is_heard_once_whatever_copies_there_are() {
+fn a_broadcast_must_be_received_once_despite_duplicates() {
     let mut bench = bench();
     (0..2).for_each(|broker| stored(&mut bench, broker, 0));
     heard(&mut bench, 0, 0);
@@ -82,7 +82,7 @@ fn a_message_is_heard_once_whatever_copies_there_are() {
 }
 
 #[test]
-fn messages_of_a_broker_are_heard_in_their_order() {
+fn broadcasts_of_one_broker_must_be_received_in_order() {
     let mut bench = bench();
     (0..3).for_each(|n| stored(&mut bench, 0, n));
     stored(&mut bench, 1, 3);
@@ -95,7 +95,7 @@ fn messages_of_a_broker_are_heard_in_their_order() {
 }
 
 #[test]
-fn what_was_trimmed_unread_must_have_been_told() {
+fn broadcasts_trimmed_unread_must_be_reported_as_missed() {
     for told in [false, true] {
         let mut bench = bench();
         (0..4).for_each(|n| stored(&mut bench, 0, n));

@@ -123,7 +123,7 @@ fn bench() -> Bench {
 }
 
 #[test]
-fn a_message_that_is_done_is_acknowledged_once_and_for_all() {
+fn a_handled_and_acknowledged_message_is_no_violation() {
     let mut bench = bench();
     bench.received(1);
     bench.settled(0, 1, Given::Done);
@@ -135,7 +135,7 @@ fn a_message_that_is_done_is_acknowledged_once_and_for_all() {
 }
 
 #[test]
-fn an_entry_that_nobody_was_given_is_noticed_at_the_end() {
+fn an_undelivered_entry_is_a_violation_at_the_end() {
     let mut bench = bench();
     bench.added(1);
     bench.end();
@@ -143,7 +143,7 @@ fn an_entry_that_nobody_was_given_is_noticed_at_the_end() {
 }
 
 #[test]
-fn what_is_acknowledged_does_not_come_again_unless_the_group_is_set_back() {
+fn an_acknowledged_message_is_not_redelivered_unless_the_group_is_reset() {
     let again = |set_back: bool| {
         let mut bench = bench();
         bench.received(1);
@@ -165,7 +165,7 @@ fn what_is_acknowledged_does_not_come_again_unless_the_group_is_set_back() {
 }
 
 #[test]
-fn a_delivery_that_was_on_its_way_when_another_was_acknowledged_is_no_second_one() {
+fn a_delivery_that_races_an_acknowledgement_is_not_a_redelivery() {
     let mut bench = bench();
     bench.received(1);
     bench.execute(Word::Script(Script::Claim));
@@ -181,7 +181,7 @@ fn a_delivery_that_was_on_its_way_when_another_was_acknowledged_is_no_second_one
 }
 
 #[test]
-fn an_acknowledgement_that_was_told_must_have_happened() {
+fn a_confirmed_acknowledgement_must_have_been_executed() {
     let mut bench = bench();
     bench.received(1);
     bench.settled(0, 1, Given::Done);
@@ -190,7 +190,7 @@ fn an_acknowledgement_that_was_told_must_have_happened() {
 }
 
 #[test]
-fn what_is_in_hand_is_not_claimed_back_from_ones_own_name() {
+fn a_consumer_must_not_reclaim_its_own_in_flight_message() {
     let own_after = |hung_up: bool, settled: Option<Given>| {
         let mut bench = bench();
         bench.received(1);
@@ -215,7 +215,7 @@ fn what_is_in_hand_is_not_claimed_back_from_ones_own_name() {
 }
 
 #[test]
-fn a_renewal_is_no_claim() {
+fn a_renewal_is_not_a_claim() {
     let mut bench = bench();
     bench.received(1);
     bench.execute(Word::Script(Script::Renew));
@@ -249,7 +249,7 @@ fn an_acknowledgement_needs_a_verdict() {
 }
 
 #[test]
-fn a_pending_entry_without_a_body_may_go() {
+fn a_pending_entry_without_a_body_may_be_acknowledged() {
     let mut bench = bench();
     bench.received(1);
     bench.change(Change::Removed { key: Bytes::from_static(STREAM), id: entry(1), why: Why::Trimmed });
@@ -261,7 +261,7 @@ fn a_pending_entry_without_a_body_may_go() {
 }
 
 #[test]
-fn an_entry_of_a_consumer_that_shows_life_is_left_alone() {
+fn an_entry_must_not_be_claimed_before_the_claim_time() {
     let claim = |from: &'static [u8], idle_ms| {
         let mut bench = bench();
         bench.received(1);
@@ -275,7 +275,7 @@ fn an_entry_of_a_consumer_that_shows_life_is_left_alone() {
 }
 
 #[test]
-fn nobody_holds_more_than_it_may() {
+fn a_consumer_must_not_exceed_its_in_flight_limit() {
     let mut bench = bench();
     bench.received(1);
     bench.received(2);

@@ -19,7 +19,7 @@ fn bench() -> Bench {
 }
 
 #[test]
-fn what_is_acknowledged_unseen_is_a_copy_of_what_was_handled() {
+fn a_message_acknowledged_without_delivery_must_duplicate_a_handled_one() {
     let mut copy = bench();
     copy.delivered(1, 7, 1, 1);
     copy.settled(1, 7, Given::Done);
@@ -31,7 +31,7 @@ fn what_is_acknowledged_unseen_is_a_copy_of_what_was_handled() {
 }
 
 #[test]
-fn two_copies_are_not_both_handled() {
+fn duplicates_must_not_both_be_handled() {
     let mut bench = bench();
     for number in [7, 8] {
         bench.delivered(1, number, 1, 1);
@@ -43,7 +43,7 @@ fn two_copies_are_not_both_handled() {
 
 /// A handler that ends after its consumer has, and after somebody else has handled the message.
 #[test]
-fn what_came_too_late_is_no_copy() {
+fn a_fenced_delivery_does_not_count_as_a_handled_duplicate() {
     let mut bench = bench();
     for service in [0, 1] {
         bench.delivered(service, 7, 1, 1);
@@ -61,7 +61,7 @@ fn what_came_too_late_is_no_copy() {
 }
 
 #[test]
-fn what_expires_is_passed_over_then_and_not_before() {
+fn a_message_must_be_skipped_after_its_expiry_and_not_before() {
     let mut early = bench();
     early.at += 4_000_000;
     early.acked(2);

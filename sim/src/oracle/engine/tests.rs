@@ -16,7 +16,7 @@ fn turn(now: u64, time_passed: bool, outputs: u32, wait: Option<u64>) -> What {
 }
 
 #[test]
-fn a_call_before_its_time_does_nothing() {
+fn an_early_timeout_call_must_have_no_effect() {
     let early = |after, outputs| {
         let mut bench = bench();
         bench.service(What::Early { wait: Some(Mono(9)), after: Some(Mono(after)), outputs });
@@ -28,7 +28,7 @@ fn a_call_before_its_time_does_nothing() {
 }
 
 #[test]
-fn when_time_has_passed_nothing_is_due() {
+fn no_timer_may_remain_due_after_a_timeout_call() {
     let mut bench = bench();
     bench.service(turn(100, true, 1, Some(101)));
     assert_eq!(bench.violated(), NOTHING);
@@ -37,7 +37,7 @@ fn when_time_has_passed_nothing_is_due() {
 }
 
 #[test]
-fn an_input_leaves_what_is_due_and_makes_nothing_due() {
+fn an_input_may_leave_a_timer_due_but_must_not_make_one_due() {
     let mut late = bench();
     late.service(turn(100, true, 1, Some(150)));
     late.service(turn(160, false, 1, Some(150)));
@@ -49,7 +49,7 @@ fn an_input_leaves_what_is_due_and_makes_nothing_due() {
 }
 
 #[test]
-fn an_engine_is_not_woken_for_nothing_again_and_again() {
+fn repeated_idle_wakeups_are_a_violation() {
     let wake = |every_us: u64| {
         let mut bench = bench();
         for n in 0..500 {
@@ -63,7 +63,7 @@ fn an_engine_is_not_woken_for_nothing_again_and_again() {
 }
 
 #[test]
-fn a_turn_has_an_end() {
+fn the_outputs_of_a_turn_must_be_bounded() {
     let mut bench = bench();
     bench.service(turn(1, false, 200, None));
     assert_eq!(bench.violated(), NOTHING);
@@ -72,7 +72,7 @@ fn a_turn_has_an_end() {
 }
 
 #[test]
-fn books_that_do_not_add_up_are_told() {
+fn a_failed_audit_is_a_violation() {
     let mut bench = bench();
     bench.service(What::Audited(Ok(())));
     assert_eq!(bench.violated(), NOTHING);

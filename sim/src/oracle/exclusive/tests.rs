@@ -58,7 +58,7 @@ fn answered(bench: &mut Bench, number: u64, result: Settled) {
 }
 
 #[test]
-fn messages_of_one_key_come_in_order_and_one_after_the_other() {
+fn messages_of_one_key_must_be_delivered_one_at_a_time() {
     let mut bench = bench(by_key());
     [1, 2].iter().for_each(|n| read(&mut bench, *n));
     deliver(&mut bench, 0, 1, 1, TOKEN);
@@ -71,7 +71,7 @@ fn messages_of_one_key_come_in_order_and_one_after_the_other() {
 }
 
 #[test]
-fn the_later_one_does_not_come_first() {
+fn out_of_order_delivery_is_a_violation() {
     let mut bench = bench(Exclusive::default());
     [1, 2].iter().for_each(|n| read(&mut bench, *n));
     deliver(&mut bench, 0, 2, 1, TOKEN);
@@ -80,7 +80,7 @@ fn the_later_one_does_not_come_first() {
 }
 
 #[test]
-fn nothing_passes_a_retry_that_blocks() {
+fn a_blocking_retry_must_not_be_overtaken() {
     let passes = |block| {
         let mut bench = bench(Exclusive { block, ..by_key() });
         [1, 2].iter().for_each(|n| read(&mut bench, *n));
@@ -94,7 +94,7 @@ fn nothing_passes_a_retry_that_blocks() {
 }
 
 #[test]
-fn what_is_said_under_an_old_token_changes_nothing() {
+fn an_acknowledgement_under_a_stale_token_is_a_violation() {
     let acknowledge = |owner: &'static [u8], token| {
         let mut bench = bench(by_key());
         read(&mut bench, 1);
@@ -111,7 +111,7 @@ fn what_is_said_under_an_old_token_changes_nothing() {
 }
 
 #[test]
-fn what_took_no_effect_is_told_so() {
+fn a_settlement_without_effect_must_be_reported_as_fenced() {
     let tell = |result| {
         let mut bench = bench(by_key());
         read(&mut bench, 1);
@@ -138,7 +138,7 @@ fn only_the_owner_claims() {
 }
 
 #[test]
-fn tokens_grow_but_for_what_was_forgotten() {
+fn tokens_must_not_decrease_unless_the_broker_lost_data() {
     let back = |forgot| {
         let mut bench = bench(Exclusive::default());
         [1, 2].iter().for_each(|n| read(&mut bench, *n));
@@ -155,7 +155,7 @@ fn tokens_grow_but_for_what_was_forgotten() {
 }
 
 #[test]
-fn the_stream_of_an_owner_is_known_by_its_retries_too() {
+fn a_retry_stream_maps_to_its_partition() {
     let owners = |stream: &[u8]| partition_of(stream);
     assert_eq!(owners(STREAM), Some((0, 0)));
     assert_eq!(owners(b"stream:topic:t3:p:7:retry:g1"), Some((3, 7)));

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_sorted_map() {
+    fn few_behaves_like_a_sorted_map() {
         let mut few = Few::default();
         for key in [5, 1, 3] {
             few.insert(key, key * 10);

@@ -69,7 +69,7 @@ fn expired() -> BrokerChange {
 }
 
 #[test]
-fn silence_ends_a_member_at_its_time() {
+fn a_silent_member_may_expire_at_its_deadline() {
     let mut bench = joined(10);
     bench.at += PATIENCE_US;
     tell(&mut bench, 0, 0, expired());
@@ -107,7 +107,7 @@ fn a_member_that_outlives_its_time_is_noticed() {
 }
 
 #[test]
-fn who_said_goodbye_gets_nothing_until_it_is_back() {
+fn a_withdrawn_broker_must_get_no_sends_until_it_returns() {
     let send = |bench: &mut Bench| {
         bench.service(What::Wrote { line: Line(0), command: Word::Add(Some(Item(0))), bytes: 100 });
     };
@@ -128,7 +128,7 @@ fn who_said_goodbye_gets_nothing_until_it_is_back() {
 }
 
 #[test]
-fn a_send_placed_before_a_goodbye_may_come_out_in_the_same_turn() {
+fn a_send_routed_before_a_withdrawal_may_be_written_in_the_same_turn() {
     let send = What::Wrote { line: Line(0), command: Word::Add(Some(Item(0))), bytes: 100 };
     let mut bench = joined(10);
     hear(&mut bench, &Say(1, 0, false, "down"));
@@ -140,7 +140,7 @@ fn a_send_placed_before_a_goodbye_may_come_out_in_the_same_turn() {
 }
 
 #[test]
-fn a_goodbye_of_an_older_announcer_changes_nothing() {
+fn a_down_from_an_older_announcer_must_be_ignored() {
     let mut bench = joined(10);
     hear(&mut bench, &Say(2, 0, false, "up"));
     hear(&mut bench, &Say(1, 0, false, "down"));
@@ -152,7 +152,7 @@ fn a_goodbye_of_an_older_announcer_changes_nothing() {
 }
 
 #[test]
-fn what_was_heard_must_be_told() {
+fn an_accepted_announcement_must_produce_a_fleet_event() {
     let mut newcomer = bench(10);
     hear(&mut newcomer, &Say(1, 0, false, "up"));
     turn(&mut newcomer, false);
@@ -202,7 +202,7 @@ fn an_address_becomes_a_member_only_after_its_member_has_moved_away() {
 }
 
 #[test]
-fn two_members_may_turn_out_to_be_one_server_and_no_others() {
+fn only_members_that_are_the_same_server_may_be_merged() {
     for (second, right) in [(address(0, true), true), (address(1, false), false)] {
         let mut bench = joined(10);
         let text = format!("imq-broker\t00000000-0000-4000-8000-000000000009\tup\t{second}\t1");
@@ -241,7 +241,7 @@ fn moved() -> Bench {
 }
 
 #[test]
-fn an_address_that_a_departed_member_has_left_is_nobodys() {
+fn an_address_that_a_departed_member_has_left_counts_as_unknown() {
     // What is announced there next is a newcomer …
     let mut newcomer = moved();
     hear(&mut newcomer, &Say(3, 0, false, "up"));
@@ -260,7 +260,7 @@ fn an_address_that_a_departed_member_has_left_is_nobodys() {
 }
 
 #[test]
-fn an_address_that_a_departed_member_has_moved_away_from_is_nobodys() {
+fn a_departed_member_may_return_through_its_former_address() {
     let mut bench = joined(10);
     let second = address(0, true);
     let of = |bench: &mut Bench, id: u32, address: &Endpoint, change: BrokerChange| {
@@ -295,7 +295,7 @@ fn an_address_that_a_departed_member_has_moved_away_from_is_nobodys() {
 }
 
 #[test]
-fn what_is_refused_changes_nothing() {
+fn a_rejected_datagram_must_not_change_the_fleet() {
     let text = "imq-broker\t00000000-0000-4000-8000-000000000001\tup\t10.1.0.1:6379\tsoon";
     let mut told = bench(10);
     hear_text(&mut told, 1, text);
@@ -321,7 +321,7 @@ fn what_is_refused_changes_nothing() {
 }
 
 #[test]
-fn nobody_outside_of_the_allowed_networks_is_dialled() {
+fn addresses_outside_the_allowed_networks_must_not_be_dialled() {
     let name = Endpoint::Name("redis".into(), 6379);
     for to in [Endpoint::Ip("192.0.2.1:6379".parse().unwrap()), name] {
         let mut bench = joined(10);
@@ -334,7 +334,7 @@ fn nobody_outside_of_the_allowed_networks_is_dialled() {
 }
 
 #[test]
-fn credentials_go_nowhere_outside() {
+fn auth_to_an_allowed_broker_is_no_violation() {
     let mut bench = joined(10);
     dial(&mut bench, 1, Endpoint::Ip("192.0.2.1:6379".parse().unwrap()));
     let before = bench.violated().len();
@@ -343,7 +343,7 @@ fn credentials_go_nowhere_outside() {
 }
 
 #[test]
-fn a_full_fleet_takes_nobody_in() {
+fn a_full_fleet_must_not_admit_a_new_broker() {
     let mut refused = joined(1);
     hear(&mut refused, &Say(2, 1, false, "up"));
     turn(&mut refused, false);

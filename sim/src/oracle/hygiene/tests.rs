@@ -56,7 +56,7 @@ fn an_address_that_refuses_is_not_dialled_in_a_loop() {
 }
 
 #[test]
-fn a_subscription_that_has_ended_may_have_dialled() {
+fn dials_of_an_ended_subscription_still_count_towards_the_allowance() {
     let tries = |dials_after: u32| {
         let mut bench = bench();
         let refused = |bench: &mut Bench, line: u32| {
@@ -87,7 +87,7 @@ fn a_process_stops_when_its_grace_is_over() {
 }
 
 #[test]
-fn one_that_stands_still_stops_when_it_goes_on() {
+fn a_suspended_process_may_stop_after_it_resumes() {
     let mut bench = bench();
     bench.service(What::Stopping { grace_us: 1_000_000 });
     bench.service(What::Paused);
@@ -100,7 +100,7 @@ fn one_that_stands_still_stops_when_it_goes_on() {
 }
 
 #[test]
-fn handlers_have_the_grace() {
+fn running_handlers_must_get_the_grace_period() {
     let stop = |verdict: Option<Given>, after_us: u64| {
         let mut bench = bench();
         bench.received(1);
@@ -119,7 +119,7 @@ fn handlers_have_the_grace() {
 }
 
 #[test]
-fn one_that_has_stopped_is_silent() {
+fn a_stopped_process_must_have_no_outputs_or_timers() {
     let after = |outputs, wait| {
         let mut bench = bench();
         bench.service(What::Stopping { grace_us: 0 });

@@ -20,7 +20,7 @@ fn register(bench: &mut Bench, group: &'static [u8]) {
 }
 
 #[test]
-fn what_all_have_done_with_may_be_trimmed_and_nothing_else() {
+fn only_entries_acknowledged_by_all_groups_may_be_trimmed() {
     let mut bench = bench();
     register(&mut bench, b"g0");
     bench.received(1);
@@ -33,7 +33,7 @@ fn what_all_have_done_with_may_be_trimmed_and_nothing_else() {
 }
 
 #[test]
-fn what_was_never_read_is_not_trimmed() {
+fn an_unread_entry_must_not_be_trimmed() {
     let mut bench = bench();
     bench.added(1);
     trimmed(&mut bench, 1);
@@ -52,7 +52,7 @@ fn nothing_is_trimmed_while_a_registered_group_is_absent() {
 }
 
 #[test]
-fn a_name_goes_only_when_nothing_is_pending_under_it() {
+fn a_consumer_with_pending_entries_must_not_be_deleted() {
     let gone = |pending| {
         let mut bench = bench();
         let (key, group) = (Bytes::from_static(STREAM), Bytes::from_static(b"g0"));

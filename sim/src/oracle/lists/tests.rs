@@ -50,7 +50,7 @@ fn is_done(bench: &mut Bench, item: u32) {
 }
 
 #[test]
-fn what_is_done_may_go_and_nothing_else() {
+fn only_a_handled_or_at_most_once_message_may_be_removed() {
     for (done, at_most_once, expected) in [(true, false, vec![]), (false, false, vec![30]), (false, true, vec![])] {
         let mut bench = bench(at_most_once);
         push(&mut bench, 0);
@@ -66,7 +66,7 @@ fn what_is_done_may_go_and_nothing_else() {
 }
 
 #[test]
-fn a_message_lies_in_as_many_places_as_it_was_stored() {
+fn a_message_must_not_have_more_copies_than_pushes() {
     for stores in 1..=2 {
         let mut bench = bench(false);
         push(&mut bench, 0);
@@ -83,7 +83,7 @@ fn a_message_lies_in_as_many_places_as_it_was_stored() {
 }
 
 #[test]
-fn what_is_in_hand_is_given_to_nobody_else() {
+fn an_in_flight_message_is_not_delivered_to_another_consumer() {
     let mut bench = bench(false);
     push(&mut bench, 0);
     takes(&mut bench, 0, 0);
@@ -93,7 +93,7 @@ fn what_is_in_hand_is_given_to_nobody_else() {
 }
 
 #[test]
-fn it_may_be_when_its_holder_could_not_be_heard_for_long() {
+fn an_in_flight_message_may_be_redelivered_after_a_long_fault() {
     let mut bench = bench(false);
     push(&mut bench, 0);
     takes(&mut bench, 0, 0);
@@ -105,7 +105,7 @@ fn it_may_be_when_its_holder_could_not_be_heard_for_long() {
 }
 
 #[test]
-fn a_delay_is_kept() {
+fn a_delayed_message_must_not_be_delivered_early() {
     for (after_us, expected) in [(1_900_000, vec![61]), (2_000_000, vec![])] {
         let mut bench = bench(false);
         push(&mut bench, 1);
@@ -116,7 +116,7 @@ fn a_delay_is_kept() {
 }
 
 #[test]
-fn what_lies_in_another_queue_waits_for_ever() {
+fn a_message_left_in_another_queue_is_a_violation() {
     let mut bench = bench(false);
     push(&mut bench, 0);
     executes(&mut bench, Word::Other("list"));

@@ -37,7 +37,7 @@ fn moved_here(bench: &mut Bench, n: u64) {
 }
 
 #[test]
-fn what_is_stored_is_handled_or_a_dead_letter_in_the_end() {
+fn a_stored_message_must_eventually_be_handled_or_dead_lettered() {
     let mut bench = bench();
     stored(&mut bench, 1);
     bench.delivered(0, 1, 1, 1);
@@ -52,7 +52,7 @@ fn what_is_stored_is_handled_or_a_dead_letter_in_the_end() {
 }
 
 #[test]
-fn a_page_may_be_at_both_places_and_another_after_each_interruption() {
+fn a_move_may_duplicate_one_page_plus_one_per_interruption() {
     let mut bench = bench();
     (0..100).for_each(|n| moved_here(&mut bench, n));
     assert_eq!(bench.violated(), NOTHING);
@@ -64,7 +64,7 @@ fn a_page_may_be_at_both_places_and_another_after_each_interruption() {
 }
 
 #[test]
-fn a_message_is_elsewhere_before_it_is_acknowledged() {
+fn a_moved_message_must_be_copied_before_it_is_acknowledged() {
     for is_elsewhere in [true, false] {
         let mut bench = bench();
         stored(&mut bench, 1);
@@ -78,7 +78,7 @@ fn a_message_is_elsewhere_before_it_is_acknowledged() {
 }
 
 #[test]
-fn an_empty_broker_has_nothing_and_is_given_nothing() {
+fn a_drained_broker_must_be_empty_and_get_no_messages() {
     let mut empty = bench();
     empty.see(OPERATOR, What::Operated(Operated::Emptied(0)));
     assert_eq!(empty.violated(), NOTHING);
@@ -96,7 +96,7 @@ fn an_empty_broker_has_nothing_and_is_given_nothing() {
 }
 
 #[test]
-fn a_paused_group_is_given_nothing_once_it_must_have_heard() {
+fn a_paused_group_must_get_no_deliveries_once_the_pause_has_propagated() {
     let after = |ms: u64| {
         let mut bench = bench();
         bench.see(OPERATOR, What::Operated(Operated::Paused(0, 0)));

@@ -47,7 +47,7 @@ fn execute(bench: &mut Bench, item: u32, broker: u32, refused: Option<&str>) {
 }
 
 #[test]
-fn what_was_sent_first_is_stored_first_on_each_broker() {
+fn messages_of_a_key_must_be_stored_in_send_order_on_each_broker() {
     let mut bench = bench(false);
     for (item, broker) in [(0, 0), (1, 0), (0, 0), (1, 1), (2, 0), (3, 1)] {
         execute(&mut bench, item, broker, None);
@@ -58,7 +58,7 @@ fn what_was_sent_first_is_stored_first_on_each_broker() {
 }
 
 #[test]
-fn a_refused_one_may_be_overtaken_unless_keys_never_move() {
+fn a_refused_send_may_be_overtaken_unless_placement_is_strict() {
     for (strict, violated) in [(false, vec![]), (true, vec![54])] {
         let mut bench = bench(strict);
         execute(&mut bench, 0, 0, Some("BUSY"));
@@ -69,7 +69,7 @@ fn a_refused_one_may_be_overtaken_unless_keys_never_move() {
 }
 
 #[test]
-fn what_its_sender_has_given_up_may_come_late() {
+fn a_send_that_is_already_resolved_may_be_stored_late() {
     let mut bench = bench(true);
     execute(&mut bench, 1, 0, None);
     let place = Place { broker: Some(0), partition: 0, entry: StreamId { ms: 1, seq: 0 } };
@@ -79,7 +79,7 @@ fn what_its_sender_has_given_up_may_come_late() {
 }
 
 #[test]
-fn keys_that_never_move_are_on_one_broker() {
+fn a_strict_key_must_stay_on_one_broker() {
     let mut bench = bench(true);
     execute(&mut bench, 0, 0, None);
     execute(&mut bench, 1, 1, None);
@@ -87,7 +87,7 @@ fn keys_that_never_move_are_on_one_broker() {
 }
 
 #[test]
-fn a_key_that_leaves_too_early_is_impatient() {
+fn a_key_must_not_leave_its_unready_broker_too_early() {
     for (after_us, violated) in [(5_900_000, vec![55]), (6_000_000, vec![])] {
         let mut bench = bench(false);
         write(&mut bench, 0, 0);
@@ -100,7 +100,7 @@ fn a_key_that_leaves_too_early_is_impatient() {
 }
 
 #[test]
-fn a_key_may_leave_for_a_broker_that_has_come() {
+fn a_key_may_move_to_a_newly_ready_broker() {
     let mut bench = bench(false);
     tell(&mut bench, 1, unready());
     write(&mut bench, 0, 0);
@@ -111,7 +111,7 @@ fn a_key_may_leave_for_a_broker_that_has_come() {
 }
 
 #[test]
-fn a_key_may_leave_for_a_broker_that_came_while_its_last_message_waited_to_be_written() {
+fn a_key_may_move_to_a_broker_that_joined_while_its_last_send_was_queued() {
     for (placed_later, violated) in [(false, vec![]), (true, vec![55])] {
         let mut bench = bench(false);
         tell(&mut bench, 1, unready());

@@ -108,7 +108,7 @@ fn stored(bench: &mut Bench, item: u32) {
 }
 
 #[test]
-fn a_message_that_is_handled_and_trimmed_is_in_order() {
+fn a_handled_and_trimmed_message_is_no_violation() {
     let mut bench = bench();
     group(&mut bench, 0);
     stored(&mut bench, 0);
@@ -128,7 +128,7 @@ fn a_message_reported_as_stored_must_be_somewhere() {
 }
 
 #[test]
-fn what_is_trimmed_before_its_group_has_acknowledged_it_is_lost() {
+fn a_message_trimmed_before_it_is_acknowledged_is_lost() {
     let mut bench = bench();
     group(&mut bench, 0);
     stored(&mut bench, 0);
@@ -139,7 +139,7 @@ fn what_is_trimmed_before_its_group_has_acknowledged_it_is_lost() {
 }
 
 #[test]
-fn a_group_that_starts_behind_a_message_has_lost_it() {
+fn a_group_that_starts_after_a_message_has_lost_it() {
     let mut bench = bench();
     stored(&mut bench, 0);
     group(&mut bench, 9);
@@ -149,7 +149,7 @@ fn a_group_that_starts_behind_a_message_has_lost_it() {
 }
 
 #[test]
-fn a_refused_message_must_be_among_the_dead_letters() {
+fn a_rejected_message_must_be_dead_lettered() {
     for copied in [true, false] {
         let mut bench = bench();
         group(&mut bench, 0);
@@ -167,7 +167,7 @@ fn a_refused_message_must_be_among_the_dead_letters() {
 }
 
 #[test]
-fn what_a_crash_or_an_operator_took_is_nobodys_fault() {
+fn loss_caused_by_a_crash_or_an_operator_is_no_violation() {
     let mut crashed = bench();
     stored(&mut crashed, 0);
     crashed.broker(What::Down);
@@ -201,7 +201,7 @@ fn what_a_crash_or_an_operator_took_is_nobodys_fault() {
 }
 
 #[test]
-fn never_sent_and_refused_are_lies_if_it_is_stored_before_or_after() {
+fn a_send_reported_as_not_sent_or_refused_must_never_be_stored() {
     for (error, invariant) in [(OpError::NotSent(NotSent::Cancelled), 2), (refused(), 3)] {
         for before in [true, false] {
             let mut bench = bench();
@@ -327,7 +327,7 @@ fn a_second_store_needs_a_lost_connection_and_a_policy_that_allows_it() {
 }
 
 #[test]
-fn without_a_broker_a_send_gives_up_neither_early_nor_late() {
+fn a_send_without_a_broker_must_time_out_neither_early_nor_late() {
     for (after, right) in [(4 * SECOND, false), (5 * SECOND, true), (6 * SECOND, false)] {
         let mut bench = bench();
         submit(&mut bench, 0);
@@ -346,7 +346,7 @@ fn without_a_broker_a_send_gives_up_neither_early_nor_late() {
 }
 
 #[test]
-fn a_send_that_gives_up_late_has_not_waited_in_vain_if_a_broker_was_there_meanwhile() {
+fn a_send_may_time_out_late_if_a_broker_was_ready_meanwhile() {
     let mut bench = bench();
     submit(&mut bench, 0);
     ready(&mut bench);
@@ -356,7 +356,7 @@ fn a_send_that_gives_up_late_has_not_waited_in_vain_if_a_broker_was_there_meanwh
 }
 
 #[test]
-fn the_reported_place_is_where_it_was_stored() {
+fn the_reported_entry_id_must_match_the_stored_entry() {
     let mut bench = bench();
     submit(&mut bench, 0);
     store(&mut bench, 0, 7);

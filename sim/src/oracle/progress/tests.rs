@@ -48,7 +48,7 @@ fn orphaned() -> Bench {
 }
 
 #[test]
-fn what_is_in_nobodys_hand_is_claimed_back() {
+fn an_orphaned_pending_entry_must_be_claimed() {
     let mut bench = orphaned();
     wait(&mut bench, 6);
     assert_eq!(bench.violated(), NOTHING);
@@ -57,7 +57,7 @@ fn what_is_in_nobodys_hand_is_claimed_back() {
 }
 
 #[test]
-fn who_has_credit_and_both_connections_reads() {
+fn a_consumer_with_credit_and_both_connections_must_read() {
     let idle = || {
         let mut bench = bench();
         bench.service(What::Wrote { line: Line(1), command: Word::ReadGroup, bytes: 100 });
@@ -79,7 +79,7 @@ fn who_has_credit_and_both_connections_reads() {
 }
 
 #[test]
-fn what_is_in_hand_may_take_long() {
+fn an_in_flight_message_may_stay_pending_until_it_is_settled() {
     let mut bench = orphaned();
     bench.delivered(0, 1, 1, 1);
     wait(&mut bench, 60);
@@ -90,7 +90,7 @@ fn what_is_in_hand_may_take_long() {
 }
 
 #[test]
-fn nobody_can_claim_without_connections_or_credit() {
+fn no_claim_is_required_without_connections_or_credit() {
     let mut alone = orphaned();
     alone.service(What::HungUp(Line(1)));
     wait(&mut alone, 60);
@@ -126,7 +126,7 @@ fn a_broker_whose_memory_is_full_is_consumed_from() {
 }
 
 #[test]
-fn who_has_nothing_in_hand_asks_for_messages() {
+fn an_idle_consumer_must_have_a_read_outstanding() {
     let idle = |answered: bool| {
         let mut bench = bench();
         bench.service(What::Wrote { line: Line(1), command: Word::ReadGroup, bytes: 100 });

@@ -95,7 +95,7 @@ fn a_retry_comes_when_it_is_due_and_not_before() {
 }
 
 #[test]
-fn due_is_by_the_clock_of_the_server() {
+fn a_retry_is_due_by_the_server_clock() {
     let mut stepped = deferred();
     stepped.at += 650_000;
     stepped.see(Host::World, What::FaultBegins(0));
@@ -104,7 +104,7 @@ fn due_is_by_the_clock_of_the_server() {
 }
 
 #[test]
-fn a_retry_is_not_taken_out_and_dropped() {
+fn a_retry_must_not_be_dropped_from_its_bucket() {
     let mut bench = deferred();
     bench.at += 2_000_000;
     bench.execute(Word::Script(Script::Move));
@@ -113,7 +113,7 @@ fn a_retry_is_not_taken_out_and_dropped() {
 }
 
 #[test]
-fn a_retry_is_its_groups_alone() {
+fn a_retry_must_reach_only_its_own_group() {
     let mut shared = deferred();
     shared.at += 2_000_000;
     moved(&mut shared, STREAM);
@@ -137,7 +137,7 @@ fn a_retry_is_its_groups_alone() {
 }
 
 #[test]
-fn a_retry_says_which_attempt_it_is() {
+fn a_retry_must_carry_the_next_attempt_number() {
     let mut bench = bench();
     bench.received(1);
     bench.settled(0, 1, Given::Retry);
@@ -146,7 +146,7 @@ fn a_retry_says_which_attempt_it_is() {
 }
 
 #[test]
-fn a_retry_must_be_asked_for_and_must_wait() {
+fn a_retry_needs_a_retry_verdict_and_must_not_be_released_early() {
     let mut unasked = bench();
     unasked.received(1);
     unasked.settled(0, 1, Given::Done);
@@ -162,7 +162,7 @@ fn a_retry_must_be_asked_for_and_must_wait() {
 }
 
 #[test]
-fn a_message_is_delivered_so_often_and_not_once_more() {
+fn a_message_must_not_exceed_max_deliveries() {
     let mut bench = bench();
     bench.received(1);
     bench.delivered(1, 2, 1, 3);
@@ -183,7 +183,7 @@ fn an_entry_becomes_a_dead_letter_once() {
 }
 
 #[test]
-fn a_claim_buries_only_what_has_been_delivered_often_enough() {
+fn a_claim_must_not_dead_letter_before_max_deliveries() {
     let mut bench = deferred();
     bury(&mut bench, Script::Claim, 2);
     assert_eq!(bench.violated(), [27]);
@@ -237,7 +237,7 @@ fn die(claimed: &Claimed) -> Vec<u8> {
 }
 
 #[test]
-fn nothing_becomes_a_dead_letter_for_its_neighbours() {
+fn a_suspected_poison_message_must_run_alone_before_it_is_dead_lettered() {
     let arrived = || Claimed { arrived: true, ..Claimed::default() };
     assert_eq!(die(&arrived()), NOTHING);
     assert_eq!(die(&Claimed { neighbour: true, ..arrived() }), [27]);
@@ -249,7 +249,7 @@ fn nothing_becomes_a_dead_letter_for_its_neighbours() {
 }
 
 #[test]
-fn a_claim_whose_answer_is_lost_counts_and_was_not_to_be_sent_beside_a_suspect() {
+fn a_lost_claim_counts_as_a_delivery_and_must_not_overlap_a_poison_suspect() {
     assert_eq!(die(&Claimed::default()), NOTHING);
     let neighbour = || Claimed { neighbour: true, ..Claimed::default() };
     assert_eq!(die(&neighbour()), [27]);
@@ -258,7 +258,7 @@ fn a_claim_whose_answer_is_lost_counts_and_was_not_to_be_sent_beside_a_suspect()
 }
 
 #[test]
-fn a_handler_that_has_started_and_is_given_back_has_had_its_delivery() {
+fn a_released_message_counts_as_delivered_only_if_its_handler_started() {
     for (starts, expected) in [(true, vec![]), (false, vec![27])] {
         let mut bench = bench();
         bench.received(1);

@@ -111,7 +111,7 @@ fn lost_turns_may_be_made_up_after_the_fleet_changes() {
 }
 
 #[test]
-fn a_change_of_the_fleet_begins_the_count_anew() {
+fn a_fleet_change_resets_the_fairness_count() {
     let mut bench = bench();
     send(&mut bench, 0, 0);
     tell(&mut bench, 1, BrokerChange::Withdrawn);
@@ -122,7 +122,7 @@ fn a_change_of_the_fleet_begins_the_count_anew() {
 }
 
 #[test]
-fn a_crowded_lane_ends_the_count() {
+fn a_full_connection_ends_the_fairness_count() {
     let mut bench = bench();
     for item in 0..8 {
         send(&mut bench, item, item % 2);
@@ -136,7 +136,7 @@ fn a_crowded_lane_ends_the_count() {
 }
 
 #[test]
-fn who_is_unknown_unready_or_gone_is_not_sent_to() {
+fn an_unready_or_departed_broker_must_get_no_sends() {
     let closed = || BrokerChange::Unready(Unready { reason: UnreadyReason::Closed, detail: String::new() });
     for change in
         [closed(), BrokerChange::Withdrawn, BrokerChange::Expired { silent_ms: 6_001 }, BrokerChange::Forgotten]
@@ -151,7 +151,7 @@ fn who_is_unknown_unready_or_gone_is_not_sent_to() {
 }
 
 #[test]
-fn a_full_broker_gets_one_message_in_a_while() {
+fn a_full_broker_may_get_only_one_probe_per_interval() {
     let mut bench = bench();
     full(&mut bench, 1);
     bench.at += PROBE_US;
@@ -163,7 +163,7 @@ fn a_full_broker_gets_one_message_in_a_while() {
 }
 
 #[test]
-fn nothing_waits_while_somebody_has_room() {
+fn a_send_must_not_wait_while_a_broker_has_capacity() {
     let mut bench = bench();
     bench.service(What::Submitted { item: Item(0), accepted: Ok(()) });
     assert_eq!(bench.violated(), NOTHING);
@@ -172,7 +172,7 @@ fn nothing_waits_while_somebody_has_room() {
 }
 
 #[test]
-fn what_waits_for_room_may_wait() {
+fn a_send_may_wait_until_a_connection_has_drained_to_half() {
     let mut bench = bench();
     for item in 0..8 {
         send(&mut bench, item, item % 2);
@@ -192,7 +192,7 @@ fn what_waits_for_room_may_wait() {
 }
 
 #[test]
-fn what_a_lost_connection_carried_needs_a_broker_again() {
+fn sends_of_a_lost_connection_must_be_routed_again() {
     let mut bench = bench();
     send(&mut bench, 0, 0);
     bench.service(What::HungUp(Line(0)));
@@ -202,7 +202,7 @@ fn what_a_lost_connection_carried_needs_a_broker_again() {
 }
 
 #[test]
-fn nothing_goes_to_a_broker_that_is_being_emptied() {
+fn a_draining_broker_must_get_no_sends() {
     let draining = || BrokerChange::Unready(Unready { reason: UnreadyReason::Draining, detail: String::new() });
     let mut told = bench();
     tell(&mut told, 0, draining());

@@ -60,7 +60,7 @@ fn a_scheduled_message_comes_when_it_is_due_and_not_before() {
 }
 
 #[test]
-fn it_is_not_stored_at_once_nor_moved_twice_nor_dropped() {
+fn a_scheduled_message_must_not_be_added_early_moved_twice_or_dropped() {
     let mut at_once = bench();
     at_once.execute(Word::Add(Some(Item(1))));
     add(&mut at_once);

@@ -35,7 +35,7 @@ use super::outside::Task;
 use crate::plan::{BrokerPlan, Fidelity, Network, Plan, ServicePlan};
 
 #[test]
-fn the_network_of_the_world_passes() {
+fn the_simulated_network_passes_the_conformance_suite() {
     for seed in 0..10 {
         assert_eq!(run(seed, None, None), Ok(()), "seed {seed}");
     }

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_is_no_envelope() {
+    fn an_array_is_not_an_envelope() {
         assert!(decode(&Bytes::from_static(br#" ["id", "message", "from"]"#)).is_err());
     }
 

@@ -296,7 +296,7 @@ fn an_overdue_handler_is_dropped_and_its_message_retried() {
 }
 
 #[test]
-fn no_more_handlers_than_allowed_and_the_rest_stays_in_the_queue() {
+fn messages_beyond_the_concurrency_limit_stay_queued() {
     let (mut script, group) = script();
     let gate = Gate::default();
     let mut run = group.concurrency(2).run(|job| gate.clone().pass(job));

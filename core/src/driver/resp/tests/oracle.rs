@@ -322,7 +322,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn resp3_is_read_as_meant_in_any_pieces(values in vec_of(value(Resp::Three), 1..4), cuts in cuts()) {
+    fn resp3_decodes_correctly_in_any_chunking(values in vec_of(value(Resp::Three), 1..4), cuts in cuts()) {
         for (value, bytes) in values.iter().zip(understood(&values, Resp::Three, &cuts)?) {
             let (frame, taken) = resp3::decode::complete::decode(&bytes)
                 .map_err(|error| TestCaseError::fail(error.to_string()))?
@@ -333,7 +333,7 @@ proptest! {
     }
 
     #[test]
-    fn resp2_is_read_as_meant_in_any_pieces(values in vec_of(value(Resp::Two), 1..4), cuts in cuts()) {
+    fn resp2_decodes_correctly_in_any_chunking(values in vec_of(value(Resp::Two), 1..4), cuts in cuts()) {
         for (value, bytes) in values.iter().zip(understood(&values, Resp::Two, &cuts)?) {
             let (frame, taken) = resp2::decode::decode(&bytes)
                 .map_err(|error| TestCaseError::fail(error.to_string()))?
@@ -344,7 +344,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_in_any_pieces_come_to_the_same(bytes in almost_resp(), cuts in cuts()) {
+    fn arbitrary_bytes_decode_the_same_in_any_chunking(bytes in almost_resp(), cuts in cuts()) {
         let limits = Limits { depth: 3, elements: 6, bytes: 200 };
         let (replies, error) = read_in_pieces(&bytes, &[], limits);
         let every: Vec<usize> = (0..bytes.len()).collect();

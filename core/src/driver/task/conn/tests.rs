@@ -82,7 +82,7 @@ fn each_part_of_a_large_command_is_a_sign_of_life() {
 }
 
 #[test]
-fn what_a_layer_holds_back_is_pushed_out_later() {
+fn a_blocked_flush_is_retried() {
     let (mut connection, wire) = open();
     connection.send(Command::Ping);
     wire.ends().flush_blocked = true;
@@ -94,7 +94,7 @@ fn what_a_layer_holds_back_is_pushed_out_later() {
 }
 
 #[test]
-fn what_is_encoded_together_is_written_together() {
+fn queued_commands_are_sent_in_one_write() {
     let (mut connection, wire) = open();
     (0..100).for_each(|_| connection.send(Command::Ping));
     assert_eq!(write(&mut connection), [100]);
@@ -123,7 +123,7 @@ fn the_window_closes_at_its_size_and_opens_when_a_quarter_is_answered() {
 }
 
 #[test]
-fn of_many_brokers_a_busy_one_gets_together_what_came_meanwhile() {
+fn batching_holds_commands_while_the_broker_is_busy() {
     let (mut connection, wire) = open();
     connection.set_batching(true);
     ask(&mut connection, BUSY as u64 - 1);
@@ -162,7 +162,7 @@ fn nothing_follows_a_command_larger_than_the_window_until_it_is_answered() {
 }
 
 #[test]
-fn a_push_answers_nothing() {
+fn a_push_does_not_count_as_a_reply() {
     let (mut connection, wire) = open();
     connection.send(command(WINDOW));
     connection.send(Command::Ping);
@@ -199,7 +199,7 @@ fn a_short_read_ends_the_round_and_the_next_arms_the_waker() {
 }
 
 #[test]
-fn a_stream_of_replies_does_not_hold_the_round() {
+fn a_flood_of_pushes_does_not_prolong_the_read_round() {
     let (mut connection, wire) = open();
     // Pushes answer nothing, so there can be any number of them.
     let chunk = ">1\r\n:1\r\n".repeat(READ / 8);
@@ -210,7 +210,7 @@ fn a_stream_of_replies_does_not_hold_the_round() {
 }
 
 #[test]
-fn an_answer_before_its_command_has_left_is_none() {
+fn a_reply_before_its_command_is_written_is_a_protocol_error() {
     let (mut connection, wire) = open();
     connection.send(Command::Ping);
     wire.ends().write_limits.push_back(3);
@@ -222,7 +222,7 @@ fn an_answer_before_its_command_has_left_is_none() {
 }
 
 #[test]
-fn an_end_is_told_from_a_cut() {
+fn a_clean_eof_is_distinguished_from_a_truncated_reply() {
     let closed = |said: &str| {
         let (mut connection, wire) = open();
         ask(&mut connection, 1);
@@ -242,7 +242,7 @@ fn an_end_is_told_from_a_cut() {
 }
 
 #[test]
-fn what_is_not_resp_closes_after_what_was() {
+fn invalid_resp_closes_the_connection_after_the_valid_replies() {
     let (mut connection, wire) = open();
     connection.send(Command::Ping);
     write(&mut connection);
@@ -253,7 +253,7 @@ fn what_is_not_resp_closes_after_what_was() {
 }
 
 #[test]
-fn the_last_words_of_a_server_are_read_although_writing_failed() {
+fn a_servers_final_error_is_read_although_the_write_failed() {
     let (mut connection, wire) = open();
     connection.send(Command::Ping);
     wire.ends().write_error = Some(io::ErrorKind::BrokenPipe);
@@ -267,7 +267,7 @@ fn the_last_words_of_a_server_are_read_although_writing_failed() {
 }
 
 #[test]
-fn a_failed_dial_says_of_which_kind() {
+fn a_failed_dial_reports_its_reason() {
     let mut world = FakeNet::new();
     world.state().refuse = Some(io::ErrorKind::ConnectionRefused);
     let dial = world.dial(&"10.0.0.1:6379".parse().unwrap());

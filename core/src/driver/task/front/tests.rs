@@ -3,7 +3,7 @@ use crate::config::Config;
 use crate::rng::Seed;
 
 #[test]
-fn timers_nobody_waits_for_do_not_pile_up() {
+fn abandoned_timers_do_not_accumulate() {
     let options = Config::discover().into();
     let client = Client::new(&options, Seed::from_u64(1));
     let mut front = Front::new(&client, Reporter::new(false), HandlerWatch::new(&options));

@@ -155,7 +155,7 @@ fn a_lone_message_is_written_at_once() {
 }
 
 #[test]
-fn several_messages_let_the_others_go_first_and_leave_in_one_write() {
+fn the_driver_yields_to_batch_several_messages_into_one_write() {
     let (mut bench, client) = acquainted();
     let _one = sending(&client, Policy::AtLeastOnce);
     let _two = sending(&client, Policy::AtLeastOnce);
@@ -171,7 +171,7 @@ fn several_messages_let_the_others_go_first_and_leave_in_one_write() {
 }
 
 #[test]
-fn a_busy_broker_is_left_alone_until_it_has_answered_where_there_are_many() {
+fn writes_to_a_busy_broker_wait_for_its_replies_only_in_a_large_fleet() {
     for (brokers, waits) in [(7, false), (8, true)] {
         let (mut bench, client) = bench(Config::brokers((1..=brokers).map(|n| format!("10.0.0.{n}:6379"))).unwrap());
         bench.settle();
@@ -212,7 +212,7 @@ fn pace_yields_once_and_only_when_busy() {
 }
 
 #[test]
-fn what_was_accepted_is_reported_before_the_end() {
+fn a_send_written_before_the_connection_closes_is_ambiguous() {
     let (mut bench, client) = acquainted();
     let wire = bench.wire();
     let mut sent = sending(&client, Policy::AtMostOnce);
@@ -224,7 +224,7 @@ fn what_was_accepted_is_reported_before_the_end() {
 }
 
 #[test]
-fn what_was_not_accepted_is_placed_again() {
+fn a_partly_written_send_is_routed_again() {
     let (mut bench, client) = ready();
     let wire = bench.wire();
     wire.ends().write_limits.extend([10]);
@@ -247,7 +247,7 @@ fn what_was_not_accepted_is_placed_again() {
 }
 
 #[test]
-fn the_alarm_ends_the_wait_for_a_broker() {
+fn a_send_without_a_broker_fails_at_its_deadline() {
     let (mut bench, client) = bench(Config::brokers(["10.0.0.1:6379"]).unwrap());
     bench.world.state().refuse = Some(io::ErrorKind::ConnectionRefused);
     let mut sent = sending(&client, Policy::AtLeastOnce);
@@ -265,7 +265,7 @@ fn the_alarm_ends_the_wait_for_a_broker() {
 }
 
 #[test]
-fn answers_that_have_arrived_are_read_before_time_passes() {
+fn buffered_replies_are_read_before_timers_fire() {
     let (mut bench, client) = ready();
     let mut sent = sending(&client, Policy::AtLeastOnce);
     assert!(bench.turn().is_pending() && bench.turn().is_pending());
@@ -300,7 +300,7 @@ fn a_reply_may_take_long_while_more_of_it_arrives() {
 }
 
 #[test]
-fn a_part_of_a_reply_that_has_arrived_counts_before_time_passes() {
+fn a_partial_reply_is_read_before_timers_fire() {
     let (mut bench, client) = acquainted();
     let mut sent = sending(&client, Policy::AtLeastOnce);
     assert!(bench.turn().is_pending());
@@ -316,7 +316,7 @@ fn a_part_of_a_reply_that_has_arrived_counts_before_time_passes() {
 }
 
 #[test]
-fn half_a_reply_keeps_no_dead_connection() {
+fn a_partial_reply_does_not_keep_a_dead_connection_open() {
     let (mut bench, client) = acquainted();
     let sent = sending(&client, Policy::AtLeastOnce);
     assert!(bench.turn().is_pending());
@@ -352,7 +352,7 @@ fn delivered_alone(meanwhile: impl FnOnce(&Client)) -> (Bench, Client) {
 }
 
 #[test]
-fn whoever_handles_a_lone_message_holds_up_nobody_else() {
+fn the_driver_stays_wakeable_while_a_lone_message_is_handled() {
     // The driver lets the handler run first, and that may take long.
     for busy in [false, true] {
         let (bench, client) = delivered_alone(|client| {
@@ -369,7 +369,7 @@ fn whoever_handles_a_lone_message_holds_up_nobody_else() {
 }
 
 #[test]
-fn who_speaks_no_resp_is_not_used() {
+fn a_non_resp_server_is_not_ready() {
     let (mut bench, client) = bench(Config::brokers(["10.0.0.1:6379"]).unwrap());
     assert!(bench.turn().is_pending());
     bench.wire().reply("HTTP/1.1 400 Bad Request\r\n\r\n");
@@ -381,7 +381,7 @@ fn who_speaks_no_resp_is_not_used() {
 }
 
 #[test]
-fn a_dropped_driver_leaves_nobody_waiting() {
+fn a_dropped_driver_resolves_every_waiter() {
     let (mut bench, client) = bench(Config::brokers(["10.0.0.1:6379"]).unwrap());
     let mut events = client.events();
     let mut taken = sending(&client, Policy::AtLeastOnce);
@@ -460,7 +460,7 @@ fn settled(wire: &FakeStream) -> Vec<String> {
 }
 
 #[test]
-fn what_was_not_taken_is_given_back_when_a_subscription_ends() {
+fn undelivered_messages_are_released_when_a_subscription_ends() {
     let (mut bench, client) = ready();
     let command_wire = bench.wire();
     bench.entries = ["1-1", "1-2", "1-3"].into();
@@ -540,7 +540,7 @@ fn a_timer_is_answered_when_its_time_is_over() {
 }
 
 #[test]
-fn an_inspection_shows_what_was_done() {
+fn inspect_returns_the_fleet_and_statistics() {
     let (mut bench, client) = ready();
     let mut looked = Box::pin(client.inspect());
     assert!(poll(&mut looked).is_pending());

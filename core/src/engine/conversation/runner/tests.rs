@@ -4,7 +4,7 @@ use super::*;
 use crate::command::Arg;
 
 #[test]
-fn readers_of_data_that_is_gone_do_not_pile_up() {
+fn readers_of_lost_stores_do_not_accumulate() {
     let mut runner = Runner::default();
     let named = |lines: &[String], word: &str| {
         let found = lines.iter().rev().find_map(|line| line.strip_prefix(word)?.split(' ').next().map(String::from));
@@ -37,7 +37,7 @@ fn readers_of_data_that_is_gone_do_not_pile_up() {
 }
 
 #[test]
-fn what_came_of_verdicts_is_told_of_the_right_ones_when_a_script_was_forgotten() {
+fn settlement_results_match_their_deliveries_after_noscript() {
     let mut runner = Runner::default();
     for line in [
         "config brokers=10.0.0.1:6379",

@@ -38,7 +38,7 @@ fn at_seven(added: Option<u64>) -> Cursor {
 }
 
 #[test]
-fn what_is_still_there_is_gone_on_from() {
+fn a_cursor_resumes_from_its_entry_if_that_still_exists() {
     for added in [Some(5), None] {
         let mut cursor = at_seven(added);
         let found = Found { at: named(7), start: named(5), ..stream(1, 9, added.map(|_| 9)) };
@@ -49,7 +49,7 @@ fn what_is_still_there_is_gone_on_from() {
 }
 
 #[test]
-fn what_was_trimmed_before_it_was_read_is_counted_where_the_server_counts() {
+fn trimmed_unread_entries_are_reported_with_a_count_if_the_server_has_one() {
     let after = |count| Missed { after: id(7), before: Some(id(10)), count, forgotten: false };
     assert_eq!(at_seven(Some(5)).resume(&stream(10, 12, Some(12)), NOW, true), Some(after(Some(2))));
     assert_eq!(at_seven(Some(5)).resume(&stream(8, 12, Some(12)), NOW, true), None);
@@ -57,7 +57,7 @@ fn what_was_trimmed_before_it_was_read_is_counted_where_the_server_counts() {
 }
 
 #[test]
-fn a_server_that_forgot_everything_is_read_from_its_beginning() {
+fn a_server_that_lost_its_data_is_read_from_the_beginning() {
     for same_process in [true, false] {
         let mut cursor = at_seven(Some(5));
         let missed = cursor.resume(&nothing(), NOW, same_process).expect("a gap");
@@ -70,7 +70,7 @@ fn a_server_that_forgot_everything_is_read_from_its_beginning() {
 }
 
 #[test]
-fn after_older_data_came_back_everything_since_the_start_is_read_again() {
+fn a_rolled_back_stream_is_reread_from_the_subscription_start() {
     // The entry 7 holds another message now.
     let mut cursor = at_seven(Some(5));
     let found = Found { at: named(77), start: named(5), ..stream(1, 7, Some(7)) };
@@ -93,7 +93,7 @@ fn after_older_data_came_back_everything_since_the_start_is_read_again() {
 }
 
 #[test]
-fn a_broker_that_is_met_later_is_read_from_the_start_by_its_clock() {
+fn a_late_broker_is_read_from_the_subscription_start_by_its_own_clock() {
     let clock = Clock { now_ms: 10_000_000, ago: Duration::from_secs(3_600) };
     let entry = |ms| Mark { id: id(ms), entry: None };
     let found = |first, last, added| Found { last: entry(last), first: Some(id(first)), added, len: 2, ..nothing() };
@@ -112,7 +112,7 @@ fn a_broker_that_is_met_later_is_read_from_the_start_by_its_clock() {
 }
 
 #[test]
-fn a_check_counts_what_was_gone_before_a_read_and_not_what_it_brought() {
+fn a_gap_check_counts_only_entries_trimmed_before_the_read() {
     let before = at_seven(Some(5));
     let read = |last: u8, from: u8| {
         let mut cursor = before;
@@ -131,7 +131,7 @@ fn a_check_counts_what_was_gone_before_a_read_and_not_what_it_brought() {
 }
 
 #[test]
-fn what_an_operator_removed_is_found_by_its_count() {
+fn entries_deleted_by_an_operator_are_detected_by_count() {
     // Of 8 to 12 only the last was left when the place was read on from.
     let mut cursor = at_seven(Some(5));
     cursor.pass(id(12), MessageName::Id(MessageId([12; 16])));

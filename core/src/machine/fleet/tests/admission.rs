@@ -8,7 +8,7 @@ fn with_discovery(change: impl FnOnce(&mut Discovery)) -> World {
 }
 
 #[test]
-fn each_rule_refuses_by_name_and_counts() {
+fn each_admission_rule_reports_and_counts_its_rejections() {
     let mut world = World::new();
     world.datagram(b"hello");
     world.datagram(b"\xff");
@@ -64,21 +64,21 @@ fn a_sender_may_be_required_to_announce_itself() {
 }
 
 #[test]
-fn any_name_must_be_asked_for() {
+fn any_fleet_name_is_accepted_if_the_name_filter_is_off() {
     let mut world = with_discovery(|discovery| discovery.name = None);
     world.datagram(format!("other\t{}\tup\t{A}\t1", guid_of(1)).as_bytes());
     assert_eq!(world.members(), "A@1");
 }
 
 #[test]
-fn without_discovery_nothing_is_heard() {
+fn announcements_are_ignored_without_discovery() {
     let mut world = World::with(|config| config.discovery = None);
     world.up(1, A);
     assert_eq!(world.members(), "none");
 }
 
 #[test]
-fn a_reason_is_told_at_once_and_then_as_a_number_every_second() {
+fn a_rejection_is_reported_at_once_and_then_summarized_every_second() {
     let mut world = World::new();
     world.datagram(b"one");
     assert_eq!(world.events(), "MissingField 1 \"one\"");
@@ -121,7 +121,7 @@ fn a_full_fleet_refuses_newcomers_and_keeps_its_members() {
 }
 
 #[test]
-fn a_member_has_few_alternatives() {
+fn alternative_addresses_per_member_are_limited() {
     let mut world = World::with(|config| config.limits.alternatives = 1);
     for address in [A, B, C] {
         world.up(1, address);
@@ -130,7 +130,7 @@ fn a_member_has_few_alternatives() {
 }
 
 #[test]
-fn newcomers_alternatives_and_new_guids_are_limited_per_source_and_known_ones_never() {
+fn only_new_members_addresses_and_guids_are_rate_limited_per_source() {
     let mut world = World::with(|config| {
         config.limits.newcomers_burst = 3;
         config.limits.newcomers_per_second = 2;
@@ -164,7 +164,7 @@ fn newcomers_alternatives_and_new_guids_are_limited_per_source_and_known_ones_ne
 }
 
 #[test]
-fn sources_are_forgotten_when_they_have_the_most_tokens() {
+fn the_rate_limiter_evicts_the_sources_with_the_most_tokens_first() {
     let config = Config::default();
     let mut sources = Sources::new(HashKey::new(Seed::from_u64(3)), &config.limits);
     let spender = "10.0.0.1".parse().expect("an address");

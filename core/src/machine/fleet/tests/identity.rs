@@ -82,7 +82,7 @@ fn an_earlier_member_that_does_not_answer_moves_to_the_address_that_does() {
 }
 
 #[test]
-fn what_two_members_bring_together_stays_within_the_limit() {
+fn merging_two_members_respects_the_alternatives_limit() {
     let mut world = World::with(|config| config.limits.alternatives = 1);
     for (guid, address, seconds) in [(1, A, "60"), (1, C, "2"), (2, B, "60"), (2, "10.0.4.15:6379", "1")] {
         world.up_every(guid, address, seconds);
@@ -172,7 +172,7 @@ fn an_alternative_with_an_announcer_of_its_own_becomes_a_member() {
 }
 
 #[test]
-fn it_does_so_as_soon_as_there_is_room() {
+fn an_alternative_with_its_own_announcer_joins_once_the_fleet_has_capacity() {
     let mut world = World::with(|config| config.limits.brokers = 2);
     world.up(1, A);
     world.up(1, B);
@@ -186,7 +186,7 @@ fn it_does_so_as_soon_as_there_is_room() {
 }
 
 #[test]
-fn a_server_without_a_run_id_is_nobodys_twin() {
+fn servers_without_a_run_id_are_never_merged() {
     for run in ["", &"x".repeat(65)] {
         let mut world = World::new();
         two_members(&mut world);

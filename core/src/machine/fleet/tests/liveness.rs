@@ -2,7 +2,7 @@ use super::*;
 use crate::announce::tests::cases;
 
 #[test]
-fn sequences_of_datagrams_have_the_members_that_the_cases_name() {
+fn membership_cases_yield_their_expected_members() {
     let mut seen = 0;
     for case in cases::all().iter().filter(|case| case.is_about_members()) {
         seen += 1;
@@ -78,7 +78,7 @@ fn the_deadline_of_an_old_guid_does_not_end_a_restarted_broker() {
 }
 
 #[test]
-fn two_announcers_that_take_turns_are_one_member_and_one_question() {
+fn alternating_announcers_are_one_member_with_one_identity_check_per_guid() {
     let mut world = World::new();
     world.up(1, A);
     assert!(world.ready(A, "run-1"));
@@ -113,7 +113,7 @@ fn a_fifth_guid_of_an_address_pushes_out_the_one_that_would_lapse_next() {
 }
 
 #[test]
-fn only_the_newest_guid_of_an_address_says_goodbye() {
+fn only_the_newest_guid_of_an_address_can_withdraw_it() {
     let mut world = World::new();
     world.up(1, A);
     world.up(2, A);
@@ -132,7 +132,7 @@ fn only_the_newest_guid_of_an_address_says_goodbye() {
 }
 
 #[test]
-fn a_departed_member_comes_back_as_it_was() {
+fn a_departed_member_rejoins_with_its_previous_state() {
     let mut world = World::new();
     world.up(1, A);
     let broker = world.at(A);
@@ -199,7 +199,7 @@ fn mapped_addresses_are_the_addresses_they_map() {
 }
 
 #[test]
-fn an_alternative_lives_and_dies_on_its_own() {
+fn an_alternative_address_expires_independently() {
     let mut world = World::new();
     world.up(1, A);
     assert!(world.ready(A, "run-1"));
@@ -217,7 +217,7 @@ fn an_alternative_lives_and_dies_on_its_own() {
 }
 
 #[test]
-fn a_member_whose_address_falls_silent_goes_on_at_the_one_announced_latest() {
+fn a_member_with_a_silent_address_moves_to_the_latest_announced_one() {
     let mut world = World::new();
     world.up(1, A);
     let broker = world.at(A);
@@ -260,7 +260,7 @@ fn an_address_that_does_not_get_ready_is_left_for_an_alternative() {
 }
 
 #[test]
-fn readiness_is_told_when_it_changes() {
+fn readiness_changes_are_reported() {
     let mut world = World::new();
     world.up_every(1, A, "60");
     world.unready(A, UnreadyReason::Refused);
@@ -274,7 +274,7 @@ fn readiness_is_told_when_it_changes() {
 }
 
 #[test]
-fn one_that_left_is_ready_when_it_is_back_and_not_before() {
+fn a_departed_member_is_reported_ready_only_after_it_rejoins() {
     let mut world = World::new();
     world.up(1, A);
     assert!(world.ready(A, "run-1"));

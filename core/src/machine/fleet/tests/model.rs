@@ -79,7 +79,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_fleet_is_the_model(inputs in inputs()) {
+    fn the_fleet_matches_the_reference_model(inputs in inputs()) {
         let mut world = World::with(|config| config.limits.newcomers_burst = 1_000);
         let mut model = fleet_model::Model::default();
         let mut now_ms = 0;
@@ -101,7 +101,7 @@ proptest! {
 
     /// With everything the other machines may do, in any order: the books are right, and departures pair up.
     #[test]
-    fn the_books_are_right_whatever_happens(inputs in inputs(), others in prop::collection::vec(0..100_u32, 60)) {
+    fn fleet_invariants_hold_for_any_inputs(inputs in inputs(), others in prop::collection::vec(0..100_u32, 60)) {
         let mut world = World::with(|config| {
             config.brokers = alloc::vec![A.parse().expect("an endpoint")];
             config.limits.newcomers_burst = 1_000;

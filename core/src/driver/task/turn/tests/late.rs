@@ -9,7 +9,7 @@ fn up(guid: u32) -> Vec<u8> {
 }
 
 #[test]
-fn an_announcement_that_has_arrived_is_heard_before_time_passes() {
+fn a_queued_announcement_is_read_before_timers_fire() {
     // The runtime may ring its alarm before it has looked at the socket.
     for seen in [true, false] {
         let (mut bench, client) = bench(Config { discovery: Some(Discovery::default()), ..Config::default() });
@@ -65,7 +65,7 @@ fn a_flood_postpones_timers_for_a_bounded_number_of_datagrams() {
 }
 
 #[test]
-fn whoever_wakes_the_driver_after_a_stop_lets_no_time_pass() {
+fn wakeups_after_a_suspension_do_not_fire_timers_before_sockets_are_read() {
     let (mut bench, client) = acquainted();
     let mut sent = sending(&client, Policy::AtLeastOnce);
     assert!(bench.turn().is_pending());

@@ -13,7 +13,7 @@ pub(super) struct Bench {
     ledger: Ledger,
     lines: Lines,
     oracle: Box<dyn Oracle>,
-    verdict: Verdict,
+    pub(super) verdict: Verdict,
 }
 
 /// The result of [`Bench::violated`] if no invariant was violated.

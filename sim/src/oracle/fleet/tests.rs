@@ -334,12 +334,15 @@ fn addresses_outside_the_allowed_networks_must_not_be_dialled() {
 }
 
 #[test]
-fn auth_to_an_allowed_broker_is_no_violation() {
+fn auth_is_a_violation_only_outside_the_allowed_networks() {
     let mut bench = joined(10);
     dial(&mut bench, 1, Endpoint::Ip("192.0.2.1:6379".parse().unwrap()));
-    let before = bench.violated().len();
+    // The dial violates the same invariant, and a verdict keeps only the first violation.
+    bench.verdict.violations.clear();
     bench.service(What::Wrote { line: Line(0), command: Word::Auth, bytes: 10 });
-    assert_eq!(bench.violated().len(), before);
+    assert_eq!(bench.violated(), NOTHING);
+    bench.service(What::Wrote { line: Line(1), command: Word::Auth, bytes: 10 });
+    assert_eq!(bench.violated(), [14]);
 }
 
 #[test]

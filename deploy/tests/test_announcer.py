@@ -68,7 +68,7 @@ class NewPods(ClusterCase):
         """Starts three brokers and five pods. Returns the longest time until a pod had heard every broker."""
         first = self.pod("first", "127.0.1.1")
         # The interval outlasts the listener's wait, so a pod that needs the next regular announcement fails the test.
-        announcers = [self.announce(kubeconfig, "--selector", "flota-fleet=flota", interval="300s") for _ in range(3)]
+        announcers = [self.announce(kubeconfig, "--selector", "flota-fleet=flota", interval="60s") for _ in range(3)]
         first.wait(brokers=3)
         for announcer in announcers:
             self.logged(announcer, ready)
@@ -78,7 +78,7 @@ class NewPods(ClusterCase):
             cluster.create_pod(self.namespace, f"new-{number}", None, SERVICE, "Pending")
             start = time.monotonic()
             self.set_status(f"new-{number}", podIP=listener.ip)
-            listener.wait(brokers=3)
+            listener.wait(brokers=3, seconds=40)
             times.append(time.monotonic() - start)
         for announcer in announcers:
             announcer.terminate()

@@ -1,0 +1,71 @@
+# shellcheck shell=bash
+# Installs the programs that the steps need, unless they are in PATH.
+
+# Debian puts nats-server and rabbitmq-server there.
+export PATH=$PATH:/usr/sbin
+
+AS_ROOT=()
+[[ $EUID -eq 0 ]] || AS_ROOT=(sudo --non-interactive)
+
+# Usage: debian_programs PROGRAM[=PACKAGE[,PACKAGE]]...
+debian_programs() {
+  local entry packages=() more
+  for entry in "$@"; do
+    if command -v "${entry%%=*}" >/dev/null; then continue; fi
+    IFS=, read -ra more <<<"${entry#*=}"
+    packages+=("${more[@]}")
+  done
+  [[ ${#packages[@]} -gt 0 ]] || return 0
+
+  if ! command -v apt-get >/dev/null || ! "${AS_ROOT[@]}" true; then
+    echo "missing: ${packages[*]}. Install them with your package manager, or run this on Debian as root or with sudo." >&2
+    exit 1
+  fi
+  # The tests start their own servers. The policy keeps the packages from starting theirs.
+  # shellcheck disable=SC2016 # The inner shell expands the variables.
+  "${AS_ROOT[@]}" bash -ec '
+    policy=/usr/sbin/policy-rc.d
+    if [[ ! -e $policy ]]; then
+      trap "rm $policy" EXIT
+      printf "#!/bin/sh\nexit 101\n" >$policy
+      chmod +x $policy
+    fi
+    apt-get update -q
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@"' install "${packages[@]}"
+}
+
+# Usage: conda_programs FOLDER "PROGRAM..." PACKAGE...
+# Adds FOLDER to PATH, and installs the packages there if a program is missing. Without micromamba, it reports a skip and
+# returns 1.
+conda_programs() {
+  local program
+  export PATH=$PATH:$1/bin
+  for program in $2; do
+    if command -v "$program" >/dev/null; then continue; fi
+    if ! command -v micromamba >/dev/null; then
+      skip "$program: it is missing, and so is micromamba, which would install it"
+      return 1
+    fi
+    micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:3}" || exit 1
+  done
+}
+
+deploy_programs() {
+  conda_programs "${FLOTA_DEPLOY_TOOLS:-$CARGO_TARGET_DIR/deploy-tools}" \
+    "etcd kube-apiserver kube-controller-manager kubectl helm docker-compose ruff mypy" \
+    etcd kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 docker-compose ruff mypy
+}
+
+broadcast_programs() {
+  debian_programs cc=build-essential redis-server nats-server rabbitmq-server kcat
+}
+
+# Usage: cargo_program NAME ARGUMENT...
+cargo_program() {
+  # Optimising a tool takes longer than it saves in one run. Nothing in its target folder is needed again.
+  command -v "$1" >/dev/null || env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=0 nice -n 10 cargo install --locked "$@"
+}
+
+nightly_toolchain() {
+  cargo +nightly --version >/dev/null 2>&1 || rustup toolchain install nightly --profile minimal
+}

@@ -1,0 +1,41 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+    inputs:
+      first-seed:
+        description: Repeat the seeds of an earlier job, which printed this number
+        type: string
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    runs-on: ubuntu-24.04
+    # GitHub ends a job after six hours, so the steps of .ci/nightly are divided among several.
+    timeout-minutes: 355
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - tools timing stall
+          - tools image announcer bench
+          - combinations costs mutants loom memory
+          - fuzz
+          - sweep
+          - seeds
+          - package platforms
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - if: contains(matrix.steps, 'memory')
+        run: rustup toolchain install nightly --profile minimal --component miri,rust-src
+      - run: .ci/nightly ${{ matrix.steps }}
+        env:
+          FLOTA_FIRST_SEED: ${{ inputs.first-seed }}

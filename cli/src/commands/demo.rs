@@ -48,12 +48,12 @@ const GROUP: &str = "demo";
 const FLOW_WITH_FAULTS: Duration = Duration::from_secs(18);
 /// With fewer messages, bursts are so rare that a fault may happen while nothing is in flight.
 const FEWEST_WITH_FAULTS: usize = 1_000;
-/// The timeout for all brokers to become ready.
-const GATHER: Duration = Duration::from_secs(10);
+/// The timeout for one step, such as the start of a server. It allows for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(30);
 /// After the last send, the demo fails if no message is handled for this long.
 const DRAIN: Duration = Duration::from_secs(20);
 /// How long child processes may take to exit before they are killed.
-const STOP: Duration = Duration::from_secs(3);
+const STOP: Duration = Duration::from_secs(10);
 
 /// Run a local fleet, crash parts of it, and check that no message is lost
 ///
@@ -250,9 +250,10 @@ async fn show<'a>(args: &DemoArgs, folder: &'a Path) -> Result<Option<(Page, Sta
     let watch = Task(tokio::spawn(board::watch(board.clone(), client.clone(), client.events())));
     let pending = Task(tokio::spawn(board::watch_pending(board.clone(), client.clone())));
     let mut shown = Task(tokio::spawn(screen.show(Arc::clone(&stop_display))));
-    stage.gather(args.brokers, args.workers, Instant::now() + GATHER).await?;
+    stage.gather(args.brokers, args.workers).await?;
 
     let start = Instant::now();
+    board.update(|state| state.has_faults_left = !args.calm);
     let mut sending = Task(tokio::spawn(sender::send(board.clone(), client.topic(TOPIC), messages, pace)));
     let facts = if args.calm { Facts::default() } else { stage.faults(start).await? };
     sent(&mut sending, pace.length()).await?;

@@ -42,6 +42,8 @@ pub(crate) struct State {
     pub(crate) workers: Vec<WorkerRow>,
     /// The total number of messages to send.
     pub(crate) messages: usize,
+    /// Whether a fault is still to come that needs new messages.
+    pub(crate) has_faults_left: bool,
     /// The first file or send error.
     pub(crate) trouble: Option<String>,
     /// Event lines that have not been displayed yet.
@@ -101,6 +103,7 @@ impl Board {
             brokers: Vec::new(),
             workers: Vec::new(),
             messages,
+            has_faults_left: false,
             trouble: None,
             news: VecDeque::new(),
             placed: BTreeMap::new(),

@@ -14,7 +14,7 @@ use super::board::Board;
 use super::processes::{Process, this_program};
 use super::sender::Workload;
 use super::servers::{Broker, Ports, Segment, Server, data_folder};
-use super::{Failure, fail, millis, queries};
+use super::{Failure, PATIENCE, fail, millis, queries};
 use crate::output::count;
 
 /// When a worker is killed, counted from the first send.
@@ -25,19 +25,11 @@ const ADD_BROKER: Duration = Duration::from_millis(3_500);
 /// worker's messages are handled, so that none of them is stuck on the dead broker.
 const KILL_BROKER_BY: Duration = Duration::from_secs(8);
 /// The minimum number of messages that a worker must have in flight to be killed.
-const HELD: u64 = 10;
-/// The timeout for finding such a worker.
-const LOOK_FOR_HELD: Duration = Duration::from_secs(5);
+const HELD: usize = 10;
 /// The time for a suspended worker's last commands to reach the brokers.
 const SETTLE: Duration = Duration::from_millis(20);
 /// Workers claim the messages of a consumer that has been unresponsive for this long.
 const CLAIM_AFTER: Duration = Duration::from_secs(2);
-/// The timeout from starting an announcer to the first message stored on its broker.
-const JOIN: Duration = Duration::from_secs(5);
-/// The timeout from killing a broker to its expiry.
-const EXPIRE: Duration = Duration::from_secs(10);
-/// The timeout from killing a worker until other workers have handled all of its messages.
-const RECOVER: Duration = Duration::from_secs(15);
 
 /// The faults that happened, and the recovery times.
 #[derive(Debug, Default)]
@@ -113,6 +105,7 @@ struct Worker {
 /// A worker that was killed.
 struct Killed {
     worker: usize,
+    /// When the worker was suspended, just before the kill.
     at: Instant,
     held: Vec<MessageId>,
 }
@@ -139,7 +132,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Starts the initial brokers and workers, and waits until the producer can use every broker.
-    pub(crate) async fn gather(&mut self, brokers: u16, workers: u16, deadline: Instant) -> Result<(), Failure> {
+    pub(crate) async fn gather(&mut self, brokers: u16, workers: u16) -> Result<(), Failure> {
         for _ in 0..brokers {
             let broker = self.add_broker().await?;
             broker.announce()?;
@@ -147,6 +140,7 @@ impl<'a> Stage<'a> {
         for _ in 0..workers {
             self.add_worker()?;
         }
+        let deadline = Instant::now() + PATIENCE;
         let ready = self.board.until(deadline, |state| state.brokers.iter().all(|row| row.ready).then_some(())).await;
         ready.ok_or_else(|| {
             let state = self.board.lock();
@@ -168,8 +162,9 @@ impl<'a> Stage<'a> {
             self.recovered(killed, start + KILL_BROKER_BY, &mut facts).await;
         }
         self.kill_broker(&mut facts).await?;
+        self.board.update(|state| state.has_faults_left = false);
         if let Some(killed) = &killed {
-            self.recovered(killed, killed.at + RECOVER, &mut facts).await;
+            self.recovered(killed, Instant::now() + PATIENCE, &mut facts).await;
         }
         Ok(facts)
     }
@@ -207,22 +202,21 @@ impl<'a> Stage<'a> {
     }
 
     async fn kill_worker(&mut self, facts: &mut Facts) -> Result<Option<Killed>, Failure> {
-        let deadline = Instant::now() + LOOK_FOR_HELD;
+        let deadline = Instant::now() + PATIENCE;
         let mut next = 0;
-        let index = loop {
+        let (at, entries) = loop {
             if Instant::now() > deadline {
                 return Ok(None);
             }
             next = (next + 1) % self.workers.len();
-            if self.holds_enough(next).await? {
-                break next;
+            if let Some(suspended) = self.suspend_if_busy(next).await? {
+                break suspended;
             }
         };
-        let Some(worker) = self.workers.get_mut(index) else { return Ok(None) };
+        let Some(worker) = self.workers.get_mut(next) else { return Ok(None) };
         let number = worker.number;
         worker.process.kill()?;
-        let at = Instant::now();
-        let held = queries::held(&self.client, &name(number)).await;
+        let held = queries::messages(&self.client, &entries).await;
         facts.workers_killed += 1;
         facts.held = held.len();
         self.board.update(|state| {
@@ -236,21 +230,22 @@ impl<'a> Stage<'a> {
         Ok(Some(Killed { worker: number, at, held }))
     }
 
-    /// Whether the worker has at least [`HELD`] messages in flight. The worker is suspended for the count, and stays
-    /// suspended if it has.
-    async fn holds_enough(&mut self, index: usize) -> Result<bool, Failure> {
-        let Some(worker) = self.workers.get_mut(index) else { return Ok(false) };
+    /// Suspends the worker if it has at least [`HELD`] messages in flight, and returns the time and their entries.
+    async fn suspend_if_busy(&mut self, index: usize) -> Result<Option<(Instant, Vec<queries::Entry>)>, Failure> {
+        let Some(worker) = self.workers.get_mut(index) else { return Ok(None) };
         let name = name(worker.number);
-        if queries::held_count(&self.client, &name).await < HELD {
-            return Ok(false);
+        if queries::held(&self.client, &name).await.len() < HELD {
+            return Ok(None);
         }
         worker.process.freeze()?;
+        let at = Instant::now();
         sleep(SETTLE).await;
-        if queries::held_count(&self.client, &name).await >= HELD {
-            return Ok(true);
+        let entries = queries::held(&self.client, &name).await;
+        if entries.len() >= HELD {
+            return Ok(Some((at, entries)));
         }
         worker.process.resume()?;
-        Ok(false)
+        Ok(None)
     }
 
     async fn recovered(&self, killed: &Killed, deadline: Instant, facts: &mut Facts) {
@@ -276,7 +271,7 @@ impl<'a> Stage<'a> {
         broker.announce()?;
         facts.brokers_added += 1;
         self.board.log(format!("broker {number} added"));
-        let first = self.board.until(announced + JOIN, |state| state.placed_at(address)).await;
+        let first = self.board.until(announced + PATIENCE, |state| state.placed_at(address)).await;
         if let Some(placed) = first {
             let after = placed.first.saturating_duration_since(announced);
             facts.joined = Some(after);
@@ -296,7 +291,7 @@ impl<'a> Stage<'a> {
         let died = Instant::now();
         facts.brokers_killed += 1;
         self.mark_killed(number, true);
-        let expired = self.board.until(died + EXPIRE, |state| {
+        let expired = self.board.until(died + PATIENCE, |state| {
             let row = state.brokers.iter().find(|row| row.number == number)?;
             row.expired.filter(|(at, _)| *at > died)
         });
@@ -311,7 +306,7 @@ impl<'a> Stage<'a> {
         self.board.log(format!("broker {number} restarted with its data"));
         let again = self
             .board
-            .until(announced + JOIN, |state| state.placed_at(address).filter(|placed| placed.last > announced));
+            .until(announced + PATIENCE, |state| state.placed_at(address).filter(|placed| placed.last > announced));
         if let Some(placed) = again.await {
             facts.returned = Some(placed.last.saturating_duration_since(announced));
         }

@@ -11,12 +11,12 @@ use flota_core::reply::{Reply, View};
 use flota_tokio::op::OpError;
 use flota_tokio::topic::MessageId;
 use flota_tokio::{Client, Error};
+use futures_util::future::join_all;
 
 use super::{GROUP, TOPIC};
-use crate::output::total;
 
 /// The timeout for one query. Callers treat a timeout as no result.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A `COUNT` that exceeds the number of pending entries or dead letters in any demo.
 const ALL: &str = "1000000";
 
@@ -41,36 +41,40 @@ pub(crate) async fn pending(client: &Client, broker: BrokerId) -> Option<BTreeMa
         .collect()
 }
 
-/// The number of messages that one worker has in flight on the available brokers.
-pub(crate) async fn held_count(client: &Client, worker: &str) -> u64 {
-    let mut held = 0;
-    for info in client.fleet().iter().filter(|info| info.ready) {
-        let by_consumer = pending(client, info.id).await.unwrap_or_default();
-        let of_worker = by_consumer.iter().filter(|(name, _)| is_of(name, worker)).map(|(_, count)| *count);
-        held = total(of_worker.chain([held]));
-    }
-    held
+/// A stream entry on one broker.
+pub(crate) struct Entry {
+    broker: BrokerId,
+    id: String,
 }
 
-/// The ids of the messages that one worker has in flight on the available brokers.
-pub(crate) async fn held(client: &Client, worker: &str) -> Vec<MessageId> {
+/// The entries that one worker has in flight on the available brokers. This takes a single round trip, because other
+/// workers soon claim the entries of a suspended one.
+pub(crate) async fn held(client: &Client, worker: &str) -> Vec<Entry> {
+    let fleet = client.fleet();
+    let lists = join_all(fleet.iter().filter(|info| info.ready).map(|info| held_on(client, info.id, worker))).await;
+    lists.into_iter().flatten().collect()
+}
+
+async fn held_on(client: &Client, broker: BrokerId, worker: &str) -> Vec<Entry> {
     let stream = key::partition(TOPIC, 0);
-    let mut ids = Vec::new();
-    for info in client.fleet().iter().filter(|info| info.ready) {
-        let by_consumer = pending(client, info.id).await.unwrap_or_default();
-        for consumer in by_consumer.keys().filter(|name| is_of(name, worker)) {
-            let words = ["XPENDING", stream.as_str(), GROUP, "-", "+", ALL, consumer.as_str()];
-            let Some(Ok(list)) = query(client, info.id, &words).await else { continue };
-            for entry in list.view().items().into_iter().flatten() {
-                let entry = entry.items().and_then(|mut parts| parts.next()).and_then(View::as_str);
-                let Some(entry) = entry else { continue };
-                if let Some(Ok(found)) = query(client, info.id, &["XRANGE", stream.as_str(), entry, entry]).await {
-                    ids.extend(message_ids(&found));
-                }
-            }
-        }
-    }
-    ids
+    let words = ["XPENDING", stream.as_str(), GROUP, "-", "+", ALL];
+    let Some(Ok(list)) = query(client, broker, &words).await else { return Vec::new() };
+    let of_worker = |entry: View<'_>| {
+        let mut parts = entry.items()?;
+        let (id, consumer) = (parts.next()?.as_str()?, parts.next()?.as_str()?);
+        is_of(consumer, worker).then(|| Entry { broker, id: id.to_string() })
+    };
+    list.view().items().into_iter().flatten().filter_map(of_worker).collect()
+}
+
+/// The ids of the messages in these entries.
+pub(crate) async fn messages(client: &Client, entries: &[Entry]) -> Vec<MessageId> {
+    let stream = key::partition(TOPIC, 0);
+    let read = async |entry: &Entry| {
+        let found = query(client, entry.broker, &["XRANGE", stream.as_str(), &entry.id, &entry.id]).await?;
+        Some(message_ids(&found.ok()?))
+    };
+    join_all(entries.iter().map(read)).await.into_iter().flatten().flatten().collect()
 }
 
 /// The ids of the dead letters on one broker. `None` if the query fails.

@@ -16,11 +16,16 @@ const WORK: Duration = Duration::from_millis(3);
 const BUSY_PERCENT: u128 = 80;
 /// The minimum burst size per worker, so that a worker killed right after a burst has messages in flight.
 const BURST_PER_WORKER: usize = 20;
+/// The interval between the messages of the reserve; see [`Pace::reserve`].
+const TRICKLE: Duration = Duration::from_millis(250);
 
 /// The sending schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     burst: usize,
+    /// The number of messages that are sent singly while faults are left. On a busy machine the faults outlast the
+    /// schedule, and an added or restarted broker must still receive a message.
+    reserve: usize,
     every: Duration,
     length: Duration,
     workload: Workload,
@@ -48,7 +53,7 @@ impl Pace {
         let busy = per_second * cost.as_micros() * 100 / (u128::from(workers) * 1_000_000 * BUSY_PERCENT);
         let concurrency = u32::try_from(busy + 1).unwrap_or(u32::MAX);
         let workload = Workload { work: WORK, concurrency, in_flight: concurrency.saturating_mul(16).max(64) };
-        Self { burst, every, length, workload }
+        Self { burst, reserve: messages / 10, every, length, workload }
     }
 
     /// The total sending time.
@@ -71,7 +76,13 @@ pub(crate) async fn send(board: Arc<Board>, topic: Topic, messages: usize, pace:
     loop {
         tokio::select! {
             _ = ticks.tick(), if next < messages => {
-                let burst = next..messages.min(next + pace.burst);
+                let limit = if board.lock().has_faults_left { messages - pace.reserve } else { messages };
+                let burst = if next < limit {
+                    next..limit.min(next + pace.burst)
+                } else {
+                    ticks.reset_after(TRICKLE);
+                    next..next + 1
+                };
                 next = burst.end;
                 for number in burst {
                     let topic = topic.clone();

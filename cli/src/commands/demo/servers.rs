@@ -10,11 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::processes::{Process, this_program};
-use super::{Failure, fail};
+use super::{Failure, PATIENCE, fail};
 use crate::loopback;
 
-/// How long a server may take to start, including loading its data.
-const START: Duration = Duration::from_secs(10);
 /// How often a starting server is pinged.
 const PING_INTERVAL: Duration = Duration::from_millis(10);
 /// How many ports to try. Another process may take a free port before the server binds it.
@@ -211,7 +209,7 @@ impl Broker {
         let log = self.folder.join(format!("broker-{}.log", self.number));
         let (program, args) = self.kind.command(self.address, &data)?;
         let mut server = Process::start(&self.to_string(), &program, &args, &[], &log)?;
-        let deadline = Instant::now() + START;
+        let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(status) = server.ended() {
                 return Err(fail(format!(
@@ -225,7 +223,7 @@ impl Broker {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(fail(format!("{self} did not reply within {START:?}; see {}", log.display())));
+                return Err(fail(format!("{self} did not reply within {PATIENCE:?}; see {}", log.display())));
             }
             tokio::time::sleep(PING_INTERVAL).await;
         }

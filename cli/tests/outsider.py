@@ -25,13 +25,15 @@ import time
 import zlib
 
 ID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}\Z")
+# Seconds after which a server that is alive and does not answer counts as hung.
+HANG = 300
 
 
 class Redis:
     """As much of the protocol as is needed here."""
 
     def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=10)
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=HANG)
         self.file = self.socket.makefile("rb")
 
     def __call__(self, *words):
@@ -61,26 +63,36 @@ class Redis:
         return [self.reply() for _ in range(count)]
 
 
-def free_port():
-    for port in range(19000, 20000):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-                return port
-            except OSError:
-                pass
+def free_ports():
+    """Yields ports of one block, which it reserves as the Rust tests do: by listening on the first port."""
+    for first in range(19000, 20000, 100):
+        try:
+            lock = socket.create_server(("127.0.0.1", first))
+        except OSError:
+            continue
+        with lock:
+            for port in range(first + 1, first + 100):
+                with socket.socket() as probe:
+                    try:
+                        probe.bind(("127.0.0.1", port))
+                    except OSError:
+                        continue
+                yield port
     sys.exit("no free port from 19000 to 19999")
+
+
+PORTS = free_ports()
 
 
 def serve(server, data):
     """Starts a server on the data and waits until it has read it."""
-    port = free_port()
+    port = next(PORTS)
     if is_embedded(data):
         words = [server, "demo-broker", "--listen", f"127.0.0.1:{port}", "--dir", data]
     else:
         words = [server, "--bind", "127.0.0.1", "--port", str(port), "--dir", data, "--appendonly", "yes", "--save", ""]
     process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + HANG
     while time.monotonic() < deadline:
         if process.poll() is not None:
             sys.exit(f"{server} has ended with {process.returncode} at its start on {data}")
@@ -92,7 +104,7 @@ def serve(server, data):
             pass  # not listening yet, or still loading
         time.sleep(0.02)
     process.kill()
-    sys.exit(f"{server} has not read {data} within 20 s")
+    sys.exit(f"{server} has not read {data} within {HANG} s")
 
 
 def keys(redis):

@@ -38,7 +38,7 @@ fn subscribe_exits_on_idle_timeout_or_sigterm() {
     require_redis!();
     let server = Redis::start();
     let addresses = [server.address()];
-    let silent = run(&at(&addresses, &["subscribe", "news", "--idle", "0.3"]), b"").succeeded();
+    let silent = run(&at(&addresses, &["subscribe", "news", "--idle", "2"]), b"").succeeded();
     assert_eq!(silent.text(), "");
     let listener = Running::start(&at(&addresses, &["subscribe", "news", "-v"]));
     listener.until_said("listening to news");

@@ -9,7 +9,9 @@ fn serve_replies_to_calls_with_the_output_of_its_command() {
     let at = redis.address();
     let exec = r#"read line; [ "$line" = no ] && { echo "not that" >&2; exit 3; }; echo "$FLOTA_SERVICE: $line""#;
     let server = Running::start(&["serve", "shop", "--broker", &at, "--exec", exec]);
-    let call = |args: &[&str], input: &[u8]| run(&[&["call", "shop", "--broker", &at], args].concat(), input);
+    let call = |args: &[&str], input: &[u8]| {
+        run(&[&["call", "shop", "--timeout", "1m", "--broker", &at], args].concat(), input)
+    };
     assert_eq!(call(&["4 apples"], b"").succeeded().text(), "shop: 4 apples\n");
     assert_eq!(call(&[], "5 Äpfel\n".as_bytes()).succeeded().text(), "shop: 5 Äpfel\n");
 
@@ -28,7 +30,8 @@ fn serve_replies_to_calls_with_the_output_of_its_command() {
 fn an_unanswered_call_fails_with_no_answer_and_a_hint() {
     require_redis!();
     let redis = Redis::start();
-    let said = run(&["call", "nobody", "x", "--timeout", "0.3", "--json", "--broker", &redis.address()], b"");
+    // The timeout includes the time to connect.
+    let said = run(&["call", "nobody", "x", "--timeout", "3", "--json", "--broker", &redis.address()], b"");
     assert_eq!(said.code(), 1);
     assert!(said.err.contains(r#""code":"no_answer""#) && said.err.contains("flota serve nobody"), "{}", said.err);
     let said = run(&["call", "no name", "x", "--broker", &redis.address()], b"");

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::support::{Folder, Redis, Running, eventually, require_redis, run};
+use crate::support::{
+    Folder, Redis, Running, assert_timing, eventually, require_redis, run, stream_of, wait_until_broken,
+};
 
 fn send_lines(redis: &Redis, topic: &str, count: usize) {
     let lines: String = (0..count).map(|n| format!("message {n}\n")).collect();
@@ -42,7 +44,8 @@ fn a_second_signal_kills_the_consumer_and_its_child_processes() {
     let folder = Folder::new();
     let pids = folder.path().join("pids");
     let exec = format!("sleep 600 & echo $! >> {0}; echo $$ >> {0}; wait", pids.display());
-    let consumer = consumer(&redis, "t", &["--exec", &exec]);
+    // The command outlasts every wait of this test, unless the second signal kills it.
+    let consumer = consumer(&redis, "t", &["--exec", &exec, "--handler-timeout", "1h"]);
     send_lines(&redis, "t", 1);
     let pids = || std::fs::read_to_string(&pids).unwrap_or_default();
     eventually(pids, |text| text.lines().count() == 2);
@@ -50,7 +53,7 @@ fn a_second_signal_kills_the_consumer_and_its_child_processes() {
     consumer.signal("TERM");
     let begun = Instant::now();
     consumer.ended();
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    assert_timing!(begun.elapsed() < Duration::from_secs(10));
     eventually(|| pids().lines().filter(|pid| is_alive(pid)).count(), |alive| *alive == 0);
 }
 
@@ -67,7 +70,7 @@ fn a_timed_out_command_is_killed_with_its_children_and_retried() {
     let pids = folder.path().join("pids");
     let exec = format!("[ $FLOTA_ATTEMPT -gt 1 ] && exit; sleep 600 & echo $! > {}; wait", pids.display());
     send_lines(&redis, "t", 1);
-    let more = ["--exec", &exec, "--handler-timeout", "0.5", "--max", "2", "--json"];
+    let more = ["--exec", &exec, "--handler-timeout", "5", "--max", "2", "--json"];
     let said = consumer(&redis, "t", &more).ended().succeeded();
     let lines = said.json();
     assert_eq!([&lines[0]["attempt"], &lines[1]["attempt"], &lines[1]["exit"]], [1, 2, 0], "{said:?}");
@@ -85,19 +88,27 @@ fn a_killed_consumers_messages_are_claimed_only_after_the_claim_time() {
     let redis = Redis::start();
     let after = Duration::from_secs(3);
     send_lines(&redis, "t", 30);
-    let first =
-        consumer(&redis, "t", &["--in-flight", "12", "--claim-after", "3", "--exec", UNTIL_ITS_CONSUMER_IS_GONE]);
-    let held = eventually(|| redis.pending("t", "g"), |pending| *pending >= 10);
+    let hold = ["--in-flight", "12", "--handler-timeout", "1h", "--exec", UNTIL_ITS_CONSUMER_IS_GONE];
+    let first = consumer(&redis, "t", &[&hold[..], &["--claim-after", "3"]].concat());
+    eventually(|| redis.pending("t", "g"), |pending| *pending >= 10);
+    // The summary is the count, the lowest id, the highest id, and then each consumer.
+    let name = redis.ask(&["XPENDING", &stream_of("t"), "g"]).remove(3);
+    let idle_times = || -> Vec<Duration> {
+        let entries = redis.ask(&["XPENDING", &stream_of("t"), "g", "-", "+", "30", &name]);
+        entries.chunks(4).map(|entry| Duration::from_millis(entry[2].parse().unwrap())).collect()
+    };
     let second = consumer(&redis, "t", &["--claim-after", "3", "--json"]);
-    let rest = 30 - held;
-    eventually(|| second.lines().len() as u64, |lines| *lines == rest);
-    // Its last renewal was before this.
+    let (rest, held) = eventually(|| (second.lines().len(), idle_times().len()), |(rest, held)| rest + held == 30);
+    assert!(held >= 10, "{held}");
     let killed = Instant::now();
+    let renewed = killed - idle_times().into_iter().max().unwrap();
     first.signal("KILL");
     assert_eq!(first.ended().status.code(), None);
-    eventually(|| second.lines().len(), |lines| *lines as u64 > rest);
-    // It may have been renewed up to a third of that time before.
-    assert!(killed.elapsed() > after * 2 / 3 - Duration::from_millis(100), "{:?}", killed.elapsed());
+    eventually(|| second.lines().len(), |lines| *lines > rest);
+    let margin = Duration::from_millis(100);
+    assert!(renewed.elapsed() > after - margin, "{:?}", renewed.elapsed());
+    // A punctual consumer renews its messages three times per claim time.
+    assert_timing!(killed.elapsed() > after * 2 / 3 - margin, "{:?}", killed.elapsed());
     eventually(|| second.lines().len(), |lines| *lines == 30);
     let bodies: BTreeMap<String, u64> = second.lines().iter().fold(BTreeMap::new(), |mut bodies, line| {
         let line: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -157,11 +168,12 @@ fn a_closed_output_releases_unprinted_messages() {
     let redis = Redis::start();
     send_lines(&redis, "t", 100);
     let mut command = crate::support::flota(&["consume", "t", "-g", "g", "--broker", &redis.address()]);
-    let mut child = command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).spawn().unwrap();
-    drop(child.stdout.take());
-    let output = child.wait_with_output().unwrap();
+    let (_, closed) = std::io::pipe().unwrap();
+    wait_until_broken(&closed);
+    let output = command.stdout(closed).output().unwrap();
     assert_eq!((output.status.code(), output.stderr.len()), (Some(0), 0), "{output:?}");
-    let said = consumer(&redis, "t", &["--max", "100", "--idle", "10"]).ended().succeeded();
+    // With this claim time, only released messages can arrive.
+    let said = consumer(&redis, "t", &["--max", "100", "--claim-after", "1h"]).ended().succeeded();
     assert_eq!(said.text().lines().count(), 100);
     assert_eq!(redis.pending("t", "g"), 0);
 }

@@ -6,7 +6,7 @@ mod guards;
 pub(crate) mod http;
 
 use self::http::Dash;
-use crate::support::{Redis, Running, require_redis, run};
+use crate::support::{Redis, Running, eventually, require_redis, run};
 
 /// Sends one message for each line.
 fn send(redis: &Redis, topic: &str, lines: &str, flags: &[&str]) {
@@ -27,12 +27,19 @@ fn add_dead_letters(redis: &Redis, topic: &str, count: usize) {
     assert_eq!(redis.text(&["EVAL", script, "1", &key, &count.to_string()]), "");
 }
 
+/// Starts a dashboard, and returns `/metrics` once it has read the broker.
+fn first_metrics(redis: &Redis, flags: &[&str]) -> String {
+    let dash = Dash::start(&redis.address(), flags);
+    eventually(|| dash.get("/readyz").status, |status| *status == 200);
+    dash.get("/metrics").body
+}
+
 #[test]
 fn the_dashboard_and_the_doctor_read_list_queues_under_another_prefix() {
     require_redis!();
     let redis = Redis::start();
     redis.text(&["LPUSH", "jobs:mail", "a", "b"]);
-    let metrics = Dash::start(&redis.address(), &["--prefix", "jobs"]).get("/metrics").body;
+    let metrics = first_metrics(&redis, &["--prefix", "jobs"]);
     assert!(metrics.contains(r#"flota_group_lag{topic="list:mail",group=""} 2"#), "{metrics}");
     let doctor = |prefix| run(&["doctor", "--json", "--prefix", prefix, "--broker", &redis.address()], b"");
     assert!(doctor("jobs").json().iter().any(|finding| finding["code"] == "no_consumers"));
@@ -45,7 +52,7 @@ fn fewer_brokers_than_expected_are_an_error() {
     require_redis!();
     let redis = Redis::start();
     let has_error = |expected| {
-        let metrics = Dash::start(&redis.address(), &["--expect-brokers", expected]).get("/metrics").body;
+        let metrics = first_metrics(&redis, &["--expect-brokers", expected]);
         metrics.contains(r#"flota_doctor_findings{code="brokers_missing",level="error"} 1"#)
     };
     assert_eq!(["1", "2"].map(has_error), [false, true]);

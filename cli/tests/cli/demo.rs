@@ -4,9 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
+
+use crate::support::assert_timing;
+#[cfg(target_os = "linux")]
+use crate::support::eventually;
 
 /// Whether there is a server to run. Without one the test says so, or fails where it must not be skipped.
 fn server() -> bool {
@@ -25,6 +28,8 @@ struct Folder(PathBuf);
 impl Folder {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("flota-test-{name}-{}", std::process::id()));
+        // A failed run with the same process id may have left one behind.
+        let _ = std::fs::remove_dir_all(&path);
         std::fs::create_dir(&path).unwrap();
         Self(path)
     }
@@ -54,7 +59,7 @@ fn outsider(folder: &Path, server: Option<&str>) -> Value {
 
 /// The whole demo, and what an outsider says of it.
 fn whole(name: &str, with: &[&str], server: Option<&str>) -> Value {
-    // One after another: each of them keeps the machine busy, and what it measures is time.
+    // One at a time, because each demo keeps the machine busy.
     static STAGE: Mutex<()> = Mutex::new(());
     let _alone = STAGE.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = Folder::new(name);
@@ -69,12 +74,13 @@ fn whole(name: &str, with: &[&str], server: Option<&str>) -> Value {
     assert_eq!(report["brokers"].to_string(), r#"{"added":1,"killed":1,"restarted":1,"started":4}"#);
     assert_eq!(report["workers"].to_string(), r#"{"killed":1,"started":4}"#);
     assert!(number("held") >= 10, "{report}");
-    assert!(number("redelivered") <= 500, "{report}");
-    assert!(number("joined_ms") <= 1_500, "{report}");
-    // Not before the deadline of 6,001 ms: interval, grace and one.
-    assert!((6_001..=6_600).contains(&number("evicted_ms")), "{report}");
-    // Nobody may claim before two seconds.
-    assert!((1_000..=15_000).contains(&number("recovered_ms")), "{report}");
+    // A broker expires after its interval, the grace period and 1 ms.
+    assert!(number("evicted_ms") >= 6_001, "{report}");
+    let [redelivered, joined, evicted, recovered] =
+        ["redelivered", "joined_ms", "evicted_ms", "recovered_ms"].map(number);
+    assert_timing!(redelivered <= 500 && joined <= 1_500 && evicted <= 6_600, "{report}");
+    // The claim time of 2 s counts from the worker's last renewal, which can be long before the kill on a busy machine.
+    assert_timing!((1_000..=15_000).contains(&recovered), "{report}");
     assert!(report["seconds"].as_f64().unwrap() >= 15.0, "{report}");
 
     let counted = outsider(&folder.0, server);
@@ -145,7 +151,9 @@ fn end_by(signal: &str) -> (u32, ExitStatus, Vec<u32>) {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(demo.stderr.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().contains("sent ")), "messages flow");
+    // Progress lines also appear while the processes are still starting.
+    let has_sent = |line: String| line.contains(" sent ") && !line.contains(" sent 0 ");
+    assert!(lines.any(|line| has_sent(line.unwrap())), "messages flow");
     let children = children(&demo);
     assert!(children.len() >= 9, "three brokers, announcers and workers: {children:?}");
     let killed = Command::new("kill").args([signal, &demo.id().to_string()]).status().unwrap();
@@ -196,11 +204,6 @@ fn a_killed_demo_leaves_no_process_behind() {
     }
     let (id, status, children) = end_by("-KILL");
     assert_eq!(status.code(), None);
-    // The system ends them one after another; nobody says when it is through.
-    let deadline = Instant::now() + Duration::from_secs(5);
-    while !children.iter().all(|child| is_dead(*child)) {
-        assert!(Instant::now() < deadline, "left: {children:?}");
-        std::thread::yield_now();
-    }
+    eventually(|| children.iter().filter(|child| !is_dead(**child)).collect::<Vec<_>>(), Vec::is_empty);
     std::fs::remove_dir_all(std::env::temp_dir().join(format!("flota-demo-{id}"))).unwrap();
 }

@@ -63,7 +63,7 @@ fn dev_with_a_dir_keeps_data_and_addresses_after_a_stop_or_a_kill() {
 
     let (third, again) = dev(port, &["--dir", &dir, "--brokers", "3"]);
     assert_eq!((&again[..2], again.len()), (&addresses[..], 3), "one more");
-    let consume = ["consume", "orders", "--group", "g", "--idle", "1"];
+    let consume = ["consume", "orders", "--group", "g", "--idle", "2"];
     assert_eq!(run(&[&consume, &brokers[..]].concat(), b"").succeeded().text(), "", "what was handled stays so");
     let said = run(&["dev", "--json", "--to", &broadcast_address(port), "--dir", &dir], b"");
     assert_eq!(said.code(), 1, "{said:?}");

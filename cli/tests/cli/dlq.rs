@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Redis, Running, Said, eventually, flota, require_redis, run, stream_of};
+use crate::support::{Redis, Running, Said, announce_for_discovery, eventually, flota, require_redis, run, stream_of};
 
 fn at<'a>(redis: &'a str, args: &[&'a str]) -> Vec<&'a str> {
     [args, &["--broker", redis]].concat()
@@ -178,9 +178,8 @@ fn announced_brokers_are_waited_for() {
     let port = crate::support::free_udp_port();
     let servers = [Redis::start(), Redis::start(), Redis::start()];
     let _announcers = servers.each_ref().map(|redis| {
-        let (address, to) = (redis.address(), crate::support::broadcast_address(port));
-        run(&at(&address, &["send", "t", "x"]), b"").succeeded();
-        Running::start(&["announce", "--redis", &address, "--advertise", &address, "--to", &to])
+        run(&at(&redis.address(), &["send", "t", "x"]), b"").succeeded();
+        announce_for_discovery(redis, &crate::support::broadcast_address(port))
     });
     let said = run(&["topics", "t", "--json", "--discover", &crate::support::broadcast_address(port)], b"").succeeded();
     assert_eq!((&said.json()[0]["length"], said.json()[0]["brokers"].as_array().unwrap().len()), (&3.into(), 3));
@@ -237,10 +236,13 @@ fn a_replay_that_is_killed_loses_and_doubles_nothing() {
     let length = |key: &str| redis.text(&["XLEN", key]).parse::<usize>().unwrap();
     let back = || retries.iter().map(|key| length(key)).sum::<usize>();
 
-    let replay = Running::start(&at(&address, &["dlq", "replay", "t", "--all", "--rate", "2000"]));
+    // At this rate, the signal has 45 s to arrive.
+    let replay = Running::start(&at(&address, &["dlq", "replay", "t", "--all", "--rate", "100"]));
     eventually(back, |back| *back > COUNT / 10);
     replay.signal("KILL");
     assert!(!replay.ended().status.success());
+    // The server may still be running the commands of the killed process.
+    eventually(|| redis.info("clients", "connected_clients"), |clients| *clients == 1);
     let left = length("stream:topic:t:dlq");
     assert!(left > 0 && back() + left == COUNT, "{} and {left}", back());
 

@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::TcpStream;
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::support::{
-    Folder, Redis, Running, Said, broadcast_address, eventually, flota, free_tcp_port, free_udp_port, require_redis,
-    run, stream_of,
+    Folder, Redis, Running, Said, broadcast_address, create_group, eventually, flota, free_tcp_port, free_udp_port,
+    require_redis, run, stream_of,
 };
 
 const MARK: &str = "streaming:mq:draining";
+/// A drain that has moved everything waits for producers to notice the mark, and logs nothing meanwhile.
+const SILENT_DRAIN: Duration = Duration::from_secs(30);
 
 /// Announcers on one UDP port, and a watcher that sees them.
 struct Network {
@@ -21,8 +24,9 @@ struct Network {
 
 impl Network {
     fn new() -> Self {
-        let to = broadcast_address(free_udp_port());
-        Self { watcher: Running::start(&["watch", "--json", "--discover", &to]), to }
+        let port = free_udp_port();
+        let to = broadcast_address(port);
+        Self { watcher: Running::watching(flota(&["watch", "--json", "--discover", &to]), port), to }
     }
 
     fn announce(&self, server: &Redis, flags: &[&str]) -> Running {
@@ -42,10 +46,11 @@ impl Network {
         self.watcher.until(|change| change["event"] == event && change["address"] == server.address().as_str());
     }
 
-    /// Waits in two steps, because a full drain takes almost as long as one wait allows.
+    /// Waits for the announcer to exit, and for the watcher to hear its `down`.
     fn drained(&self, server: &Redis, announcer: Running) -> Said {
+        let said = announcer.ended_after(SILENT_DRAIN);
         self.wait_for("withdrawn", server);
-        announcer.ended()
+        said
     }
 }
 
@@ -91,7 +96,7 @@ fn sigterm_moves_every_kind_of_message_and_a_restart_returns_the_broker_to_servi
     let from_volume = || Redis::on_port(port, &["--dir", volume.path().to_str().unwrap(), "--appendonly", "yes"]);
     let (leaving, staying) = (from_volume(), Redis::start());
     fill(&leaving.address());
-    let announcer = network.announce_with_drain(&leaving, "60s");
+    let announcer = network.announce_with_drain(&leaving, "1h");
     let _other = network.announce(&staying, &[]);
 
     announcer.signal("TERM");
@@ -115,14 +120,14 @@ fn brokers_that_stop_together_move_everything_to_the_one_that_stays() {
     require_redis!();
     let (network, staying) = (Network::new(), Redis::start());
     let servers = [Redis::start(), Redis::start(), Redis::start()];
-    on(&staying.address(), &["consume", "t", "-g", "g", "--idle", "0.1"], "");
+    create_group(&[&staying], "t", "g");
     let mut sent = String::new();
     for (server, prefix) in servers.iter().zip(["a", "b", "c"]) {
-        on(&server.address(), &["consume", "t", "-g", "g", "--idle", "0.1"], "");
+        create_group(&[server], "t", "g");
         on(&server.address(), &["send", "t", "--key", prefix], &numbered(prefix, 3_000));
         sent += &numbered(prefix, 3_000);
     }
-    let announcers = servers.each_ref().map(|server| network.announce_with_drain(server, "60s"));
+    let announcers = servers.each_ref().map(|server| network.announce_with_drain(server, "1h"));
     let _other = network.announce(&staying, &[]);
 
     // The first has started to move messages to the others when they stop.
@@ -133,7 +138,9 @@ fn brokers_that_stop_together_move_everything_to_the_one_that_stays() {
         network.drained(server, announcer).succeeded();
     }
     drop(servers);
-    let received = on(&staying.address(), &["consume", "t", "-g", "g", "--idle", "3"], "").text();
+    let backlog = topic(&staying.address(), "t")["lag"].to_string();
+    let consumer = Running::start(&["consume", "t", "-g", "g", "--max", &backlog, "--broker", &staying.address()]);
+    let received = consumer.ended().succeeded().text();
     assert_eq!(distinct(&received), distinct(&sent));
 }
 
@@ -167,18 +174,20 @@ fn messages_of_stuck_consumers_are_moved_before_the_time_limit() {
     on(&address, &["send", "t"], &numbered("m", 500));
     on(&address, &["push", "mail"], &numbered("", 500));
     on(&address, &["push", "mail", "0", "--delay", "1h"], "");
-    let consumer = Running::start(&["consume", "t", "-g", "g", "--exec", "sleep 60", "--broker", &address]);
+    let stuck = ["consume", "t", "-g", "g", "--exec", "sleep 3600", "--handler-timeout", "1h", "--broker", &address];
+    let consumer = Running::start(&stuck);
     // A list consumer that holds one message, and takes no more.
     let mut list_consumer = TcpStream::connect(leaving.address).unwrap();
     let take = "CLIENT SETNAME imq:mail:reader:1\r\nLMOVE imq:mail imq:mail:worker:1:99999999999999 RIGHT LEFT\r\n";
     list_consumer.write_all(take.as_bytes()).unwrap();
     eventually(|| leaving.text(&["LLEN", "imq:mail"]), |length| length == "499");
     eventually(|| leaving.pending("t", "g"), |pending| *pending > 0);
-    let announcer = network.announce(&leaving, &["--drain-on-stop", "16s", "--broker", &staying.address()]);
+    // The longest limit that gets the warning. Its last quarter is for the messages in flight.
+    let announcer = network.announce(&leaving, &["--drain-on-stop", "19s", "--broker", &staying.address()]);
     announcer.until_said("allow at least 30s");
 
     announcer.signal("TERM");
-    announcer.ended().succeeded();
+    announcer.ended_after(SILENT_DRAIN).succeeded();
     drop((consumer, list_consumer, leaving));
     let received = on(&staying.address(), &["consume", "t", "-g", "g", "--max", "500"], "").text();
     assert_eq!(distinct(&received), distinct(&numbered("m", 500)));
@@ -201,9 +210,9 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
     // The list names the server itself by another address.
     let list = format!("{},{}", leaving.address().replace("127.0.0.1", "localhost"), staying.address());
     in_space(&leaving, ("0", ""), &["send", "t", "outside the announcer's namespace"]);
-    let announcer = network.announce(&leaving, &["--drain-on-stop", "10s", "--broker", &list, "--namespace", "shop"]);
+    let announcer = network.announce(&leaving, &["--drain-on-stop", "1h", "--broker", &list, "--namespace", "shop"]);
     announcer.signal("TERM");
-    let said = announcer.ended().succeeded();
+    let said = announcer.ended_after(SILENT_DRAIN).succeeded();
     assert!(said.err.contains("5 messages moved"), "{said:?}");
     assert!(leaving.text(&["INFO", "keyspace"]).contains("db9:keys=1,"), "another application's database was changed");
 
@@ -211,7 +220,7 @@ fn every_namespace_and_database_is_drained_and_returned_to_service() {
     announcer.until_said("back in service");
     for space in spaces {
         assert_eq!(in_space(&staying, space, &["consume", "t", "-g", "g", "--max", "1"]), format!("{space:?}\n"));
-        in_space(&leaving, space, &["send", "t", "again", "--wait", "5s"]);
+        in_space(&leaving, space, &["send", "t", "again"]);
     }
 }
 
@@ -273,7 +282,7 @@ fn the_groups_and_retention_of_an_idle_topic_outlive_their_broker() {
         if is_by_hand {
             on(&from, &["drain", &from, "--broker", &to], "");
         } else {
-            let announcer = network.announce(&leaving, &["--drain-on-stop", "60s", "--broker", &to]);
+            let announcer = network.announce(&leaving, &["--drain-on-stop", "1h", "--broker", &to]);
             announcer.signal("TERM");
             let said = announcer.ended().succeeded();
             assert!(said.err.contains("retention keeps 1 processed or moved message"), "{said:?}");
@@ -303,7 +312,7 @@ fn a_drain_that_cannot_finish_fails_at_the_limit_and_loses_nothing() {
     let (network, server, full) = (Network::new(), Redis::start(), Redis::start());
     fill(&server.address());
     full.text(&["CONFIG", "SET", "maxmemory", "1"]);
-    let announcer = network.announce(&server, &["--drain-on-stop", "5s", "--broker", &full.address(), "--json"]);
+    let announcer = network.announce(&server, &["--drain-on-stop", "12s", "--broker", &full.address(), "--json"]);
     announcer.signal("TERM");
     let said = announcer.ended();
     let error: Value = serde_json::from_str(said.err.lines().last().unwrap()).unwrap();

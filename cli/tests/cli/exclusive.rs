@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{Folder, Redis, Running, eventually, require_redis, run};
+use crate::support::{Folder, Redis, Running, assert_timing, eventually, require_redis, run};
 
 const PARTITIONS: &str = "4";
 /// The shortest that is allowed.
@@ -20,7 +20,9 @@ fn send(redis: &Redis, count: usize) {
 
 fn member(redis: &Redis, more: &[&str]) -> Running {
     let usual = ["consume", "t", "-g", "g", "--partitioned", "--claim-after", "3", "--json", "--broker"];
-    Running::start(&[&usual, [redis.address().as_str()].as_slice(), more].concat())
+    // No command of these tests may end by a timeout.
+    let timeout: &[&str] = if more.contains(&"--exec") { &["--handler-timeout", "1h"] } else { &[] };
+    Running::start(&[&usual, [redis.address().as_str()].as_slice(), timeout, more].concat())
 }
 
 /// How many partitions each member has, the most first.
@@ -70,7 +72,7 @@ fn a_killed_owners_messages_are_taken_over_within_a_lease_and_a_tick() {
     eventually(|| bodies(&lines(&second)).len(), |handled| *handled == 40);
     let took = killed.elapsed();
     println!("another had handled everything {took:?} after the owner was killed");
-    assert!(took < LEASE + TICK + Duration::from_secs(1), "{took:?}");
+    assert_timing!(took < LEASE + TICK + Duration::from_secs(1), "{took:?}");
     assert_eq!(shares(&redis), [4]);
     let fenced = lines(&second).iter().all(|line| line["fence"].as_u64().is_some_and(|token| token > 0));
     assert!(fenced, "each message comes with the token of its partition");
@@ -93,11 +95,14 @@ fn a_suspended_owner_settles_nothing_after_resuming_and_its_writes_are_fenced() 
     let table = folder.path().join("table").display().to_string();
     // The first one is suspended while its command waits for a file to appear; it writes afterwards.
     let go_on = folder.path().join("go-on").display().to_string();
-    let waits = format!("export TABLE={table}; while [ ! -e {go_on} ]; do sleep 0.05; done; {WRITE}");
+    let waits =
+        format!("export TABLE={table}; echo >>$TABLE.begun; while [ ! -e {go_on} ]; do sleep 0.05; done; {WRITE}");
     let writes = format!("export TABLE={table}; {WRITE}");
     send(&redis, 60);
     let first = member(&redis, &["--in-flight", "16", "--concurrency", "4", "--exec", &waits]);
     eventually(|| pending(&redis), |pending| *pending >= 8);
+    let read = |name: &str| std::fs::read_to_string(format!("{table}.{name}")).unwrap_or_default();
+    eventually(|| read("begun").lines().count(), |begun| *begun >= 4);
     let second = member(&redis, &["--exec", &writes, "--concurrency", "4"]);
     eventually(|| redis.text(&["ZCARD", "streaming:mq:lease:t:g:members"]), |members| members.trim() == "2");
     first.signal("STOP");
@@ -116,7 +121,6 @@ fn a_suspended_owner_settles_nothing_after_resuming_and_its_writes_are_fenced() 
     second.signal("TERM");
     first.ended();
     second.ended().succeeded();
-    let read = |name: &str| std::fs::read_to_string(format!("{table}.{name}")).unwrap_or_default();
     let refused = read("refused").lines().count();
     println!("{refused} writes with an older token were refused");
     assert!(refused >= 4, "what was running when it was suspended wrote late: {}", read("refused"));

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Redis, Said, require_redis, run, stream_of};
+use crate::support::{Redis, Said, create_group, require_redis, run, stream_of};
 
 /// Has every name that Flota uses in its own entries, except `payload`.
 const FIELDS: [(&str, &str); 9] = [
@@ -56,7 +56,7 @@ fn every_reader_gets_the_fields_as_json() {
 fn a_drain_moves_all_fields() {
     require_redis!();
     let (old, new) = (Redis::start(), Redis::start());
-    flota(&[&old, &new], &["consume", "t", "-g", "g", "--idle", "0.2"]);
+    create_group(&[&old, &new], "t", "g");
     let body = add_order(&old);
     flota(&[&old, &new], &["drain", &old.address(), "--move"]);
     let message = consume(&new, "g", 1).remove(0);

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Redis, Running, Said, eventually, require_redis, run, stream_of};
+use crate::support::{Redis, Running, Said, assert_timing, eventually, require_redis, run, stream_of};
 
 fn at<'a>(redis: &'a str, args: &[&'a str]) -> Vec<&'a str> {
     [args, &["--broker", redis]].concat()
@@ -12,12 +12,16 @@ fn send(redis: &Redis, bodies: &str) {
     run(&at(&redis.address(), &["send", "t"]), bodies.as_bytes()).succeeded();
 }
 
-/// What the group gets until it is silent for a second.
-fn consumed(redis: &Redis) -> Vec<Value> {
-    // Who tells copies apart would not handle again what it has handled, if that were not forgotten by a reset.
-    let consume = ["consume", "t", "-g", "g", "--idle", "1", "--dedupe", "600", "--json"];
-    let said = run(&at(&redis.address(), &consume), b"").succeeded();
-    said.json().into_iter().map(|message| message["body"].clone()).collect()
+/// The bodies that the group receives: the `expected` number, and any that follow within two seconds.
+fn consumed(redis: &Redis, expected: usize) -> Vec<Value> {
+    let consume = |limit: &[&str]| {
+        // A reset must also clear the deduplication records, or this consumer would skip the messages.
+        let consume = [&["consume", "t", "-g", "g", "--dedupe", "600", "--json"], limit].concat();
+        Running::start(&at(&redis.address(), &consume)).ended().succeeded().json()
+    };
+    let mut messages = if expected > 0 { consume(&["--max", &expected.to_string()]) } else { Vec::new() };
+    messages.extend(consume(&["--idle", "2"]));
+    messages.into_iter().map(|message| message["body"].clone()).collect()
 }
 
 fn groups(redis: &Redis, args: &[&str]) -> Said {
@@ -37,21 +41,23 @@ fn a_paused_group_reads_nothing_until_it_is_resumed() {
     assert_eq!(said.json()[0], serde_json::json!({"topic": "t", "group": "g", "state": "paused"}));
     let begun = std::time::Instant::now();
     consumer.until_said("group g is paused");
-    assert!(begun.elapsed().as_secs() < 10, "{:?}", begun.elapsed());
+    assert_timing!(begun.elapsed().as_secs() < 10, "{:?}", begun.elapsed());
     send(&redis, "two\n");
     // One that starts now reads nothing, and the other one has had as much time.
-    assert_eq!(consumed(&redis), [Value::Null; 0]);
+    assert_eq!(consumed(&redis, 0), [Value::Null; 0]);
     assert_eq!(consumer.lines().len(), 1);
     let status = &groups(&redis, &["t", "--json"]).succeeded().json()[0];
     assert_eq!((&status["state"], &status["lag"], &status["pending"]), (&"paused".into(), &1.into(), &0.into()));
     let text = groups(&redis, &["t"]).succeeded().text();
     assert!(text.contains("paused") && text.contains("flota groups resume t"), "{text}");
 
-    // A broker that comes later learns of it from whoever consumes there.
+    // A consumer copies the pause to a broker that joins later.
     let other = Redis::start();
-    let both = ["consume", "t", "-g", "g", "--idle", "1", "--broker", &address];
-    assert_eq!(run(&at(&other.address(), &both), b"").succeeded().text(), "");
-    assert_eq!(other.text(&["HGET", "streaming:mq:topic:t:groups", "g"]), "1 live 0 1");
+    let both = Running::start(&at(&other.address(), &["consume", "t", "-g", "g", "--broker", &address]));
+    eventually(|| other.text(&["HGET", "streaming:mq:topic:t:groups", "g"]), |state| state == "1 live 0 1");
+    both.until_said("group g is paused");
+    both.signal("TERM");
+    assert_eq!(both.ended().succeeded().text(), "");
 
     assert!(groups(&redis, &["pause", "t", "g"]).succeeded().text().contains("already paused"));
     groups(&redis, &["resume", "t", "g"]).succeeded();
@@ -91,29 +97,27 @@ fn reset_moves_a_group_to_the_given_position() {
         eventually(|| redis.text(&["TIME"]), |later| later[..later.len() - 3] != now[..now.len() - 3]);
         send(&redis, body);
     }
-    assert_eq!(consumed(&redis), ["one", "two", "three"]);
-    assert_eq!(consumed(&redis), [Value::Null; 0]);
+    assert_eq!(consumed(&redis, 3), ["one", "two", "three"]);
+    assert_eq!(consumed(&redis, 0), [Value::Null; 0]);
 
     let said = groups(&redis, &["reset", "t", "g", "--to", "start", "--json"]).succeeded();
     let broker = serde_json::json!({"address": redis.address(), "partitions": 1, "pending": 0, "retries": 0});
     assert_eq!(said.json()[0]["brokers"][0], broker);
-    assert_eq!(consumed(&redis), ["one", "two", "three"]);
+    assert_eq!(consumed(&redis, 3), ["one", "two", "three"]);
     let second = redis.text(&["XRANGE", &stream_of("t"), "-", "+", "COUNT", "2"]);
     let second = second.split(' ').filter(|word| word.contains('-') && word.len() == 15).nth(1).unwrap().to_string();
     groups(&redis, &["reset", "t", "g", "--to", &second]).succeeded();
-    assert_eq!(consumed(&redis), ["two", "three"]);
+    assert_eq!(consumed(&redis, 2), ["two", "three"]);
 
-    // What was in hand, or waits for a retry, is skipped with the rest.
+    // A reset also skips a scheduled retry. The consumer exits before the retry is due.
     send(&redis, "four\n");
-    let consumer = Running::start(&at(&redis.address(), &["consume", "t", "-g", "g", "--exec", "exit 1"]));
-    eventually(|| redis.text(&["ZCARD", "streaming:mq:retry:t:g:0"]), |waiting| waiting == "1");
-    consumer.signal("KILL");
-    consumer.ended();
+    run(&at(&redis.address(), &["consume", "t", "-g", "g", "--max", "1", "--exec", "exit 1"]), b"").succeeded();
+    assert_eq!(redis.text(&["ZCARD", "streaming:mq:retry:t:g:0"]), "1");
     let said = groups(&redis, &["reset", "t", "g", "--to", "now", "--json"]).succeeded();
     assert_eq!(said.json()[0]["brokers"][0]["retries"], 1);
     assert_eq!(redis.text(&["EXISTS", "streaming:mq:retry:t:g:0", "streaming:mq:retry:t:g"]), "0");
     send(&redis, "five\n");
-    assert_eq!(consumed(&redis), ["five"]);
+    assert_eq!(consumed(&redis, 1), ["five"]);
 }
 
 #[test]
@@ -157,14 +161,14 @@ fn a_deleted_group_leaves_nothing() {
     assert_eq!(redis.text(&["XINFO", "GROUPS", &stream_of("t")]), "");
     assert_eq!(groups(&redis, &["t", "--json"]).succeeded().text(), "");
     // One of the same name is a new one.
-    assert_eq!(consumed(&redis), ["one"]);
+    assert_eq!(consumed(&redis, 1), ["one"]);
 }
 
 #[test]
 fn the_table_explains_released_messages_and_names_the_position_as_reset_does() {
     require_redis!();
     let redis = Redis::start();
-    assert_eq!(consumed(&redis), [Value::Null; 0]);
+    assert_eq!(consumed(&redis, 0), [Value::Null; 0]);
     send(&redis, "one\n");
     redis.text(&["XREADGROUP", "GROUP", "g", "@free", "STREAMS", &stream_of("t"), ">"]);
     let text = groups(&redis, &["t"]).succeeded().text();
@@ -172,7 +176,7 @@ fn the_table_explains_released_messages_and_names_the_position_as_reset_does() {
     assert!(text.lines().nth(1).unwrap().contains(" start "), "{text}");
     assert!(groups(&redis, &["t", "--json"]).succeeded().text().contains(r#""name":"@free""#));
 
-    assert_eq!(consumed(&redis).len(), 1);
+    assert_eq!(consumed(&redis, 1).len(), 1);
     let text = groups(&redis, &["t"]).succeeded().text();
     assert!(!text.contains("released") && !text.contains("@free"), "{text}");
 }

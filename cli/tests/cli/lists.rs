@@ -20,7 +20,7 @@ fn a_pushed_message_is_popped_once() {
     for server in &servers {
         assert_eq!(server.text(&["EXISTS", "imq:mail:client"]), "0");
     }
-    let said = at(&["pop", "mail:client", "--idle", "0.5"], b"").succeeded().text();
+    let said = at(&["pop", "mail:client", "--idle", "2"], b"").succeeded().text();
     assert_eq!(said, "");
 }
 
@@ -64,7 +64,7 @@ fn clear_shows_the_counts_and_deletes_only_with_yes() {
     let address = server.address();
     let at = |args: &[&str], input: &[u8]| run(&[args, &["--broker", &address]].concat(), input);
     at(&["push", "mail"], b"1\n2\n3\n").succeeded();
-    at(&["push", "mail", "later", "--delay", "60"], b"").succeeded();
+    at(&["push", "mail", "later", "--delay", "1h"], b"").succeeded();
     let would = at(&["clear", "mail"], b"");
     assert_eq!(would.code(), 2);
     assert!(would.err.contains("3 waiting messages and 1 delayed message"), "{}", would.err);

@@ -37,15 +37,15 @@ fn consume_skips_expired_and_duplicate_messages() {
     require_redis!();
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
-    // Long enough to find a broker: what has expired before is not sent.
-    run(&at(&addresses, &["send", "t", "too late", "--expires", "1"]), b"").succeeded();
-    let expired = Instant::now() + Duration::from_secs(1);
+    // Long enough to connect, because a message that has already expired is not sent.
+    run(&at(&addresses, &["send", "t", "too late", "--expires", "5"]), b"").succeeded();
+    let expired = Instant::now() + Duration::from_secs(5);
     for _ in 0..3 {
         run(&at(&addresses, &["send", "t", "request 17", "--unique", "17"]), b"").succeeded();
     }
     run(&at(&addresses, &["send", "t"]), b"last\nlast\n").succeeded();
     thread::sleep(expired.saturating_duration_since(Instant::now()));
-    let args = ["consume", "t", "-g", "g", "--dedupe", "60", "--max", "3", "--idle", "20"];
+    let args = ["consume", "t", "-g", "g", "--dedupe", "1h", "--max", "3", "--idle", "20"];
     let said = run(&at(&addresses, &args), b"").succeeded().text();
     let mut lines: Vec<&str> = said.lines().collect();
     lines.sort_unstable();

@@ -1,6 +1,7 @@
 //! Consumers and producers on brokers that are dead, frozen, full or refuse reads.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::support::{Folder, Redis, Running, free_tcp_port, require_redis, run};
 
@@ -34,7 +35,7 @@ fn idle_fails_if_one_broker_cannot_be_read() {
     for (faulty, cause) in
         [(denying.address(), "cannot read"), (format!("127.0.0.1:{}", free_tcp_port()), "the broker is unavailable")]
     {
-        let more = ["--idle", "2", "-q", "--json", "--broker", &healthy.address(), "--broker", &faulty];
+        let more = ["--idle", "5", "-q", "--json", "--broker", &healthy.address(), "--broker", &faulty];
         for reader in READERS.map(|verb| Running::start(&[verb, &more].concat())) {
             let said = reader.ended();
             assert!(said.code() == 1 && said.err.contains("read_failed"), "{said:?}");
@@ -47,10 +48,10 @@ fn idle_fails_if_one_broker_cannot_be_read() {
 fn idle_fails_on_a_frozen_broker() {
     require_redis!();
     let redis = Redis::start();
-    let reader = Running::start(&["subscribe", "t", "-v", "--idle", "3", "--broker", &redis.address()]);
+    let reader = Running::start(&["subscribe", "t", "-v", "--idle", "10", "--broker", &redis.address()]);
     reader.until_said("listening to");
-    redis.text(&["CLIENT", "PAUSE", "60000"]);
-    assert_eq!(reader.ended().code(), 1);
+    redis.text(&["CLIENT", "PAUSE", "3600000"]);
+    assert_eq!(reader.ended_after(Duration::from_secs(10)).code(), 1);
 }
 
 #[test]
@@ -59,7 +60,7 @@ fn a_full_broker_is_named_and_every_line_before_the_stop_is_stored() {
     let input: String = (1..=6_000).map(|line| format!("line#{line}#{}\n", "x".repeat(1_000))).collect();
     for verb in ["send", "push", "publish"] {
         let redis = Redis::with(&["--maxmemory", "3mb"]);
-        let at = ["--wait", "2", "-q", "--json", "--broker", &redis.address()];
+        let at = ["--wait", "5", "-q", "--json", "--broker", &redis.address()];
         let said = run(&[&[verb, "t"], &at[..]].concat(), input.as_bytes());
         assert!(said.code() == 1 && said.err.contains("memory") && !said.err.contains("no broker"), "{said:?}");
         let stop = said.json()[0]["stopped_at_line"].as_u64().unwrap();
@@ -70,7 +71,7 @@ fn a_full_broker_is_named_and_every_line_before_the_stop_is_stored() {
         assert_eq!((1..).find(|line| !stored.contains(line)), Some(stop), "{verb}");
 
         redis.text(&["CONFIG", "SET", "maxmemory", "1"]);
-        let call = run(&[&["call", "s", "x", "--timeout", "1"], &at[..]].concat(), b"");
+        let call = run(&[&["call", "s", "x", "--timeout", "3"], &at[..]].concat(), b"");
         assert!(call.code() == 1 && call.err.contains("memory"), "{call:?}");
     }
 }

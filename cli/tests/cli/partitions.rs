@@ -1,13 +1,13 @@
 //! How many partitions a topic has: who may say so, and how it grows.
 
-use crate::support::{Redis, Running, require_redis, run};
+use crate::support::{Redis, Running, assert_timing, require_redis, run, stream};
 
 fn at<'a>(servers: &'a [String], args: &[&'a str]) -> Vec<&'a str> {
     args.iter().copied().chain(servers.iter().flat_map(|server| ["--broker", server])).collect()
 }
 
-fn lengths(server: &Redis, partitions: u32) -> Vec<String> {
-    (0..partitions).map(|i| server.text(&["XLEN", &format!("stream:topic:t:p:{i}")])).collect()
+fn lengths(server: &Redis, partitions: u32) -> Vec<u64> {
+    (0..partitions).map(|partition| server.count(&["XLEN", &stream("t", partition)])).collect()
 }
 
 #[test]
@@ -16,14 +16,24 @@ fn a_conflicting_partition_count_is_refused_and_the_error_names_both_counts() {
     let servers = [Redis::start(), Redis::start()];
     let addresses: Vec<String> = servers.iter().map(Redis::address).collect();
     run(&at(&addresses, &["send", "t", "--partitions", "4"]), b"1\n2\n3\n4\n5\n6\n7\n8\n").succeeded();
-    for server in &servers {
-        assert_eq!(lengths(server, 4), ["1"; 4]);
-    }
-    // Who says nothing follows.
+    let stored = || servers.each_ref().map(|server| lengths(server, 8));
+    let assert_each_partition_has = |share: u64| {
+        let stored = stored();
+        assert_eq!(stored.iter().flat_map(|lengths| &lengths[..4]).sum::<u64>(), 8 * share, "{stored:?}");
+        assert!(stored.iter().all(|lengths| lengths[4..] == [0; 4]), "{stored:?}");
+        // Routing skips a broker with late confirmations.
+        assert_timing!(stored.iter().all(|lengths| lengths[..4] == [share; 4]), "{stored:?}");
+    };
+    assert_each_partition_has(1);
+    // A producer that declares no count uses that of the topic.
     run(&at(&addresses, &["send", "t"]), b"1\n2\n3\n4\n5\n6\n7\n8\n").succeeded();
+    assert_each_partition_has(2);
     for server in &servers {
-        assert_eq!(lengths(server, 4), ["2"; 4]);
+        let expected: Vec<u64> = lengths(server, 4).iter().map(|length| length + 1).collect();
+        run(&["send", "t", "--broker", &server.address()], b"1\n2\n3\n4\n").succeeded();
+        assert_eq!(lengths(server, 4), expected);
     }
+    let before = stored();
     for number in ["8", "2"] {
         let said = run(&at(&addresses, &["send", "t", "hello", "--partitions", number]), b"");
         assert_eq!(said.code(), 1, "{said:?}");
@@ -31,9 +41,7 @@ fn a_conflicting_partition_count_is_refused_and_the_error_names_both_counts() {
             ["has 4 partitions", &format!("this service declares {number}")].iter().all(|what| said.err.contains(what));
         assert!(both, "{said:?}");
     }
-    for server in &servers {
-        assert_eq!(lengths(server, 8), ["2", "2", "2", "2", "0", "0", "0", "0"], "nothing was stored");
-    }
+    assert_eq!(stored(), before, "nothing was stored");
 }
 
 #[test]
@@ -72,12 +80,18 @@ fn a_topic_grows_while_it_is_consumed_and_cannot_shrink() {
     let bodies: Vec<String> = (10..22).map(|n| n.to_string()).collect();
     run(&at(&addresses, &["send", "t"]), format!("{}\n", bodies.join("\n")).as_bytes()).succeeded();
     for server in &servers {
-        assert_eq!(lengths(server, 6)[2..], ["1"; 4]);
+        assert_timing!(lengths(server, 6)[2..] == [1; 4], "{:?}", lengths(server, 6));
     }
     for body in &bodies {
         consumer.until(|message| message["body"] == body.as_str());
     }
-    // One that has not heard of it goes on.
+    for address in &addresses {
+        run(&["send", "t", "--broker", address], &b"each\n".repeat(6)).succeeded();
+        for partition in 0..6 {
+            consumer.until(|it| it["body"] == "each" && it["broker"] == **address && it["partition"] == partition);
+        }
+    }
+    // A producer that still declares the old count is accepted.
     run(&at(&addresses, &["send", "t", "late", "--partitions", "2"]), b"").succeeded();
 
     let said = run(&at(&addresses, &["topic", "grow", "t", "4"]), b"");

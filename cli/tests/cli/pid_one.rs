@@ -33,7 +33,8 @@ impl Container {
         let worker = flota(verb);
         let mut command = Command::new("sh");
         command.args(["-c", r#"echo "pid $$" >&2; exec unshare "$@""#, "sh"]).args(UNSHARE);
-        command.arg(worker.get_program()).args(verb).args(["--exec", script, "--broker", &redis.address()]);
+        command.arg(worker.get_program()).args(verb).args(["--exec", script, "--handler-timeout", "1h"]);
+        command.args(["--broker", &redis.address()]);
         for (name, _) in worker.get_envs() {
             command.env_remove(name);
         }
@@ -109,7 +110,7 @@ fn consume_reaps_orphans_and_keeps_the_exit_status_of_commands() {
 #[test]
 fn serve_reaps_orphans() {
     let Some(container) = Container::start(&["serve", "echo"], "sleep 600 >/dev/null 2>&1 & cat") else { return };
-    assert_eq!(container.run(&["call", "echo", "hello"]).succeeded().text(), "hello\n");
+    assert_eq!(container.run(&["call", "echo", "hello", "--timeout", "1m"]).succeeded().text(), "hello\n");
     container.assert_orphans_are_reaped();
     container.signal(Signal::TERM);
     container.unshare.ended().succeeded();

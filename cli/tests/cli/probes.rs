@@ -64,7 +64,7 @@ fn every_long_running_command_serves_the_probes() {
         let command = Monitored::start(&[args, &[&broker]].concat());
         command.expect("/readyz", 200, "healthy");
         if args[0] == "serve" {
-            run(&["call", "s", "a", &broker], b"").succeeded();
+            run(&["call", "s", "a", "--timeout=1m", &broker], b"").succeeded();
             command.expect("/metrics", 200, "flota_handler_duration_seconds_bucket{");
         }
         command.process.signal("TERM");
@@ -89,7 +89,8 @@ fn a_worker_that_finishes_its_message_is_live_but_not_ready() {
     let server = Redis::start();
     let broker = format!("--broker={}", server.address);
     run(&["send", "t", "a", &broker], b"").succeeded();
-    let worker = Monitored::start(&["consume", "t", "-g", "g", "--exec=echo begun >&2; sleep 60", &broker]);
+    let exec = "--exec=echo begun >&2; sleep 3600";
+    let worker = Monitored::start(&["consume", "t", "-g", "g", exec, "--handler-timeout=1h", &broker]);
     worker.process.until_said("begun");
     worker.process.signal("TERM");
     worker.expect("/readyz", 503, "shutting_down");

@@ -17,11 +17,11 @@ fn waiting_for_the_rate_is_not_idle_time() {
     let broker = redis.address();
     run(&["send", "t", "--broker", &broker], b"1\n2\n").succeeded();
     let begun = Instant::now();
-    let start = |(group, mode)| Running::start(&consume(&broker, group, &["--rate", "0.5", "--idle", "1500ms"], mode));
+    let start = |(group, mode)| Running::start(&consume(&broker, group, &["--rate", "0.2", "--idle", "4s"], mode));
     let consumers: Vec<Running> = ["print", "exec"].into_iter().zip(MODES).map(start).collect();
     for consumer in &consumers {
         eventually(|| consumer.lines().len(), |printed| *printed == 2);
-        assert!(begun.elapsed() >= Duration::from_secs(2));
+        assert!(begun.elapsed() >= Duration::from_secs(5));
     }
     for consumer in consumers {
         assert_eq!(consumer.ended().succeeded().text(), "1\n2\n");

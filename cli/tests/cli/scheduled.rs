@@ -135,9 +135,12 @@ fn ids_are_printed_in_input_order_although_one_broker_is_slow() {
     writer.write_all(b"a\nb\n").unwrap();
     // Ids appear before the input ends.
     eventually(|| sender.lines().len(), |printed| *printed == 2);
-    servers[0].text(&["CLIENT", "PAUSE", "500"]);
+    servers[0].text(&["CLIENT", "PAUSE", "3600000", "WRITE"]);
     writer.write_all(&numbers(300)).unwrap();
     drop(writer);
+    // Later lines overtake those that the paused broker holds.
+    eventually(|| servers[1].count(&["XLEN", &stream_of("t")]), |length| *length >= 50);
+    servers[0].text(&["CLIENT", "UNPAUSE"]);
     let sent = sender.ended().succeeded();
     assert!(sent.err.contains("sent 302 messages"), "{sent:?}");
 

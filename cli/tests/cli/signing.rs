@@ -9,8 +9,8 @@ use flota_core::announce::{Keys, Signature};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Folder, PATIENCE, Redis, Running, announcement, broadcast, broadcast_address, eventually, flota, free_tcp_port,
-    free_udp_port, require_redis, run,
+    Folder, PATIENCE, PROBE, Redis, Running, announcement, broadcast, broadcast_address, eventually, flota,
+    free_tcp_port, free_udp_port, repeating, require_redis, run,
 };
 
 const OLD: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
@@ -57,8 +57,8 @@ fn an_announcer_that_drains_on_stop_verifies_its_peers() {
     command.args(["--drain-on-stop", "30s", "--discover", &broadcast_address(port)]);
     let announcer = Running::of(command);
     announcer.until_said("announcing");
-    broadcast(port, &announcement(peer.address, 60));
-    assert!(announcer.until_said("it is not signed").contains(&peer.address()));
+    let unsigned = || broadcast(port, &announcement(peer.address, 60));
+    assert!(repeating(unsigned, || announcer.until_said("it is not signed")).contains(&peer.address()));
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_key_is_rotated_without_an_outage() {
     require_redis!();
     let (redis, port) = (Redis::start(), free_udp_port());
     let (announcer_keys, listener_keys) = (KeyFile::new(OLD), KeyFile::new(OLD));
-    let listener = Running::of(watch(port, &["-v", "--announce-key-file", &listener_keys.path]));
+    let listener = Running::watching(watch(port, &["-v", "--announce-key-file", &listener_keys.path]), port);
     let first = Running::of(announcer(&redis, port, &announcer_keys));
     listener.until(|line| line["event"] == "ready");
 
@@ -88,33 +88,30 @@ fn a_key_is_rotated_without_an_outage() {
     first.ended().succeeded();
     listener.until(|line| line["event"] == "withdrawn");
     let _second = Running::of(announcer(&redis, port, &announcer_keys));
-    eventually(|| listener.lines(), |lines| lines.len() >= 5);
+    let events = || -> Vec<Value> {
+        let lines = listener.lines().into_iter().map(|line| serde_json::from_str::<Value>(&line).unwrap());
+        lines.filter(|line| line["example"] != PROBE).map(|line| line["event"].clone()).collect()
+    };
+    eventually(events, |events| events.len() >= 5);
     broadcast(port, &signed(&announcement(redis.address, 1), OLD, 0));
     listener.until(|line| line["reason"] == "bad_signature" && line["count"] == 1);
-    let event = |line: &String| serde_json::from_str::<Value>(line).unwrap()["event"].clone();
-    let events: Vec<Value> = listener.lines().iter().map(event).collect();
-    assert_eq!(events, ["announced", "ready", "withdrawn", "announced", "ready", "refused"]);
+    assert_eq!(events(), ["announced", "ready", "withdrawn", "announced", "ready", "refused"]);
 }
 
 #[test]
 fn clock_skew_is_named_by_watch_and_by_the_no_broker_error() {
     let (keys, port) = (KeyFile::new(OLD), free_udp_port());
-    let ahead =
-        || broadcast(port, &signed(&announcement((Ipv4Addr::LOCALHOST, free_tcp_port()).into(), 1), OLD, 3_600));
+    let up = announcement((Ipv4Addr::LOCALHOST, free_tcp_port()).into(), 1);
+    let ahead = || broadcast(port, &signed(&up, OLD, 3_600));
     let listener = Running::of(watch(port, &["--announce-key-file", &keys.path]));
-    eventually(|| (ahead(), listener.lines()), |((), lines)| !lines.is_empty());
-    let refused = listener.until(|line| line["event"] == "refused");
+    let refused = repeating(ahead, || listener.until(|line| line["event"] == "refused"));
     assert_eq!(refused["reason"], "clock_skew");
     assert!((3_570_000..=3_600_000).contains(&refused["offset_ms"].as_i64().unwrap()), "{refused}");
     assert!(refused["sender"].as_str().unwrap().starts_with("127.0.0.1:"), "{refused}");
 
-    let said = std::thread::scope(|scope| {
-        let args = ["--wait", "3", "--announce-key-file", &keys.path];
-        let topics = scope
-            .spawn(move || run(&[&["topics", "-q", "--discover", &broadcast_address(port)], &args[..]].concat(), b""));
-        eventually(|| (ahead(), topics.is_finished()), |((), is_finished)| *is_finished);
-        topics.join().unwrap()
-    });
+    let topics =
+        ["topics", "-q", "--discover", &broadcast_address(port), "--wait", "3", "--announce-key-file", &keys.path];
+    let said = repeating(ahead, || run(&topics, b""));
     for part in
         ["no broker was ready", "with clock skew", "s ahead of this host's clock", "hint: synchronise the clocks"]
     {

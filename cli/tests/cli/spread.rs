@@ -1,6 +1,8 @@
 //! What is sent from a shell is spread over the whole fleet, also when it is little.
 
-use crate::support::{Redis, Running, broadcast_address, free_udp_port, require_redis, run, stream_of};
+use crate::support::{
+    Redis, Running, announce_for_discovery, broadcast_address, free_udp_port, require_redis, run, stream_of,
+};
 
 /// One per broker. Routing skips a broker with late confirmations, so the shares of a longer burst depend on timing.
 const LINES: usize = 3;
@@ -33,13 +35,7 @@ fn sends_spread_evenly_over_an_announced_fleet() {
     let servers: Vec<Redis> = (0..3).map(|_| Redis::start()).collect();
     let port = free_udp_port();
     let to = broadcast_address(port);
-    let announcers: Vec<Running> = servers
-        .iter()
-        .map(|server| {
-            let at = server.address();
-            Running::start(&["announce", "--redis", &at, "--advertise", &at, "--to", &to])
-        })
-        .collect();
+    let announcers: Vec<Running> = servers.iter().map(|server| announce_for_discovery(server, &to)).collect();
     run(&["send", "t", "--json", "--discover", &to], &lines()).succeeded();
     each_has_a_third(&servers);
     drop(announcers);

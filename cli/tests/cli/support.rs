@@ -1,8 +1,9 @@
 //! The shared fixtures, and helpers that run `flota` and wait for its output.
 
 use std::fmt;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, PipeWriter, Read, Write};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -20,6 +21,53 @@ pub(crate) fn stream_of(topic: &str) -> String {
 /// Sends one datagram to every listener on this port of the loopback network.
 pub(crate) fn broadcast(port: u16, datagram: &str) {
     Broadcaster::to(port).send(datagram);
+}
+
+/// Runs `body` while another thread repeats `action`, for a listener whose start the test cannot observe.
+pub(crate) fn repeating<T>(action: impl Fn() + Send, body: impl FnOnce() -> T) -> T {
+    thread::scope(|scope| {
+        let (_running, ended) = channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout) {
+                action();
+            }
+        });
+        body()
+    })
+}
+
+/// The datagram that [`Running::watching`] sends.
+pub(crate) const PROBE: &str = "probe";
+
+/// Starts an announcer for a test in which a command must discover the whole fleet, and waits for its first datagram.
+pub(crate) fn announce_for_discovery(server: &Redis, to: &str) -> Running {
+    // Discovery ends 1.2 s after the last new broker, and a busy machine can delay an announcement by the difference.
+    let (address, interval) = (server.address(), if checks_timing() { "1" } else { "0.2" });
+    let announcer =
+        Running::start(&["announce", "--redis", &address, "--advertise", &address, "--to", to, "--interval", interval]);
+    announcer.until_said(&format!("announcing {address} "));
+    announcer
+}
+
+/// Creates a group on each server, with a consumer that then stops. The topic must have no messages.
+pub(crate) fn create_group(servers: &[&Redis], topic: &str, group: &str) {
+    let brokers: Vec<String> = servers.iter().map(|server| server.address()).collect();
+    let consumer = Running::start(&["consume", topic, "-g", group, "--broker", &brokers.join(",")]);
+    for server in servers {
+        eventually(|| server.ask(&["XINFO", "GROUPS", &stream_of(topic)]), |info| info.iter().any(|it| it == group));
+        eventually(|| server.count(&["HEXISTS", &format!("streaming:mq:topic:{topic}:groups"), group]), |n| *n == 1);
+    }
+    consumer.signal("TERM");
+    consumer.ended().succeeded();
+}
+
+/// Waits until a pipe has no reader. Processes that other tests are starting hold a copy of it until they exec.
+pub(crate) fn wait_until_broken(mut pipe: &PipeWriter) {
+    let mut deadline = Deadline::new();
+    while pipe.write(b"\n").is_ok() {
+        deadline.observe("the pipe has a reader");
+        thread::sleep(Duration::from_millis(10));
+    }
 }
 
 /// A `flota` command without the environment variables that configure it.
@@ -97,6 +145,14 @@ impl Running {
         Self::reading(command, Stdio::null())
     }
 
+    /// Starts a `flota watch --json` that listens on `port`, and waits until it has refused a [`PROBE`]. It then reports
+    /// every event of a new broker, whereas a broker that joins during its start gets one line with its state.
+    pub(crate) fn watching(command: Command, port: u16) -> Self {
+        let watch = Self::of(command);
+        repeating(|| broadcast(port, PROBE), || watch.until(|line| line["event"] == "refused"));
+        watch
+    }
+
     pub(crate) fn reading(mut command: Command, input: impl Into<Stdio>) -> Self {
         let mut child = command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let (out, err) = (Lines::of(child.stdout.take().unwrap()), Lines::of(child.stderr.take().unwrap()));
@@ -125,8 +181,13 @@ impl Running {
     }
 
     /// Waits for the process to exit, for as long as it keeps writing, and returns its output.
-    pub(crate) fn ended(mut self) -> Said {
-        let mut deadline = Deadline::new();
+    pub(crate) fn ended(self) -> Said {
+        self.ended_after(Duration::ZERO)
+    }
+
+    /// Like [`ended`](Self::ended), for a command that is designed to wait for `silence` without output.
+    pub(crate) fn ended_after(mut self, silence: Duration) -> Said {
+        let mut deadline = Deadline::after(silence + PATIENCE);
         let mut written = 0;
         let status = loop {
             if let Some(status) = self.child.try_wait().unwrap() {
@@ -181,26 +242,26 @@ impl Lines {
         self.shared.0.lock().unwrap().lines.len()
     }
 
-    /// Waits for a line that `wanted` accepts. Each new line is progress. A failure also shows the `other` stream.
+    /// Waits for a line that `wanted` accepts. Each new line, here or on the `other` stream, is progress.
     fn until<T>(&self, other: &Self, wanted: impl Fn(&str) -> Option<T>) -> T {
         let mut deadline = Deadline::new();
-        let mut seen = 0;
-        let mut read = self.shared.0.lock().unwrap();
+        let (mut seen, mut written) = (0, 0);
         loop {
-            while let Some(line) = read.lines.get(seen) {
-                seen += 1;
+            let elsewhere = other.count();
+            let read = self.shared.0.lock().unwrap();
+            if let Some(found) = read.lines[seen..].iter().find_map(|line| wanted(line)) {
+                return found;
+            }
+            seen = read.lines.len();
+            if std::mem::replace(&mut written, seen + elsewhere) < seen + elsewhere {
                 deadline.postpone();
-                if let Some(found) = wanted(line) {
-                    return found;
-                }
             }
             let left = deadline.remaining();
-            assert!(
-                !left.is_zero() && !read.ended,
-                "the expected line is not in {:?}; other stream: {other:?}",
-                read.lines
-            );
-            read = self.shared.1.wait_timeout(read, left).unwrap().0;
+            if left.is_zero() || read.ended {
+                drop(read);
+                panic!("the expected line is not in {self:?}; other stream: {other:?}");
+            }
+            drop(self.shared.1.wait_timeout(read, left.min(Duration::from_secs(1))));
         }
     }
 

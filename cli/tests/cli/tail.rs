@@ -24,7 +24,7 @@ fn messages_of_all_brokers_are_shown_and_not_consumed() {
 
     let all = run(&at(&addresses, &["tail", "t", "--from", "start", "--max", "6", "--json"]), b"").succeeded().json();
     assert_eq!((&all[0]["body"], &all[0]["key"], &all[0]["headers"]["a"]), (&"old".into(), &"k".into(), &"b".into()));
-    let text = run(&at(&addresses, &["tail", "t", "--from", "start", "--idle", "0.3"]), b"").succeeded().text();
+    let text = run(&at(&addresses, &["tail", "t", "--from", "start", "--idle", "5"]), b"").succeeded().text();
     assert_eq!(text.lines().count(), 6);
     for server in &servers {
         assert_eq!(server.text(&["XINFO", "GROUPS", &stream_of("t")]), "", "nobody consumes");

@@ -2,12 +2,12 @@
 
 use std::io::Read;
 use std::process::Stdio;
-use std::time::Instant;
+use std::sync::mpsc::channel;
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use crate::support::{PATIENCE, Redis, Running, flota, free_tcp_port, require_redis, run, stream_of};
+use crate::support::{Deadline, Redis, Running, flota, free_tcp_port, require_redis, run, stream_of};
 
 /// Runs a command on a terminal until it has shown all of this, and returns all that it showed.
 fn shown(args: &[&str], variables: &[(&str, &str)], wanted: &[&str]) -> String {
@@ -23,16 +23,23 @@ fn shown(args: &[&str], variables: &[(&str, &str)], wanted: &[&str]) -> String {
     drop(command);
 
     let mut screen = std::fs::File::from(controller);
-    let begun = Instant::now();
-    let (mut text, mut buffer) = (String::new(), [0; 4096]);
+    let (chunks, received) = channel();
+    std::thread::spawn(move || {
+        let mut buffer = [0; 4096];
+        // Reading fails once the command has exited.
+        while let Ok(length @ 1..) = screen.read(&mut buffer) {
+            let _ = chunks.send(buffer[..length].to_vec());
+        }
+    });
+    let (mut deadline, mut text) = (Deadline::new(), String::new());
     while !wanted.iter().all(|wanted| text.contains(wanted)) {
-        // Its end closes the terminal, which is an error here.
-        let read = screen.read(&mut buffer).unwrap_or(0);
-        assert!(read > 0 && begun.elapsed() < PATIENCE, "only this was shown: {text}");
-        text.push_str(&String::from_utf8_lossy(&buffer[..read]));
+        let Ok(chunk) = received.recv_timeout(deadline.remaining()) else { break };
+        text.push_str(&String::from_utf8_lossy(&chunk));
+        deadline.postpone();
     }
     child.kill().unwrap();
     child.wait().unwrap();
+    assert!(wanted.iter().all(|wanted| text.contains(wanted)), "only this was shown: {text}");
     text
 }
 

@@ -177,7 +177,11 @@ fn a_fleet_moves_from_plaintext_to_tls_without_losing_a_message() {
                 .collect()
         };
         let wanted: BTreeSet<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        eventually(brokers, |seen: &BTreeSet<String>| seen.is_superset(&wanted));
+        // The count shows progress while the consumer works through a backlog.
+        eventually(
+            || (consumer.lines().len(), brokers()),
+            |(_, seen): &(_, BTreeSet<String>)| seen.is_superset(&wanted),
+        );
     };
     let stop = |running: Running| {
         running.signal("TERM");

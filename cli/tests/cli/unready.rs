@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use crate::support::{
-    Redis, Running, announcement, broadcast, broadcast_address, flota, free_tcp_port, free_udp_port, require_redis,
+    PROBE, Redis, Running, announcement, broadcast, broadcast_address, flota, free_tcp_port, free_udp_port, repeating,
+    require_redis,
 };
 
 /// The reason that `watch --json` gives for a server, announced until it does, as it is to those who watch.
@@ -13,18 +14,12 @@ fn reason(server: SocketAddr, variables: &[(&str, &str)]) -> (String, String) {
     let port = free_udp_port();
     let mut command = flota(&["watch", "--json", "--discover", &broadcast_address(port)]);
     command.envs(variables.iter().copied());
-    let watch = Running::of(command);
-    let found = thread::scope(|scope| {
-        let found = scope.spawn(|| watch.until(|line| line["event"] == "unready"));
-        while !found.is_finished() {
-            broadcast(port, &announcement(server, 1));
-            thread::sleep(std::time::Duration::from_millis(50));
-        }
-        found.join().unwrap()
-    });
+    let watch = Running::watching(command, port);
+    let announce = || broadcast(port, &announcement(server, 1));
+    let found = repeating(announce, || watch.until(|line| line["event"] == "unready"));
     assert_eq!(found["address"], server.to_string());
     assert!(found["at_ms"].is_u64() && found["guid"].is_string());
-    assert!(watch.lines().first().unwrap().contains("\"announced\""), "{:?}", watch.lines());
+    assert_eq!(watch.until(|line| line["example"] != PROBE)["event"], "announced", "{:?}", watch.lines());
     let text = |name: &str| found[name].as_str().unwrap_or_default().to_string();
     (text("reason"), text("detail"))
 }

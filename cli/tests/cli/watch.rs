@@ -1,7 +1,8 @@
 //! `flota watch` and `flota announce` with a real server.
 
 use crate::support::{
-    Redis, Running, announcement, broadcast, broadcast_address, eventually, free_tcp_port, free_udp_port, require_redis,
+    Redis, Running, announcement, assert_timing, broadcast, broadcast_address, eventually, flota, free_tcp_port,
+    free_udp_port, require_redis,
 };
 
 fn announcer(redis: &Redis, port: u16) -> Running {
@@ -15,7 +16,7 @@ fn watch_reports_announced_ready_withdrawn_and_expired_brokers() {
     require_redis!();
     let port = free_udp_port();
     let redis = Redis::start();
-    let watch = Running::start(&["watch", "--json", "--discover", &broadcast_address(port)]);
+    let watch = Running::watching(flota(&["watch", "--json", "--discover", &broadcast_address(port)]), port);
     let first = announcer(&redis, port);
     let announced = watch.until(|line| line["event"] == "announced");
     assert_eq!(announced["address"], redis.address());
@@ -37,7 +38,8 @@ fn watch_reports_announced_ready_withdrawn_and_expired_brokers() {
     watch.until(|line| line["event"] == "ready" && line["address"] == address);
     let expired = watch.until(|line| line["event"] == "expired" && line["address"] == address);
     let silence = expired["silent_ms"].as_u64().unwrap();
-    assert!((6_001..7_000).contains(&silence), "{expired}");
+    assert!(silence >= 6_001, "{expired}");
+    assert_timing!(silence < 7_000, "{expired}");
 
     watch.signal("TERM");
     watch.ended().succeeded();

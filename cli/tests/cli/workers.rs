@@ -3,11 +3,10 @@
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader, read_to_string};
 use std::process::{Child, Stdio};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Folder, Redis, Running, eventually, flota, has_redis, run};
+use crate::support::{Folder, Redis, Running, eventually, flota, has_redis, run, wait_until_broken};
 
 const CONSUME: &[&str] = &["consume", "t", "-g", "g"];
 
@@ -28,9 +27,13 @@ impl Setup {
     }
 
     fn start(&self, verb: &[&str], more: &[&str]) -> Unread {
+        self.start_with_output(verb, more, Stdio::piped())
+    }
+
+    fn start_with_output(&self, verb: &[&str], more: &[&str], output: impl Into<Stdio>) -> Unread {
         let mut command = flota(verb);
         command.args(more).args(["--broker", &self.redis.address()]).current_dir(self.folder.path());
-        Unread(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+        Unread(command.stdin(Stdio::null()).stdout(output).stderr(Stdio::piped()).spawn().unwrap())
     }
 
     fn wait_for_lines(&self, file: &str, count: usize) -> String {
@@ -73,12 +76,12 @@ fn a_stalled_reader_costs_no_delivery_and_no_output() {
     let Some(setup) = Setup::new(3) else { return };
     let workers = ["1", "2"].map(|fd| {
         let exec = format!("echo >> begun; seq 60000 >&{fd}");
-        let more = ["--concurrency", "3", "--max", "3", "--handler-timeout", "4", "--claim-after", "3", "-q"];
+        let more = ["--concurrency", "3", "--max", "3", "--handler-timeout", "8", "--claim-after", "5", "-q"];
         setup.start(&["consume", "t", "-g", fd, "--exec", &exec], &more)
     });
     setup.wait_for_lines("begun", 6);
     // The rivals wait for longer than both the timeout and the claim time.
-    let rival = |group| setup.start(&["consume", "t", "-g", group], &["--claim-after", "3", "--idle", "7"]);
+    let rival = |group| setup.start(&["consume", "t", "-g", group], &["--claim-after", "5", "--idle", "13"]);
     for mut rival in ["1", "2"].map(rival) {
         assert_eq!(read_to_string(rival.0.stdout.take().unwrap()).unwrap(), "");
     }
@@ -113,7 +116,7 @@ fn a_signal_stops_a_consumer_with_stalled_output_and_keeps_the_message() {
     let Some(setup) = Setup::new(0) else { return };
     let address = setup.redis.address();
     run(&["send", "t", "-", "--broker", &address], &vec![b'x'; 1 << 20]).succeeded();
-    for more in [&[][..], &["--exec", "cat", "--handler-timeout", "2"]] {
+    for more in [&[][..], &["--exec", "cat", "--handler-timeout", "5"]] {
         let worker = setup.start(CONSUME, more);
         eventually(|| rustix::io::ioctl_fionread(worker.0.stdout.as_ref().unwrap()).unwrap(), |bytes| *bytes > 0);
         worker.signal(Signal::TERM);
@@ -127,11 +130,12 @@ fn a_signal_stops_a_consumer_with_stalled_output_and_keeps_the_message() {
 fn a_closed_output_stops_the_worker_without_dead_letters() {
     let Some(setup) = Setup::new(5) else { return };
     let exec = "echo >> begun; until [ -e closed ]; do sleep 0.05; done; echo result";
-    let mut worker = setup.start(CONSUME, &["--max-deliveries", "1", "--exec", exec]);
+    let (reader, output) = std::io::pipe().unwrap();
+    let more = ["--max-deliveries", "1", "--handler-timeout", "1h", "--exec", exec];
+    let worker = setup.start_with_output(CONSUME, &more, output.try_clone().unwrap());
     setup.wait_for_lines("begun", 1);
-    drop(worker.0.stdout.take());
-    // Processes that other tests are starting hold a copy of the pipe until they exec.
-    std::thread::sleep(Duration::from_millis(200));
+    drop(reader);
+    wait_until_broken(&output);
     std::fs::write(setup.folder.path().join("closed"), "").unwrap();
     let (code, log) = worker.ended();
     assert!(code == Some(1) && log.contains("cannot write to standard output"), "{code:?} {log}");
@@ -161,7 +165,7 @@ const FAMILY: &str =
 fn descendants_die_with_the_worker() {
     for verb in [CONSUME, &["serve", "s"]] {
         let Some(setup) = Setup::new(1) else { return };
-        let worker = setup.start(verb, &["--exec", FAMILY]);
+        let worker = setup.start(verb, &["--exec", FAMILY, "--handler-timeout", "1h"]);
         let _caller = setup.start(&["call", "s", "hi"], &["--timeout", "30"]);
         let pids = setup.wait_for_lines("pids", 3);
         worker.signal(Signal::KILL);
@@ -173,7 +177,7 @@ fn descendants_die_with_the_worker() {
 fn descendants_die_when_the_command_times_out_or_exits() {
     for (exec, count) in [(FAMILY, 3), ("sleep 60 & echo $! >> pids", 1)] {
         let Some(setup) = Setup::new(1) else { return };
-        let _worker = setup.start(CONSUME, &["--exec", exec, "--handler-timeout", "3", "--max-deliveries", "1"]);
+        let _worker = setup.start(CONSUME, &["--exec", exec, "--handler-timeout", "8", "--max-deliveries", "1"]);
         assert_killed(&setup.wait_for_lines("pids", count));
     }
 }
@@ -182,7 +186,8 @@ fn descendants_die_when_the_command_times_out_or_exits() {
 fn in_flight_follows_concurrency() {
     for concurrency in [1, 70] {
         let Some(setup) = Setup::new(100) else { return };
-        let more = ["--concurrency", &concurrency.to_string(), "--exec", "echo >> begun; exec sleep 60"];
+        let exec = "echo >> begun; exec sleep 3600";
+        let more = ["--concurrency", &concurrency.to_string(), "--handler-timeout", "1h", "--exec", exec];
         let _worker = setup.start(CONSUME, &more);
         setup.wait_for_lines("begun", concurrency);
         assert_eq!(setup.redis.pending("t", "g"), concurrency as u64);

@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 
 use super::delayed_link::DelayedLink;
 use super::{Network, STORE_ID, replica_of, server};
-use crate::support::{Folder, PATIENCE, Redis, Running, eventually, require_redis, run, stream_of};
+use crate::support::wait::within;
+use crate::support::{Folder, Redis, Running, eventually, require_redis, run, stream_of};
 
 const TOPIC: &str = "payments";
 const TASKS: usize = 64;
@@ -152,7 +153,7 @@ impl Load {
     fn stop(self) -> Vec<String> {
         self.is_stopped.store(true, Ordering::SeqCst);
         let tasks = self.tasks;
-        self.runtime.block_on(async { tokio::time::timeout(PATIENCE, tasks.join_all()).await }).unwrap();
+        self.runtime.block_on(within(tasks.join_all()));
         std::mem::take(&mut self.confirmed.lock().unwrap())
     }
 }

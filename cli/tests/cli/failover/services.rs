@@ -21,7 +21,7 @@ fn commands_treat_a_listed_replica_and_its_primary_as_one_broker() {
         replicate(&primary, &replica);
         let topic = on_both(&["topics", "t", "--json"]).json().remove(0);
         assert!(topic["length"] == 1 && topic["partial"].is_null(), "{topic}");
-        assert_eq!(on_both(&["consume", "t", "--group", "g", "--idle", "1s"]).text(), "m\n");
+        assert_eq!(on_both(&["consume", "t", "--group", "g", "--idle", "5s"]).text(), "m\n");
         on_both(&["topic", "delete", "t", "--yes", "--force"]);
     }
 }

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flow_takes_as_long_as_it_should_and_leaves_a_worker_its_hands_full() {
+    fn burst_size_and_interval_follow_the_rate_and_duration() {
         let pace = Pace::new(10_000, 1_000, Duration::from_secs(18), 3);
         assert_eq!(pace.burst, 60);
         assert_eq!(pace.every, Duration::from_millis(108));

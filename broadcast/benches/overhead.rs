@@ -44,12 +44,12 @@ fn main() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     println!("| Broker | Workload | This crate | Bare client | Ratio | Range |\n| --- | --- | --: | --: | --: | --: |");
 
-    let port = servers::free_port();
+    let port = flota_test_support::free_tcp_port();
     let server = servers::nats(port, servers::JETSTREAM);
     runtime.block_on(compare("NATS", format!("nats://127.0.0.1:{port}"), rounds, bare_nats));
     drop(server);
 
-    let port = servers::free_port();
+    let port = flota_test_support::free_tcp_port();
     let _node = servers::RabbitMq::start(port, None);
     runtime.block_on(compare("RabbitMQ", format!("amqp://{}@127.0.0.1:{port}", servers::LOGIN), rounds, bare_rabbitmq));
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use flota_broadcast::backend::Fleet;
 use flota_broadcast::{Broker, ErrorKind, Options};
+use flota_test_support::{free_tcp_port, free_udp_port};
 use tokio::net::UdpSocket;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::proxy::{Link, Proxy};
 use crate::recorder::{Recorder, Seen};
-use crate::rig::{PATIENCE, Rig, assert_error, blocking, check_tls_and_login, open, open_with, soon};
-use crate::servers::{self, Certificates, Server, free_port};
+use crate::rig::{PATIENCE, Rig, assert_error, blocking, check_tls_and_login, open, open_with, short_timeout, soon};
+use crate::servers::{self, Certificates, Server};
 use crate::suite::run_example;
 
 contract!(Redis);
@@ -25,7 +26,7 @@ impl Rig for Redis {
     const KEEPS_POSITION: bool = true;
 
     async fn start() -> Self {
-        let ports = [free_port(), free_port()];
+        let ports = [free_tcp_port(), free_tcp_port()];
         let mut rig =
             Self { ports, servers: Vec::new(), proxies: [Proxy::to(ports[0]).await, Proxy::to(ports[1]).await] };
         rig.restart().await;
@@ -74,7 +75,7 @@ impl Rig for Redis {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_and_login_come_from_the_url() {
-    let (port, certificates) = (free_port(), Certificates::new());
+    let (port, certificates) = (free_tcp_port(), Certificates::new());
     let _server = blocking(|| servers::redis(port, Some(&certificates)));
     check_tls_and_login("rediss", port, &certificates).await;
 }
@@ -135,9 +136,7 @@ async fn channels_interoperate_with_the_flota_client() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_never_returns_is_a_gap_and_the_other_carries_on() {
     let mut rig = Redis::start().await;
-    let mut recorder =
-        Recorder::subscribe(&open_with(&rig.url(), "prices", Options::new().timeout(Duration::from_secs(3))).await)
-            .await;
+    let mut recorder = Recorder::subscribe(&open_with(&rig.url(), "prices", short_timeout(3)).await).await;
     // Each handle prefers one broker, so almost certainly some prefer the one that dies.
     let broker = flota_broadcast::connect(&rig.url()).await.unwrap();
     let handles = futures_util::future::try_join_all((0..20).map(|_| broker.channel("prices"))).await.unwrap();
@@ -156,7 +155,7 @@ async fn a_broker_that_never_returns_is_a_gap_and_the_other_carries_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_example_runs_on_a_discovered_fleet() {
-    let (rig, port) = (Redis::start().await, free_port());
+    let (rig, port) = (Redis::start().await, free_udp_port());
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.set_broadcast(true).unwrap();
     let brokers = rig.ports;

@@ -6,12 +6,13 @@ use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy};
 use async_nats::jetstream::stream::{Config, RetentionPolicy};
 use async_nats::jetstream::{self, Context};
 use flota_broadcast::{ErrorKind, Options};
+use flota_test_support::free_tcp_port;
 use futures_util::TryStreamExt;
 
 use crate::proxy::{Link, Proxy};
 use crate::recorder::{Recorder, Seen};
-use crate::rig::{Rig, assert_error, blocking, check_tls_and_login, open, try_open};
-use crate::servers::{self, Certificates, JETSTREAM, PASSWORD, Server, free_port};
+use crate::rig::{Rig, assert_error, blocking, check_tls_and_login, open, short_timeout, try_open};
+use crate::servers::{self, Certificates, JETSTREAM, PASSWORD, Server};
 
 contract!(Nats);
 
@@ -35,7 +36,7 @@ impl Nats {
 
 impl Rig for Nats {
     async fn start() -> Self {
-        let port = free_port();
+        let port = free_tcp_port();
         let mut rig = Self { port, server: None, proxy: Proxy::to(port).await };
         rig.restart().await;
         rig
@@ -74,7 +75,7 @@ impl Rig for Nats {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_and_login_come_from_the_url() {
-    let (port, certificates) = (free_port(), Certificates::new());
+    let (port, certificates) = (free_tcp_port(), Certificates::new());
     let (ca, server) = (certificates.authority.ca(), &certificates.server);
     let tls =
         format!("tls {{ cert_file: {:?}, key_file: {:?}, ca_file: {ca:?}, verify: true }}", server.cert, server.key);
@@ -85,10 +86,10 @@ async fn tls_and_login_come_from_the_url() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_without_a_password_is_a_token() {
-    let port = free_port();
+    let port = free_tcp_port();
     let _server = blocking(|| servers::nats(port, &format!("{JETSTREAM}\nauthorization {{ token: t0ken }}")));
     // The first server of the list is down.
-    open(&format!("nats://t0ken@127.0.0.1:{},127.0.0.1:{port}", free_port()), "prices")
+    open(&format!("nats://t0ken@127.0.0.1:{},127.0.0.1:{port}", free_tcp_port()), "prices")
         .await
         .publish("a")
         .await
@@ -187,9 +188,9 @@ async fn a_server_that_ignores_the_declaration_is_explained() {
     for (settings, kind, cause) in
         [("", ErrorKind::Unavailable, "nats-server -js"), (&denied, ErrorKind::Refused, "Permissions Violation")]
     {
-        let port = free_port();
+        let port = free_tcp_port();
         let _server = blocking(|| servers::nats(port, settings));
-        let options = Options::new().timeout(Duration::from_secs(4));
+        let options = short_timeout(4);
         let error = try_open(&format!("nats://u:p@127.0.0.1:{port}"), "prices", options).await.unwrap_err();
         assert_error(&error, kind, &[cause]);
     }

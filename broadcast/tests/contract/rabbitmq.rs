@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use flota_broadcast::{ErrorKind, Options};
+use flota_test_support::free_tcp_port;
 use lapin::options::{ExchangeDeclareOptions, ExchangeDeleteOptions, QueueDeclareOptions};
 use lapin::types::FieldTable;
 use lapin::{Connection, ConnectionProperties, ExchangeKind};
@@ -12,7 +13,7 @@ use tokio::sync::Mutex;
 use crate::proxy::{Link, Proxy};
 use crate::recorder::{Recorder, Seen};
 use crate::rig::{Rig, assert_error, blocking, check_tls_and_login, open, open_with, try_open, unique_name};
-use crate::servers::{Certificates, LOGIN, RabbitMq, free_port};
+use crate::servers::{Certificates, LOGIN, RabbitMq};
 
 contract!(Rabbit);
 
@@ -41,7 +42,7 @@ impl Rabbit {
 }
 
 fn start_node() -> (u16, Arc<RabbitMq>) {
-    let port = free_port();
+    let port = free_tcp_port();
     (port, Arc::new(RabbitMq::start(port, None)))
 }
 
@@ -102,7 +103,7 @@ impl Rig for Rabbit {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_and_login_come_from_the_url() {
-    let (port, certificates) = (free_port(), Certificates::new());
+    let (port, certificates) = (free_tcp_port(), Certificates::new());
     let _node = blocking(|| RabbitMq::start(port, Some(&certificates)));
     check_tls_and_login("amqps", port, &certificates).await;
 }
@@ -110,7 +111,7 @@ async fn tls_and_login_come_from_the_url() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_of_nodes_and_a_virtual_host_come_from_the_url() {
     let rig = Rabbit::start().await;
-    let url = format!("amqp://{LOGIN}@127.0.0.1:{},127.0.0.1:{}", free_port(), rig.port);
+    let url = format!("amqp://{LOGIN}@127.0.0.1:{},127.0.0.1:{}", free_tcp_port(), rig.port);
     // The first node to try is chosen at random.
     for _ in 0..8 {
         flota_broadcast::connect(&url).await.unwrap();

@@ -3,13 +3,19 @@
 use std::time::Duration;
 
 use flota_broadcast::{Channel, Error, ErrorKind, Options};
+use flota_test_support::checks_timing;
 
 use crate::proxy::Link;
 use crate::recorder::Recorder;
 use crate::servers::{Certificates, LOGIN};
 
-/// The limit for anything that should happen. Long enough for a NATS consumer to expire on a busy machine.
+/// The limit for one step of progress, such as the next message. Long enough for a NATS consumer to expire on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+
+/// A timeout for a test that waits for it to pass. It also limits connecting, which takes longer on a busy machine.
+pub(crate) fn short_timeout(idle_machine_seconds: u64) -> Options {
+    Options::new().timeout(Duration::from_secs(if checks_timing() { idle_machine_seconds } else { 8 }))
+}
 
 /// A running broker, and a link to it that a test can break.
 pub(crate) trait Rig: Sized {

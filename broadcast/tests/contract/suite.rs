@@ -1,10 +1,10 @@
 //! The contract. Each function runs once per backend.
 
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flota_broadcast::{Bytes, ErrorKind, Message, Options, Outcome};
-use flota_test_support::report_skip;
+use flota_test_support::{assert_timing, report_skip};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Command;
@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::proxy::Link;
 use crate::recorder::{Recorder, Seen};
-use crate::rig::{Rig, assert_error, eventually, open, open_with, soon, unique_name};
+use crate::rig::{Rig, assert_error, eventually, open, open_with, short_timeout, soon, unique_name};
 
 /// Declares the suite's tests for a [`Rig`]. `in_process` leaves out those that need a network or a second process.
 macro_rules! contract {
@@ -32,13 +32,16 @@ macro_rules! contract {
             stopping_or_dropping_leaves_nothing
             an_outage_is_a_gap_and_not_a_stop
             a_broker_that_restarts_empty_is_a_gap
+            a_short_stall_loses_nothing
+            #[ignore = "takes 70 s; `.ci/run stall` runs it"]
             a_long_stall_loses_nothing
             a_stalled_subscriber_buffers_little_and_learns_of_its_loss
             an_oversized_message_is_a_clear_error
             the_example_runs
         );
     };
-    ($rig:ty: $($test:ident)+) => {$(
+    ($rig:ty: $($(#[$attribute:meta])* $test:ident)+) => {$(
+        $(#[$attribute])*
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $test() {
             crate::suite::$test::<$rig>().await;
@@ -159,9 +162,10 @@ pub(crate) async fn stopping_or_dropping_leaves_nothing<R: Rig>() {
             drop(recorder);
         }
         channel.publish("unheard").await.unwrap();
+        let began = Instant::now();
+        eventually("the subscription is gone", async || rig.subscriber_state(&name).await == 0).await;
         // Shorter than the expiry of a NATS consumer, which would hide a missing deletion.
-        let gone = eventually("the subscription is gone", async || rig.subscriber_state(&name).await == 0);
-        tokio::time::timeout(Duration::from_secs(20), gone).await.unwrap();
+        assert_timing!(began.elapsed() < Duration::from_secs(20), "gone after {:?}", began.elapsed());
     }
 }
 
@@ -199,7 +203,7 @@ pub(crate) async fn a_killed_subscriber_leaves_nothing<R: Rig>() {
 pub(crate) async fn an_outage_is_a_gap_and_not_a_stop<R: Rig>() {
     let (rig, name) = (R::start().await, unique_name());
     let channel = open(&rig.url(), &name).await;
-    let impatient = open_with(&rig.url(), &name, Options::new().timeout(Duration::from_secs(3))).await;
+    let impatient = open_with(&rig.url(), &name, short_timeout(3)).await;
     let publisher = open(&publisher_url(&rig), &name).await;
     // The subscriber has received nothing yet, so it has no message to resume from.
     let mut recorder = Recorder::subscribe(&channel).await;
@@ -268,9 +272,18 @@ pub(crate) async fn a_broker_that_restarts_empty_is_a_gap<R: Rig>() {
     recorder.expect_after_gaps("after").await;
 }
 
+pub(crate) async fn a_short_stall_loses_nothing<R: Rig>() {
+    stall_without_loss::<R>(Duration::ZERO).await;
+}
+
 /// Outlasts every heartbeat and the expiry of a NATS consumer: the client repeats its pull twice in 30 s, and the server then
 /// waits another 30 s.
 pub(crate) async fn a_long_stall_loses_nothing<R: Rig>() {
+    stall_without_loss::<R>(Duration::from_secs(70)).await;
+}
+
+/// A subscriber stalls while 5,000 messages are published, and then for `stall`.
+async fn stall_without_loss<R: Rig>(stall: Duration) {
     let rig = R::start().await;
     let channel = open_with(&rig.url(), &unique_name(), Options::new().handler_timeout(Duration::MAX)).await;
     let (mut stalled, mut other) = (Recorder::stalled(&channel).await, Recorder::subscribe(&channel).await);
@@ -278,7 +291,7 @@ pub(crate) async fn a_long_stall_loses_nothing<R: Rig>() {
         channel.publish(body).await.unwrap();
     }
     other.expect(numbers(5_000)).await;
-    tokio::time::sleep(Duration::from_secs(70)).await;
+    tokio::time::sleep(stall).await;
     channel.publish("last").await.unwrap();
     stalled.expect(numbers(5_000).chain(["last".into()])).await;
     other.expect(["last"]).await;

@@ -2,16 +2,16 @@
 
 #![allow(dead_code, reason = "the benchmark uses only some of the servers")]
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use flota_test_certs::{Authority, Identity};
+use flota_test_support::free_tcp_port;
+use flota_test_support::wait::Deadline;
 
 /// Has characters that a URL must encode.
 pub(crate) const PASSWORD: &str = "s3c@r/et";
@@ -37,12 +37,13 @@ impl Server {
         supervisor.stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
         prepare(&folder, &mut supervisor);
         let server = Self { supervisor: supervisor.spawn().unwrap(), folder };
-        let began = Instant::now();
+        // RabbitMQ logs nothing while Erlang starts.
+        let mut deadline = Deadline::after(Duration::from_secs(180));
         while !server.log().contains(ready) {
             let log = server.log();
             let is_missing = log.contains("failed to execute") || log.contains(": not found");
             assert!(!is_missing, "install redis-server, nats-server, rabbitmq-server and kcat:\n{log}");
-            assert!(began.elapsed() < Duration::from_secs(180), "{command:?} did not start:\n{log}");
+            deadline.observe((command, log));
             std::thread::sleep(Duration::from_millis(20));
         }
         server
@@ -58,13 +59,6 @@ impl Drop for Server {
         // `wait` closes the supervisor's standard input.
         self.supervisor.wait().unwrap();
     }
-}
-
-/// Returns a port below the ephemeral range, so that no outgoing connection takes it while its server restarts.
-pub(crate) fn free_port() -> u16 {
-    static USED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let is_free = |port: &u16| USED.lock().unwrap().insert(*port) && TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    std::iter::repeat_with(|| fastrand::u16(10_000..30_000)).find(is_free).unwrap()
 }
 
 /// Certificates for mutual TLS on 127.0.0.1.
@@ -120,11 +114,11 @@ impl RabbitMq {
     /// With `tls`, the node accepts only mutual TLS.
     pub(crate) fn start(port: u16, tls: Option<&Certificates>) -> Self {
         // Erlang would start a port mapper on all interfaces, and leave it running.
-        let epmd_port = free_port();
+        let epmd_port = free_tcp_port();
         let epmd = Server::start(&["epmd", "-address", "127.0.0.1", "-port", &epmd_port.to_string()], "", |_, _| ());
-        let began = Instant::now();
+        let mut deadline = Deadline::new();
         while TcpStream::connect(("127.0.0.1", epmd_port)).is_err() {
-            assert!(began.elapsed() < Duration::from_secs(30), "install rabbitmq-server: {}", epmd.log());
+            deadline.observe(format_args!("epmd, from rabbitmq-server, does not listen: {}", epmd.log()));
             std::thread::sleep(Duration::from_millis(20));
         }
         let listen = match tls {
@@ -147,7 +141,7 @@ impl RabbitMq {
                 command.env("RABBITMQ_CONFIG_FILE", folder.join("rabbit.conf")).env("RABBITMQ_LOGS", "-");
                 command.env("RABBITMQ_MNESIA_BASE", folder.join("db")).env("RABBITMQ_LOG_BASE", folder);
                 command.env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"));
-                command.env("RABBITMQ_DIST_PORT", free_port().to_string());
+                command.env("RABBITMQ_DIST_PORT", free_tcp_port().to_string());
                 // Without a wrapper process between the supervisor and the node.
                 command.env("RUNNING_UNDER_SYSTEMD", "true");
             });

@@ -41,13 +41,13 @@ async fn brokers_with_a_module_are_discovered_and_withdrawn() {
         let here = Discovery { allow: vec!["127.0.0.0/8".parse().unwrap()], ..discovery(port).discovery.unwrap() };
         let client = connect(Config { discovery: Some(here), ..Config::default() }).await.unwrap();
         let broadcaster = Broadcaster::to(port);
-        up.iter().for_each(|datagram| broadcaster.send(&bytes(datagram)));
+        up.iter().for_each(|datagram| broadcaster.send(bytes(datagram)));
         within(client.until(|fleet| fleet.iter().any(|broker| broker.ready))).await.unwrap();
         let found: Vec<String> = client.fleet().iter().map(|broker| broker.address.to_string()).collect();
         assert_eq!(found, [format!("127.0.0.1:{PORT}")]);
         within(client.topic("orders").send("4 apples")).await.unwrap();
         if let Some(down) = down {
-            broadcaster.send(&bytes(down));
+            broadcaster.send(bytes(down));
             within(client.until(|fleet| fleet.iter().all(|broker| broker.leaving))).await.unwrap();
         }
     }

@@ -52,6 +52,8 @@ struct Sender {
     able: BTreeMap<Address, Able>,
     /// The last message of each key.
     last: BTreeMap<u8, Sent>,
+    /// The start of the service's last pause, by its clock.
+    paused_at: u64,
 }
 
 /// A message that was written to a broker. Times are by the service's clock.
@@ -71,6 +73,8 @@ struct Able {
     since: u64,
     /// The last time that `now` became true.
     came: u64,
+    /// The time by which the broker has regained its keys after `came`.
+    regained: u64,
 }
 
 impl Ordering {
@@ -177,6 +181,15 @@ impl Sender {
                 _ => *self = Self::default(),
             }
         }
+        match &seen.what {
+            What::Paused => self.paused_at = now,
+            // Keys that were due to return during the pause return now, possibly after the queued sends were placed.
+            What::Resumed => {
+                let overdue = self.able.values_mut().filter(|able| (self.paused_at..now).contains(&able.regained));
+                overdue.for_each(|able| able.regained = now);
+            }
+            _ => {}
+        }
         if let News::Wrote(line, Word::Add(Some(item))) = scene.lines.news()
             && let Some(wire) = scene.lines.get(*line)
             && let Some(key) = scene.plan.work.get(item.0 as usize).and_then(|work| work.key)
@@ -202,8 +215,8 @@ impl Sender {
         let able = self.members.at(address).any(|standing| standing.is_able());
         let known = self.able.entry(address).or_default();
         if known.now != able {
-            let came = if able { now } else { known.came };
-            *known = Able { now: able, since: now, came };
+            let (came, regained) = if able { (now, now + REHOME_US) } else { (known.came, known.regained) };
+            *known = Able { now: able, since: now, came, regained };
         }
     }
 
@@ -218,10 +231,10 @@ impl Sender {
         seen: &Seen,
         verdict: &mut Verdict,
     ) {
-        let Some(&Able { now: false, since, came }) = self.able.get(&before) else { return };
+        let Some(&Able { now: false, since, came, .. }) = self.able.get(&before) else { return };
         // A broker that returned in between may have had another store, and so other keys.
         let is_member = self.members.at(before).next().is_some() && came <= written;
-        let has_come = self.able.get(&to).is_some_and(|able| able.came + REHOME_US + TURN_US >= placed);
+        let has_come = self.able.get(&to).is_some_and(|able| able.regained + TURN_US >= placed);
         if is_member && !has_come && now + TURN_US < since + REHOME_US {
             verdict.fail(55, seen.at, seen.host, || {
                 format!(

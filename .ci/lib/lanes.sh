@@ -47,8 +47,15 @@ run_step() {
   local began=$SECONDS
   echo "$step" >>"$scratch/order"
   echo "$BASHPID $began" >"$scratch/steps/$step.began"
+  times >"$scratch/steps/$step.times"
   "step_$step"
+  times >>"$scratch/steps/$step.times"
   echo $((SECONDS - began)) >"$scratch/steps/$step.seconds"
+}
+
+# The processor time of a step that has passed. Every second line of `times` has the user and system time of the children.
+cpu_seconds() {
+  awk -F '[ms ]+' '{ total[NR] = 60 * ($1 + $3) + $2 + $4 } END { printf "%d", total[4] - total[2] }' "$scratch/steps/$1.times"
 }
 
 # Usage: skip "WHAT: REASON". The table repeats WHAT.
@@ -88,18 +95,19 @@ finish() {
   while read -r name; do
     read -r owner began <"$scratch/steps/$name.began"
     if has_passed "$name"; then
-      table+=("$name" "$began" "$(<"$scratch/steps/$name.seconds")" "ok$(cat "$scratch/steps/$name.skipped" 2>/dev/null)")
+      table+=("$name" "$began" "$(<"$scratch/steps/$name.seconds")" "$(cpu_seconds "$name")")
+      table+=("ok$(cat "$scratch/steps/$name.skipped" 2>/dev/null)")
     elif [[ $status -lt 128 && $owner == "${failed:-$$}" ]]; then
-      table+=("$name" "$began" $((SECONDS - began)) FAILED)
+      table+=("$name" "$began" $((SECONDS - began)) - FAILED)
       if [[ -n ${failed:-} ]]; then print_log "$name"; fi
     else
-      table+=("$name" "$began" $((SECONDS - began)) stopped)
+      table+=("$name" "$began" $((SECONDS - began)) - stopped)
       # After an interruption, the log shows where a step was stuck.
       if [[ $status -ge 128 && $owner != "$$" ]]; then print_log "$name"; fi
     fi
   done <"$scratch/order"
-  printf '\n%-12s %7s %7s\n' step start seconds
-  if [[ ${#table[@]} -gt 0 ]]; then printf '%-12s %7d %7d  %s\n' "${table[@]}"; fi
+  printf '\n%-12s %7s %7s %7s\n' step start seconds cpu
+  if [[ ${#table[@]} -gt 0 ]]; then printf '%-12s %7d %7d %7s  %s\n' "${table[@]}"; fi
   printf '%-12s %15d\n' total "$SECONDS"
   rm -rf "$scratch"
   exit "$status"

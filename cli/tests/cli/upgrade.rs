@@ -1,94 +1,270 @@
-//! Data written by the released build opens in this one, and the reverse for services that share a broker.
+//! Data written by a released build opens in this one and the reverse, and the two builds work together on shared brokers.
 //!
-//! `.ci/compat` builds the release and names it in `FLOTA_RELEASED_BIN`. Without that variable the tests are skipped.
+//! `.ci/compat` builds the releases and lists them in `FLOTA_RELEASED_BINS`, separated by colons. Without that variable the
+//! tests are skipped.
 
 use std::collections::BTreeSet;
-use std::process::Command;
+use std::fs::{self, File};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
 use crate::signing::{KeyFile, announcer};
-use crate::support::{Folder, Redis, Running, broadcast_address, eventually, free_udp_port};
+use crate::support::{Deadline, Folder, Redis, Running, broadcast_address, eventually, free_udp_port, report_skip};
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_flota");
+/// The only release without namespaces and list heartbeats. The path of a release's program contains its commit.
+const FIRST_RELEASE: &str = "8a26f97";
 const BODIES: [&str; 3] = ["first", "größe ✓ \"\\\t", ""];
 
-fn released() -> Option<String> {
-    let program = std::env::var("FLOTA_RELEASED_BIN").ok();
-    if program.is_none() {
-        flota_test_support::report_skip("FLOTA_RELEASED_BIN is not set; run .ci/compat");
-    }
-    program
+#[test]
+fn redis_data_of_a_release_opens_whole() {
+    for_each_release(|released| hand_over(released, CURRENT));
 }
 
 #[test]
-fn redis_data_of_the_release_opens_whole() {
-    let Some(released) = released() else { return };
-    let server = Redis::start();
-    Cli(&released, &server.address()).write();
-    Cli(CURRENT, &server.address()).verify();
+fn a_release_reads_data_written_by_this_build() {
+    for_each_release(|released| hand_over(CURRENT, released));
 }
 
 #[test]
-fn the_release_reads_data_written_by_this_build() {
-    let Some(released) = released() else { return };
-    let server = Redis::start();
-    Cli(CURRENT, &server.address()).write();
-    Cli(&released, &server.address()).verify();
+fn a_dev_log_of_a_release_opens_whole() {
+    for_each_release(|released| {
+        let folder = Folder::new();
+        let start = |program: &str| {
+            let mut command = Command::new(program);
+            command
+                .args(["dev", "--json", "--brokers", "1", "--to", &broadcast_address(free_udp_port()), "--dir"])
+                .arg(folder.path());
+            let dev = Running::of(command);
+            let address = dev.until(|line| line["event"] == "listening")["address"].as_str().unwrap().to_string();
+            (dev, address)
+        };
+        let (old, address) = start(released);
+        Cli::new(released, &address, None).write();
+        old.signal("TERM");
+        old.ended();
+        let (_new, address) = start(CURRENT);
+        Cli::new(CURRENT, &address, None).verify();
+    });
 }
 
 #[test]
-fn a_dev_log_of_the_release_opens_whole() {
-    let Some(released) = released() else { return };
-    let folder = Folder::new();
-    let start = |program: &str| {
-        let mut command = Command::new(program);
-        command
-            .args(["dev", "--json", "--brokers", "1", "--to", &broadcast_address(free_udp_port()), "--dir"])
-            .arg(folder.path());
-        let dev = Running::of(command);
-        let address = dev.until(|line| line["event"] == "listening")["address"].as_str().unwrap().to_string();
-        (dev, address)
-    };
-    let (old, address) = start(&released);
-    Cli(&released, &address).write();
-    old.signal("TERM");
-    old.ended();
-    let (_new, address) = start(CURRENT);
-    Cli(CURRENT, &address).verify();
-}
-
-#[test]
-fn the_release_reads_signed_announcements() {
-    let Some(released) = released() else { return };
-    let (server, port, keys) = (Redis::start(), free_udp_port(), KeyFile::new(&"ab".repeat(32)));
-    let mut watch = Command::new(released);
-    watch.args(["watch", "--json", "--name", "*", "--discover", &broadcast_address(port)]);
-    let watch = Running::of(watch);
-    // With this name, the signature takes the datagram beyond 255 bytes.
-    let mut announcer = announcer(&server, port, &keys);
-    announcer.args(["--name", &"n".repeat(180)]);
-    let announcer = Running::of(announcer);
-    watch.until(|line| line["event"] == "ready" && line["address"] == server.address());
-    announcer.signal("TERM");
-    watch.until(|line| line["event"] == "withdrawn");
+fn a_release_reads_signed_announcements() {
+    for_each_release(|released| {
+        let (server, port, keys) = (Redis::start(), free_udp_port(), KeyFile::new(&"ab".repeat(32)));
+        let mut watch = Command::new(released);
+        watch.args(["watch", "--json", "--name", "*", "--discover", &broadcast_address(port)]);
+        let watch = Running::of(watch);
+        // With this name, the signature takes the datagram beyond 255 bytes.
+        let mut announcer = announcer(&server, port, &keys);
+        announcer.args(["--name", &"n".repeat(180)]);
+        let announcer = Running::of(announcer);
+        watch.until(|line| line["event"] == "ready" && line["address"] == server.address());
+        announcer.signal("TERM");
+        watch.until(|line| line["event"] == "withdrawn");
+    });
 }
 
 #[test]
 fn calls_work_between_the_builds() {
-    let Some(released) = released() else { return };
-    for (serving, calling) in [(&*released, CURRENT), (CURRENT, &*released)] {
-        let server = Redis::start();
-        let _service = Cli(serving, &server.address()).start("serve upper --exec", &["tr a-z A-Z"]);
-        let answer = Cli(calling, &server.address()).start("call upper hello --timeout 25", &[]).ended().succeeded();
-        assert_eq!(answer.text(), "HELLO\n");
+    for_each_release(|released| {
+        for namespace in namespaces(&[released]) {
+            for (serving, calling) in [(released, CURRENT), (CURRENT, released)] {
+                let server = Redis::start();
+                let cli = |program| Cli::new(program, &server.address(), namespace);
+                let _service = cli(serving).start("serve upper --exec", &["tr a-z A-Z"]);
+                let answer = cli(calling).start("call upper hello --timeout 25", &[]).ended().succeeded();
+                assert_eq!(answer.text(), "HELLO\n");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_mixed_fleet_loses_no_message_of_a_topic() {
+    for_each_release(|released| run_mixed_fleet(released, "send orders", "consume orders -g g"));
+}
+
+#[test]
+fn a_mixed_fleet_loses_no_message_of_leased_partitions() {
+    for_each_release(|released| {
+        run_mixed_fleet(released, "send orders --partitions 4 --key k{round}", "consume orders -g g --order key");
+    });
+}
+
+#[test]
+fn a_mixed_fleet_loses_no_message_of_a_list_queue() {
+    for_each_release(|released| run_mixed_fleet(released, "push mail", "pop mail"));
+}
+
+#[test]
+fn a_build_adopts_the_dead_list_consumer_of_the_other() {
+    for_each_release(|released| {
+        if released.contains(FIRST_RELEASE) {
+            return;
+        }
+        for namespace in namespaces(&[released]) {
+            for (dying, adopting) in [(released, CURRENT), (CURRENT, released)] {
+                let server = Redis::start();
+                let prefix = namespace.map(|name| format!("{name}:")).unwrap_or_default();
+                let registry = format!("{prefix}streaming:mq:list:imq:mail:consumers");
+                let body = kill_list_consumer(&Cli::new(dying, &server.address(), namespace), &server, &registry);
+                let dead = expire_list_consumer(&server, &registry);
+
+                let adopter = Cli::new(adopting, &server.address(), namespace).start("pop mail --json", &[]);
+                adopter.until(|message| message["body"] == body);
+                // The background scan could also find the message, but only an adoption deletes the heartbeat.
+                eventually(|| list_consumers(&server, &registry), |ids| ids.len() == 1 && ids[0] != dead);
+            }
+        }
+    });
+}
+
+/// Runs `test` with the program of each release in turn.
+fn for_each_release(test: impl Fn(&str)) {
+    let Ok(programs) = std::env::var("FLOTA_RELEASED_BINS") else {
+        return report_skip("FLOTA_RELEASED_BINS is not set; run .ci/compat");
+    };
+    for program in programs.split(':') {
+        println!("release: {program}");
+        test(program);
     }
 }
 
-/// A build of `flota` and the address of its broker.
-struct Cli<'a>(&'a str, &'a str);
+/// The key spaces that all of `programs` support.
+fn namespaces(programs: &[&str]) -> Vec<Option<&'static str>> {
+    let is_supported = !programs.iter().any(|program| program.contains(FIRST_RELEASE));
+    if is_supported { vec![None, Some("shop:prod")] } else { vec![None] }
+}
 
-impl Cli<'_> {
+/// All key spaces share one server, and are written before any is read.
+fn hand_over(writer: &str, reader: &str) {
+    let (server, namespaces) = (Redis::start(), namespaces(&[writer, reader]));
+    for &namespace in &namespaces {
+        Cli::new(writer, &server.address(), namespace).write();
+    }
+    for &namespace in &namespaces {
+        Cli::new(reader, &server.address(), namespace).verify();
+    }
+}
+
+/// Runs a producer and a consumer of each build at the same time on three brokers, until each consumer has received messages
+/// of each producer. Then each consumer stops in turn and is replaced by the other build, as in an upgrade and a rollback.
+fn run_mixed_fleet(released: &str, produce: &str, consume: &str) {
+    for namespace in namespaces(&[released]) {
+        let servers = Redis::several(3, &[]);
+        let brokers: Vec<String> = servers.iter().map(Redis::address).collect();
+        let builds = [released, CURRENT];
+        let start_consumer = |program| Cli::new(program, &brokers.join(","), namespace).start(consume, &[]);
+        let mut sent = BTreeSet::new();
+        let mut rounds = 0..;
+        let mut send_round = || {
+            let round = rounds.next().unwrap();
+            // A short-lived producer may use only one broker, so each broker also gets rounds of its own.
+            let targets = brokers.get(round % 4).cloned().unwrap_or_else(|| brokers.join(","));
+            let words = produce.replace("{round}", &round.to_string());
+            sent.extend(send_together(builds.map(|program| Cli::new(program, &targets, namespace)), &words, round));
+        };
+
+        (0..4).for_each(|_| send_round());
+        let consumers = builds.map(start_consumer);
+        let mut deadline = Deadline::new();
+        loop {
+            (0..4).for_each(|_| send_round());
+            let producers_seen = consumers.each_ref().map(|consumer| {
+                let lines = consumer.lines();
+                ["0-", "1-"].map(|producer| lines.iter().any(|line| line.trim_start_matches('"').starts_with(producer)))
+            });
+            if producers_seen == [[true; 2]; 2] {
+                break;
+            }
+            deadline.observe(producers_seen);
+        }
+
+        let (mut received, mut replacements) = (Vec::new(), Vec::new());
+        for (consumer, other_build) in consumers.into_iter().zip([CURRENT, released]) {
+            consumer.signal("TERM");
+            replacements.push(start_consumer(other_build));
+            (0..4).for_each(|_| send_round());
+            received.extend(consumer.ended().succeeded().text().lines().map(String::from));
+        }
+        let missing = || {
+            let lines: Vec<String> =
+                received.iter().cloned().chain(replacements.iter().flat_map(Running::lines)).collect();
+            let bodies: BTreeSet<&str> = lines.iter().map(|line| line.trim_matches('"')).collect();
+            sent.iter().filter(|body| !bodies.contains(body.as_str())).cloned().collect::<Vec<_>>()
+        };
+        eventually(missing, Vec::is_empty);
+    }
+}
+
+/// Runs the producers at the same time, and returns the bodies that they sent: `PRODUCER-ROUND-NUMBER`.
+fn send_together(producers: [Cli; 2], words: &str, round: usize) -> Vec<String> {
+    let (folder, mut sent, mut running) = (Folder::new(), Vec::new(), Vec::new());
+    for (index, producer) in producers.iter().enumerate() {
+        let bodies: Vec<String> = (0..25).map(|number| format!("{index}-{round}-{number}")).collect();
+        let input = folder.path().join(index.to_string());
+        // List queues need JSON.
+        fs::write(&input, bodies.iter().map(|body| json!(body).to_string() + "\n").collect::<String>()).unwrap();
+        running.push(Running::reading(producer.command(words, &[]), File::open(input).unwrap()));
+        sent.extend(bodies);
+    }
+    for producer in running {
+        producer.ended().succeeded();
+    }
+    sent
+}
+
+/// Kills a consumer that has a heartbeat and one message in flight, and returns the body of the message.
+fn kill_list_consumer(cli: &Cli, server: &Redis, registry: &str) -> String {
+    // The body exceeds the buffer of the output pipe, so the consumer cannot finish printing it.
+    let body = "x".repeat(100_000);
+    cli.run("push mail", &[&json!(body).to_string()]);
+    let mut consumer = cli.command("pop mail", &[]).stdout(Stdio::piped()).spawn().unwrap();
+    eventually(|| (list_consumers(server, registry).len(), list_leases(server).len()), |counts| *counts == (1, 1));
+    consumer.kill().unwrap();
+    consumer.wait().unwrap();
+    body
+}
+
+/// Moves the deadlines of the only consumer's heartbeat and lease into the past, which saves waiting 90 s. Returns its id.
+fn expire_list_consumer(server: &Redis, registry: &str) -> String {
+    let past = |deadline_ms: &str| deadline_ms.parse::<u64>().unwrap() - 120_000;
+    let id = list_consumers(server, registry).remove(0);
+    let heartbeat = server.text(&["HGET", registry, &id]);
+    let (deadline, held) = heartbeat.split_once(' ').unwrap();
+    server.ask(&["HSET", registry, &id, &format!("{} {held}", past(deadline))]);
+    let lease = list_leases(server).remove(0);
+    let (owner, deadline) = lease.rsplit_once(':').unwrap();
+    server.ask(&["RENAME", &lease, &format!("{owner}:{}", past(deadline))]);
+    id
+}
+
+/// The consumer ids in a registry, without its other fields.
+fn list_consumers(server: &Redis, registry: &str) -> Vec<String> {
+    server.ask(&["HKEYS", registry]).into_iter().filter(|field| field.len() == 16).collect()
+}
+
+fn list_leases(server: &Redis) -> Vec<String> {
+    server.ask(&["KEYS", "*imq:mail:worker:*"])
+}
+
+/// A build of `flota`, and the brokers and namespace that it uses.
+struct Cli {
+    program: String,
+    flags: Vec<String>,
+}
+
+impl Cli {
+    fn new(program: &str, brokers: &str, namespace: Option<&str>) -> Self {
+        let brokers = brokers.split(',').map(|broker| format!("--broker={broker}"));
+        Self {
+            program: program.into(),
+            flags: brokers.chain(namespace.map(|name| format!("--namespace={name}"))).collect(),
+        }
+    }
+
     /// Leaves messages in every stored state.
     fn write(&self) {
         for topic in ["backlog", "pending", "retry", "dead", "paused", "ordered --partitions 4", "delayed --delay 1"] {
@@ -136,9 +312,13 @@ impl Cli<'_> {
     }
 
     fn start(&self, words: &str, more: &[&str]) -> Running {
-        let mut command = Command::new(self.0);
-        command.args(words.split(' ')).args(more).args(["--broker", self.1]);
-        Running::of(command)
+        Running::of(self.command(words, more))
+    }
+
+    fn command(&self, words: &str, more: &[&str]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(words.split(' ')).args(more).args(&self.flags);
+        command
     }
 }
 

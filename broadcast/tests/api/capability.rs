@@ -18,7 +18,8 @@ fn main() {
 fn a_backend_without_ephemeral_subscriptions_gets_a_helpful_compile_error() {
     let (library, package) = (env!("CARGO_MANIFEST_DIR"), Path::new(env!("CARGO_TARGET_TMPDIR")).join("sqs"));
     let manifest = format!(
-        "[package]\nname = 'sqs'\nedition = '2024'\n[workspace]\n[dependencies]\nflota-broadcast.path = {library:?}\n"
+        "[package]\nname = 'sqs'\nedition = '2024'\n[workspace]\n[profile.dev]\ndebug = false\n\
+         [dependencies]\nflota-broadcast.path = {library:?}\n"
     );
     fs::create_dir_all(package.join("src")).unwrap();
     fs::write(package.join("Cargo.toml"), manifest).unwrap();
@@ -26,7 +27,8 @@ fn a_backend_without_ephemeral_subscriptions_gets_a_helpful_compile_error() {
     fs::write(package.join("src/main.rs"), PROGRAM).unwrap();
 
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["check", "--quiet", "--color=never", "--target-dir=target"]).current_dir(package);
+    // The library's own target folder, where `cargo clippy` needs the same dependencies.
+    cargo.args(["check", "--quiet", "--color=never", "--target-dir=../.."]).current_dir(package);
     let output = cargo.output().unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success());

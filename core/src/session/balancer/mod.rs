@@ -48,9 +48,11 @@ pub(crate) struct Balancer {
     next: usize,
     /// The position and the broker of the current turn.
     current: Option<(usize, BrokerId)>,
-    /// The most unconfirmed messages with which a broker gets its turn in this round. `None` if no broker is
-    /// responsive, so that all take turns.
+    /// The most unconfirmed messages with which a broker gets its turn. `None` if no broker is responsive, so that all
+    /// take turns.
     limit: Option<u32>,
+    /// The number of messages assigned since `limit` was computed.
+    since_limit: usize,
     threshold: Threshold,
     /// The number of latency samples since `threshold` was computed.
     samples: usize,
@@ -69,7 +71,18 @@ impl Balancer {
     /// `traffic` names what the balancer spreads, in the plural.
     pub(crate) fn new(traffic: &'static str) -> Self {
         let (brokers, threshold, averages) = (Table::default(), Threshold::default(), Vec::new());
-        Self { traffic, brokers, unconfirmed: 0, next: 0, current: None, limit: None, threshold, samples: 0, averages }
+        Self {
+            traffic,
+            brokers,
+            unconfirmed: 0,
+            next: 0,
+            current: None,
+            limit: None,
+            since_limit: 0,
+            threshold,
+            samples: 0,
+            averages,
+        }
     }
 
     /// Chooses one of the `available` brokers, or returns `None` if there is none. The caller reports the message with
@@ -125,8 +138,11 @@ impl Balancer {
             if self.next >= available.len() {
                 self.next = 0;
             }
-            if self.next == 0 {
-                let limit = self.round_limit(available, &usable, cx.now.mono);
+            // A round of runs is long. With the limit of its start, several slow brokers could take a run each while the
+            // fast ones fall idle.
+            if self.next == 0 || (available.len() >= MANY && self.since_limit >= available.len()) {
+                let limit = self.current_limit(available, &usable, cx.now.mono);
+                self.since_limit = 0;
                 self.limit = limit.filter(|_| !cx.mutant(Mutant::LoadIgnored));
             }
             let (at, broker) = (self.next, available[self.next]);
@@ -159,8 +175,9 @@ impl Balancer {
         }
     }
 
-    /// Computes [`limit`](Self::limit). Doing so once per round keeps the cost per message constant.
-    fn round_limit(&self, available: &[BrokerId], usable: impl Fn(BrokerId) -> bool, now: Mono) -> Option<u32> {
+    /// Computes [`limit`](Self::limit). Doing so once per round, or after as many messages as there are brokers, keeps
+    /// the cost per message constant.
+    fn current_limit(&self, available: &[BrokerId], usable: impl Fn(BrokerId) -> bool, now: Mono) -> Option<u32> {
         let (mut least, mut total, mut count) = (u32::MAX, 0_u32, 0);
         for broker in available.iter().filter(|broker| usable(**broker)) {
             let unconfirmed = match self.brokers.get(*broker) {
@@ -192,6 +209,7 @@ impl Balancer {
     #[inline]
     pub(crate) fn on_assigned(&mut self, broker: BrokerId, now: Mono) {
         self.unconfirmed += 1;
+        self.since_limit = self.since_limit.wrapping_add(1);
         self.brokers.get_or_default(broker).load.on_assigned(now);
     }
 

@@ -196,6 +196,18 @@ fn saturated_brokers_get_shares_by_capacity() {
 }
 
 #[test]
+fn one_run_per_broker_saturates_a_large_unequal_fleet() {
+    for fast in 1..10 {
+        let mut fleet = Fleet::with_delays(&[700; 10]);
+        let services: Vec<u64> = (0..10).map(|index| if index * 7 % 10 < fast { 500 } else { 2_000 }).collect();
+        fleet.brokers.iter_mut().zip(&services).for_each(|(broker, service)| broker.service = *service);
+        let capacity: u64 = services.iter().map(|service| 2 * SECOND / service).sum();
+        let counts = fleet.closed_loop(320, 2 * SECOND);
+        assert!((counts.iter().sum::<u64>() - 320) * 100 >= capacity * 95, "{counts:?} of {capacity}");
+    }
+}
+
+#[test]
 fn a_frozen_broker_holds_few_of_the_senders() {
     let mut fleet = Fleet::with_delays(&[1_000; 4]);
     fleet.closed_loop(256, SECOND / 10);

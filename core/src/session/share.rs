@@ -69,7 +69,7 @@ impl Share {
     }
 
     fn limit(&self, offer: Offer) -> u32 {
-        let is_slow = self.overtaken_by > offer.total.saturating_sub(self.used).saturating_mul(SLOW_TURNOVER);
+        let is_slow = self.overtaken_by >= offer.total.saturating_sub(self.used).saturating_mul(SLOW_TURNOVER).max(1);
         let least = if is_slow { offer.total / SLOW_PART / offer.brokers } else { offer.batch() };
         let (used, all) = (u64::from(self.used), u64::from(self.used) + u64::from(self.overtaken_by));
         let by_throughput = u32::try_from(u64::from(offer.total) * used / all.max(1)).unwrap_or(u32::MAX);

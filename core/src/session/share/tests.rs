@@ -39,6 +39,12 @@ fn a_slow_broker_keeps_a_small_share() {
 }
 
 #[test]
+fn a_broker_is_slow_once_the_others_have_used_their_credit_four_times() {
+    let four_times = 4 * (TOTAL - 32);
+    assert_eq!([four_times - 1, four_times].map(|others| next_size(4, 32, 32, others)), [32, 16]);
+}
+
+#[test]
 fn a_slow_broker_of_two_gives_up_its_half_of_the_credit() {
     // The other broker used its half five times during one read.
     assert_eq!(next_size(2, 128, 128, 5 * 128), 42);

@@ -106,9 +106,9 @@ finish() {
       if [[ $status -ge 128 && $owner != "$$" ]]; then print_log "$name"; fi
     fi
   done <"$scratch/order"
-  printf '\n%-12s %7s %7s %7s\n' step start seconds cpu
-  if [[ ${#table[@]} -gt 0 ]]; then printf '%-12s %7d %7d %7s  %s\n' "${table[@]}"; fi
-  printf '%-12s %15d\n' total "$SECONDS"
+  printf '\n%-14s %7s %7s %7s\n' step start seconds cpu
+  if [[ ${#table[@]} -gt 0 ]]; then printf '%-14s %7d %7d %7s  %s\n' "${table[@]}"; fi
+  printf '%-14s %15d\n' total "$SECONDS"
   rm -rf "$scratch"
   exit "$status"
 }

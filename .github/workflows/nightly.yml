@@ -21,9 +21,9 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - tools timing stall
+          - tools broadcast timing stall
           - tools image announcer bench
-          - combinations costs mutants loom memory
+          - features combinations costs mutants loom memory
           - fuzz
           - sweep
           - seeds

@@ -7,9 +7,9 @@ use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
 
-use crate::support::assert_timing;
+use crate::support::{assert_timing, has_program};
 #[cfg(target_os = "linux")]
-use crate::support::eventually;
+use crate::support::{eventually, send_signal};
 
 /// Whether there is a server to run. Without one the test says so, or fails where it must not be skipped.
 fn server() -> bool {
@@ -83,6 +83,9 @@ fn whole(name: &str, with: &[&str], server: Option<&str>) -> Value {
     assert_timing!((1_000..=15_000).contains(&recovered), "{report}");
     assert!(report["seconds"].as_f64().unwrap() >= 15.0, "{report}");
 
+    if !has_program("python3", "FLOTA_REQUIRE_REDIS") {
+        return report;
+    }
     let counted = outsider(&folder.0, server);
     for name in ["sent", "handled", "lost", "redelivered"] {
         assert_eq!(counted[name], report[name], "{name}: {counted} {report}");
@@ -156,8 +159,7 @@ fn end_by(signal: &str) -> (u32, ExitStatus, Vec<u32>) {
     assert!(lines.any(|line| has_sent(line.unwrap())), "messages flow");
     let children = children(&demo);
     assert!(children.len() >= 9, "three brokers, announcers and workers: {children:?}");
-    let killed = Command::new("kill").args([signal, &demo.id().to_string()]).status().unwrap();
-    assert!(killed.success());
+    send_signal(signal, demo.id());
     (demo.id(), demo.wait().unwrap(), children)
 }
 
@@ -187,7 +189,7 @@ fn an_interrupted_demo_leaves_no_process_behind() {
     if !server() {
         return;
     }
-    for signal in ["-INT", "-TERM"] {
+    for signal in ["INT", "TERM"] {
         let (id, status, children) = end_by(signal);
         assert_eq!(status.code(), Some(130), "{signal}");
         let left: Vec<_> = children.into_iter().filter(|child| !is_dead(*child)).collect();
@@ -202,7 +204,7 @@ fn a_killed_demo_leaves_no_process_behind() {
     if !server() {
         return;
     }
-    let (id, status, children) = end_by("-KILL");
+    let (id, status, children) = end_by("KILL");
     assert_eq!(status.code(), None);
     eventually(|| children.iter().filter(|child| !is_dead(**child)).collect::<Vec<_>>(), Vec::is_empty);
     std::fs::remove_dir_all(std::env::temp_dir().join(format!("flota-demo-{id}"))).unwrap();

@@ -70,6 +70,11 @@ pub(crate) fn wait_until_broken(mut pipe: &PipeWriter) {
     }
 }
 
+/// Sends a signal with the shell's built-in command, because minimal systems have no `kill` program.
+pub(crate) fn send_signal(name: &str, pid: u32) {
+    assert!(Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status().unwrap().success());
+}
+
 /// A `flota` command without the environment variables that configure it.
 pub(crate) fn flota(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_flota"));
@@ -176,8 +181,7 @@ impl Running {
     }
 
     pub(crate) fn signal(&self, name: &str) {
-        let status = Command::new("kill").args([&format!("-{name}"), &self.child.id().to_string()]).status().unwrap();
-        assert!(status.success());
+        send_signal(name, self.child.id());
     }
 
     /// Waits for the process to exit, for as long as it keeps writing, and returns its output.

@@ -3,6 +3,7 @@
 //!
 //! Effects are a closed enum of plain data, so a machine needs no reference to another and can be tested alone.
 
+mod lineage;
 mod replica;
 mod route;
 
@@ -10,6 +11,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
+pub(crate) use self::lineage::Lineage;
 pub(crate) use self::replica::Replica;
 pub(crate) use self::route::{BroadcastTag, DuplicateTag, ListTag, Own, ReplicatedTag, Route, ServeTag, TopicTag};
 use crate::command::Command;
@@ -79,7 +81,7 @@ pub(crate) enum Effect {
     Ready(BrokerId),
     /// A broker became unready.
     Unready(BrokerId, Unready),
-    /// The handshake found a replica. [`Effect::Unready`] follows.
+    /// The broker is a replica or a replaced primary. [`Effect::Unready`] follows.
     Replica(BrokerId, Box<Replica>),
     /// Whether a broker's command connection can accept more commands.
     Room(BrokerId, bool),

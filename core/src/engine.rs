@@ -203,7 +203,7 @@ impl Engine {
             stats: Stats::default(),
             brokers: Brokers {
                 fleet: Fleet::new(&config, seed),
-                links: Links::new(seed, client_name(service, who.0).into()).in_namespace(namespace),
+                links: Links::new(seed, client_name(service, who.0).into(), now.mono).in_namespace(namespace),
                 placement: Placement::default(),
                 departures: Departures::default(),
                 draining: Draining::default(),

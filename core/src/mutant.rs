@@ -71,6 +71,8 @@ mutants! {
     WaitSkipped, "wait-skipped", [72], "a replicated send is confirmed by the primary's reply alone";
     WaitCountIgnored, "wait-count-ignored", [72], "a WAIT that timed out confirms its messages";
     WaitOutlivesConnection, "wait-outlives-connection", [72], "a WAIT on a new connection confirms the messages of the lost one";
+    PromotionIgnored, "promotion-ignored", [1], "a primary stays in use after its replica has been promoted";
+    ResendDropped, "resend-dropped", [1], "sends that a promoted replica lacks are neither sent again nor reported";
     WaitTimeoutRewrites, "wait-timeout-rewrites", [72], "after a WAIT timeout, messages are written to the same broker again";
     DeadlineUnarmed, "deadline-unarmed", [7], "no timer is set for the deadline of a waiting operation";
     DeadlineEarly, "deadline-early", [7], "a waiting operation fails one second before its deadline";

@@ -58,6 +58,8 @@ pub(crate) enum Own {
     NameStore,
     Store,
     Identity,
+    Lineage,
+    StoreAgain,
     Poll,
     ProbeWritten,
     ReaderStore,

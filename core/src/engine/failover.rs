@@ -1,6 +1,7 @@
 //! Relates replicas to their primaries, so that a healthy replica does not count as an outage.
 //!
-//! A replica is never read or written. It is dialled until it is promoted, and its store then counts as moved.
+//! A replica is never read or written. It is dialled until it is promoted, and its store then counts as moved. A primary
+//! that has been replaced counts as a replica of its successor.
 
 use super::Engine;
 use crate::effect::Replica;
@@ -8,7 +9,7 @@ use crate::id::BrokerId;
 use crate::output::{Unready, UnreadyReason};
 
 impl Engine {
-    /// Whether a broker is a replica whose messages are all available on a ready primary.
+    /// Whether a broker is a replica or a replaced primary, and a ready primary serves its store.
     #[cfg(feature = "std")]
     pub(crate) fn is_spare(&self, broker: &super::BrokerView<'_>) -> bool {
         broker.unready.is_some_and(|why| why.reason == UnreadyReason::Replica) && self.has_ready_primary(broker.id)

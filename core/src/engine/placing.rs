@@ -90,7 +90,7 @@ impl Engine {
             let waiting = self.producer.waiting_keys(|key| placement.is_home(key, *joined));
             (*joined, KeysMoved::There, waiting)
         });
-        for (broker, moved, (keys, messages)) in left.chain(joined) {
+        for (broker, moved, (keys, messages)) in left.chain(joined).filter(|(of, ..)| !news.handed_over.contains(of)) {
             if let Some(broker) = self.brokers.fleet.address(broker).cloned() {
                 let warning = Warning::KeysMoved { broker, moved, keys, messages };
                 self.out.push_back(Output::Event(Event::Warning(warning.into())));

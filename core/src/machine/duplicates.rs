@@ -1,4 +1,4 @@
-//! Handles brokers that report the same store id: a cloned disk, or an old primary that is back after a failover.
+//! Handles brokers that report the same store id: a cloned disk, or an old primary whose successor does not name it.
 //!
 //! One of them is *in use* and receives sends; the others are on *standby*. All of them are read, as separate stores,
 //! because processes cannot agree on the one in use without a coordinator, and an old primary may hold messages that

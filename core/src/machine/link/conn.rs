@@ -12,7 +12,7 @@ use core::time::Duration;
 use crate::command::list::OnList;
 use crate::command::{By, Command, Eval};
 use crate::config::Timing;
-use crate::effect::{Replica, Route};
+use crate::effect::{Lineage, Replica, Route};
 use crate::id::{BrokerId, SubId};
 use crate::namespace::Names;
 use crate::output::{Unready, UnreadyReason};
@@ -90,6 +90,9 @@ pub(crate) struct Facts {
     pub(crate) run_id: Arc<str>,
     /// The store id. Empty until it could be written.
     pub(crate) store: Arc<str>,
+    /// This handshake wrote the store id.
+    pub(crate) is_newly_named: bool,
+    pub(crate) lineage: Lineage,
     pub(crate) version: String,
     pub(crate) replica: bool,
     /// `master_host` and `master_port` of a replica.
@@ -416,6 +419,7 @@ pub(crate) fn read_info(info: &str, facts: &mut Facts) {
             _ => {}
         }
     }
+    facts.lineage = Lineage::parse(info);
     facts.evicts = (limited && policy != "noeviction" && !policy.is_empty()).then(|| policy.into());
 }
 
@@ -461,11 +465,11 @@ pub(crate) fn unusable_reason(facts: &Facts) -> Option<Unready> {
     if facts.cluster {
         return no(UnreadyReason::NotRedis, CLUSTER_MODE.into());
     }
-    if facts.loading {
-        return no(UnreadyReason::Loading, "the server is loading its data".into());
-    }
     if let Some(replica) = as_replica(facts) {
         return no(UnreadyReason::Replica, replica.describe());
+    }
+    if facts.loading {
+        return no(UnreadyReason::Loading, "the server is loading its data".into());
     }
     // Clients that connect later would write a store id that this one does not know, and place keys differently.
     if facts.lacks_replicas && facts.store.is_empty() {

@@ -15,7 +15,7 @@ use crate::config::Credentials;
 use crate::effect::{Cx, Effect, Own, Route};
 use crate::id::ConnId;
 use crate::output::UnreadyReason;
-use crate::reply::{ErrorClass, Reply, View};
+use crate::reply::{ErrorClass, ErrorReply, Reply, View};
 
 impl Links {
     /// Handles the reply to a command that the connection layer sent for its own purposes.
@@ -41,14 +41,7 @@ impl Links {
                 self.on_info(id, reply, cx);
                 self.on_reader_facts(id, cx);
             }
-            // Where `INFO` is forbidden, this is the only sign of a replica.
-            Own::NameStore => {
-                if let (Some(conn), Reply::Error(error)) = (self.conns.get_mut(id), reply) {
-                    let facts = conn.facts.get_or_insert_default();
-                    facts.replica |= error.class() == ErrorClass::ReadOnly;
-                    facts.lacks_replicas = error.class() == ErrorClass::NoReplicas;
-                }
-            }
+            Own::NameStore => self.on_store_named(id, reply),
             Own::ProbeWritten => self.on_probe_written(id, reply, cx),
             Own::ReaderStore => self.on_reader_store(id, reply, cx),
             Own::Verify(reader) => self.on_verified(reader, reply, cx),
@@ -61,6 +54,8 @@ impl Links {
             Own::Time => self.on_time(id, reply, cx),
             Own::Ping => self.on_pong(id, reply, cx),
             Own::Identity => self.on_identity(id, reply, cx),
+            Own::Lineage => self.on_lineage(id, reply, cx),
+            Own::StoreAgain => self.on_store_again(id, reply, cx),
         }
     }
 
@@ -111,7 +106,7 @@ impl Links {
     }
 
     /// Sends the last round trip of the handshake. A read connection needs only its client id and the run id.
-    fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+    pub(super) fn ask_facts(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(role) = self.conns.get(id).map(|conn| conn.role) else { return };
         self.emit(id, Command::ClientId, Route::Own(Own::ClientId), cx);
         self.emit(id, Command::Info, Route::Own(Own::Info), cx);
@@ -150,6 +145,15 @@ impl Links {
         }
     }
 
+    fn on_store_named(&mut self, id: ConnId, reply: &Reply) {
+        let Some(facts) = self.conns.get_mut(id).map(|conn| conn.facts.get_or_insert_default()) else { return };
+        let refusal = reply.error().map(ErrorReply::class);
+        // Where `INFO` is forbidden, this is the only sign of a replica.
+        facts.replica |= matches!(refusal, Some(ErrorClass::ReadOnly | ErrorClass::MasterDown));
+        facts.lacks_replicas = refusal == Some(ErrorClass::NoReplicas);
+        facts.is_newly_named = matches!(reply, Reply::Status(_));
+    }
+
     fn on_time(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let mut parts = reply.view().items().into_iter().flatten().filter_map(|part| part.as_int());
@@ -167,12 +171,14 @@ impl Links {
         let Some(conn) = self.conns.get_mut(id) else { return };
         conn.shrink_if_idle();
         let (broker, phase) = (conn.broker, conn.phase);
+        let is_replica = conn.facts.as_ref().is_some_and(|facts| facts.replica);
         let refused = if let Reply::Error(error) = reply { Some(error) } else { None };
         match (phase, refused) {
             (Phase::Ready, None) => self.end_refusal(broker, cx),
             (Phase::Ready, Some(error)) => self.on_refusal(id, error.class(), error.text().to_string(), cx),
-            (_, Some(error)) => self.fail(id, refusal_reason(error.class()), error.text(), cx),
-            (_, None) => self.finish(id, cx),
+            // A replica may answer `MASTERDOWN` or `LOADING`, and is still only a replica.
+            (_, Some(error)) if !is_replica => self.fail(id, refusal_reason(error.class()), error.text(), cx),
+            _ => self.finish(id, cx),
         }
     }
 
@@ -188,18 +194,24 @@ impl Links {
         }
     }
 
-    /// Completes the handshake: marks the command connection as ready, or closes it if the server is unusable.
+    /// Completes the handshake: closes the command connection if the server is unusable.
     fn finish(&mut self, id: ConnId, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let facts = conn.facts.take().map(|facts| *facts).unwrap_or_default();
+        let broker = conn.broker;
         if let Some(replica) = as_replica(&facts) {
-            cx.effect(Effect::Replica(conn.broker, replica.into()));
+            self.on_replica(broker, replica, cx);
         }
-        if let Some(why) = unusable_reason(&facts) {
-            return self.fail(id, why.reason, &why.detail, cx);
+        match unusable_reason(&facts) {
+            Some(why) => self.fail(id, why.reason, &why.detail, cx),
+            None => self.on_primary(id, broker, facts, cx),
         }
-        conn.enter(Phase::Ready, cx.now.mono);
-        cx.timers.arm(conn.timer, conn.deadline(&cx.config.timing));
+    }
+
+    /// Marks the command connection of a primary as ready.
+    pub(super) fn make_ready(&mut self, id: ConnId, cx: &mut Cx<'_>) {
+        let Some(conn) = self.conns.get_mut(id) else { return };
+        let facts = conn.facts.take().map(|facts| *facts).unwrap_or_default();
         let broker = conn.broker;
         let Some(link) = self.links.get_mut(broker) else { return };
         if link.facts.run_id != facts.run_id || facts.run_id.is_empty() {
@@ -261,10 +273,8 @@ pub(super) fn refusal_reason(class: ErrorClass) -> UnreadyReason {
     match class {
         ErrorClass::NoAuth | ErrorClass::WrongPass | ErrorClass::NoPerm => UnreadyReason::Auth,
         ErrorClass::Loading => UnreadyReason::Loading,
-        ErrorClass::ReadOnly => UnreadyReason::Replica,
-        ErrorClass::Misconf | ErrorClass::NoReplicas | ErrorClass::Busy | ErrorClass::MasterDown => {
-            UnreadyReason::Refusing
-        }
+        ErrorClass::ReadOnly | ErrorClass::MasterDown => UnreadyReason::Replica,
+        ErrorClass::Misconf | ErrorClass::NoReplicas | ErrorClass::Busy => UnreadyReason::Refusing,
         ErrorClass::Oom
         | ErrorClass::NoScript
         | ErrorClass::NoGroup

@@ -75,13 +75,19 @@ impl Links {
         self.auth_failed |= why.reason == UnreadyReason::Auth;
         let sub = if let Role::Reader(sub) = role { Some(sub) } else { None };
         cx.effect(Effect::ConnectionFailed { broker, sub, why: why.clone().into(), since });
+        // A server that may be promoted at any moment is dialled as often as a replica, also while it is down.
+        let is_urgent = role == Role::Command && why.reason != UnreadyReason::Auth && self.may_be_promoted(broker);
+        let pace = if is_urgent { UnreadyReason::Replica } else { why.reason };
+        if role == Role::Command {
+            self.on_command_lost(broker, why.reason, cx);
+        }
         let Some(link) = self.links.get_mut(broker) else { return };
         link.keepalive.on_failure();
         let most = if cx.mutant(Mutant::BackoffSkipped) { Duration::from_millis(1) } else { Duration::MAX };
         let most = if has_new_password { cx.config.timing.backoff_base } else { most };
         match role {
             Role::Command => {
-                let at = now + link.backoff.after_loss(why.reason, now, &cx.config.timing, &mut self.rng).min(most);
+                let at = now + link.backoff.after_loss(pace, now, &cx.config.timing, &mut self.rng).min(most);
                 link.command = None;
                 link.state = State::Down;
                 link.identity_deadline = None;

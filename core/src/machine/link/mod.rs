@@ -16,6 +16,7 @@ mod handshake;
 mod keepalive;
 mod losing;
 mod replies;
+mod succession;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -58,6 +59,11 @@ pub(crate) struct Links {
     /// A broker has rejected credentials since the driver last asked.
     auth_failed: bool,
     credentials_changed: Option<Mono>,
+    started: Mono,
+    /// Some server has been seen to have or to be a replica.
+    has_replicas: bool,
+    /// The brokers whose hold may end at the next handshake or loss; see [`succession`].
+    held: Vec<BrokerId>,
 }
 
 /// The connections to one broker.
@@ -69,7 +75,7 @@ struct Link {
     state: State,
     readers: Vec<Reader>,
     backoff: Backoff,
-    /// Fires for the next dial, the next poll of a refusing server, or the deadline of an identity check.
+    /// Fires for the next dial, the next poll of a refusing server, the end of a hold, or the deadline of an identity check.
     timer: TimerSlot,
     facts: Facts,
     /// The last warning reported for each of the server's [`risks`].
@@ -83,6 +89,7 @@ struct Link {
     full: bool,
     mismatch_reported: bool,
     keepalive: keepalive::Keepalive,
+    succession: succession::Succession,
     /// Whether `CLIENT UNBLOCK` works; `None` until the command connection has tried it.
     allows_unblock: Option<bool>,
 }
@@ -119,7 +126,7 @@ impl Link {
 }
 
 impl Links {
-    pub(crate) fn new(seed: Seed, client_name: Arc<str>) -> Self {
+    pub(crate) fn new(seed: Seed, client_name: Arc<str>, started: Mono) -> Self {
         Self {
             conns: Slab::new(),
             links: Table::default(),
@@ -128,6 +135,9 @@ impl Links {
             namespace: None,
             auth_failed: false,
             credentials_changed: None,
+            started,
+            has_replicas: false,
+            held: Vec::new(),
         }
     }
 
@@ -154,6 +164,7 @@ impl Links {
             full: false,
             mismatch_reported: false,
             keepalive: keepalive::Keepalive::default(),
+            succession: succession::Succession::default(),
             allows_unblock: None,
         };
         self.links.insert(broker, link);
@@ -405,7 +416,7 @@ impl Links {
         let Some(link) = self.links.get_mut(broker) else { return };
         match (link.state, link.command) {
             (State::Down, None) => self.dial(broker, Role::Command, cx),
-            (State::Down, Some(_)) => {}
+            (State::Down, Some(_)) => self.review(broker, cx),
             (State::Ready | State::Refusing, _) if link.identity_deadline.is_some_and(|until| cx.now.mono >= until) => {
                 self.identity_answer(broker, false, cx);
             }

@@ -46,6 +46,8 @@ pub(crate) struct KeyChanges {
     pub(crate) joined: Vec<BrokerId>,
     /// Brokers that have lost their keys, each with the seed that it had.
     pub(crate) left: Vec<(BrokerId, u64)>,
+    /// The brokers in `joined` and `left` whose keys have stayed with their store, at another address.
+    pub(crate) handed_over: Vec<BrokerId>,
     /// Some keys that were blocked may now have an available home.
     pub(crate) opened: bool,
 }
@@ -145,7 +147,7 @@ impl Homes {
                 if is_first { (State::First, Some(cx.config.timing.connect)) } else { (State::Open, None) }
             }
             (State::Unavailable | State::Overdue, true) => (State::Open, None),
-            (State::Rehomed, true) if alone => (State::Open, None),
+            (State::Rehomed, true) if alone || self.predecessor(broker).is_some() => (State::Open, None),
             (State::Rehomed, true) => (State::Returning, Some(wait)),
             (State::First, false) => (State::Unknown, None),
             (State::Open, false) if strict => (State::Overdue, None),
@@ -155,8 +157,11 @@ impl Homes {
             _ => return,
         };
         self.enter(broker, state);
-        if state == State::Open {
-            self.exclude_predecessor(broker);
+        if state == State::Open
+            && let Some(predecessor) = self.predecessor(broker)
+        {
+            self.enter(predecessor, State::Unknown);
+            self.changes.handed_over.extend([predecessor, broker]);
         }
         let Some(home) = self.brokers.get_mut(broker) else { return };
         match (after, home.timer) {
@@ -261,15 +266,13 @@ impl Homes {
         self.brokers.get(broker).is_some_and(|home| home.state == State::Open)
     }
 
-    /// Ends the wait for an unavailable broker whose store is now open at `successor`, as after a failover. Both have
-    /// the same weight for every key, so the keys could otherwise keep waiting for the old address.
-    fn exclude_predecessor(&mut self, successor: BrokerId) {
-        let seed = self.brokers.get(successor).map(|home| home.seed).filter(|_| self.count_in(State::Unavailable) > 0);
-        let Some(seed) = seed else { return };
-        let found = self.brokers.iter().find(|(_, home)| home.state == State::Unavailable && home.seed == seed);
-        if let Some(predecessor) = found.map(|(broker, _)| broker) {
-            self.enter(predecessor, State::Unknown);
-        }
+    /// The unavailable broker that still owns the keys of `successor`'s store, as after a failover. Both have the same
+    /// weight for every key, so the keys could keep waiting for the old address.
+    fn predecessor(&self, successor: BrokerId) -> Option<BrokerId> {
+        let is_any = self.count_in(State::Unavailable) + self.count_in(State::Overdue) > 0;
+        let seed = self.brokers.get(successor).filter(|_| is_any)?.seed;
+        let is_waiting = |home: &Home| matches!(home.state, State::Unavailable | State::Overdue);
+        self.brokers.iter().find(|(_, home)| is_waiting(home) && home.seed == seed).map(|(broker, _)| broker)
     }
 
     /// Applies the transitions that one broker's state change causes for the others.

@@ -1,0 +1,72 @@
+//! A server's place in its replication history, as `INFO` reports it.
+
+use alloc::sync::Arc;
+
+/// The replication ids of a server. Redis takes a new id whenever its data may start to differ from another server's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lineage {
+    /// `master_replid`. Empty without `INFO`.
+    id: Arc<str>,
+    /// `master_replid2`, and the last offset of that history which the server has.
+    previous: Option<(Arc<str>, u64)>,
+    was_replica: bool,
+    has_backlog: bool,
+}
+
+impl Lineage {
+    pub(crate) fn parse(info: &str) -> Self {
+        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let number = |name| field(name).and_then(|value| value.parse::<u64>().ok());
+        // `second_repl_offset` is -1 if there is no previous id.
+        let fork = number("second_repl_offset");
+        // Since Redis 7, a primary that starts from a snapshot names the snapshot's history too. It has received no
+        // replication stream, and its backlog begins at the fork. Redis 6.2 has neither that behaviour nor the counter.
+        let was_replica = number("total_net_repl_input_bytes") != Some(0)
+            || number("repl_backlog_first_byte_offset").zip(fork).is_some_and(|(first, fork)| first < fork);
+        Self {
+            id: field("master_replid").unwrap_or_default().into(),
+            previous: field("master_replid2").zip(fork).map(|(id, fork)| (id.into(), fork.saturating_sub(1))),
+            was_replica,
+            has_backlog: number("repl_backlog_active") == Some(1),
+        }
+    }
+
+    pub(crate) fn id(&self) -> &Arc<str> {
+        &self.id
+    }
+
+    /// The replication id of the primary that this server followed until its promotion.
+    pub(crate) fn promoted_from(&self) -> Option<&Arc<str>> {
+        self.previous.as_ref().filter(|_| self.was_replica).map(|(id, _)| id)
+    }
+
+    /// Whether the server has replicas, or had one within `repl-backlog-ttl` (an hour by default).
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.has_backlog
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    fn promoted_from(second: i64, first: u64, stats: &str) -> Option<Arc<str>> {
+        let info = format!(
+            "{stats}\r\nmaster_replid:b\r\nmaster_replid2:a\r\nsecond_repl_offset:{second}\r\n\
+             repl_backlog_first_byte_offset:{first}\r\n"
+        );
+        Lineage::parse(&info).promoted_from().cloned()
+    }
+
+    #[test]
+    fn only_a_former_replica_counts_as_promoted() {
+        let a = Some("a".into());
+        assert_eq!(promoted_from(51, 51, "total_net_repl_input_bytes:200"), a);
+        assert_eq!(promoted_from(51, 1, "total_net_repl_input_bytes:0"), a, "after CONFIG RESETSTAT");
+        assert_eq!(promoted_from(51, 51, ""), a, "Redis 6.2");
+        assert_eq!(promoted_from(51, 51, "total_net_repl_input_bytes:0"), None, "started from a snapshot");
+        assert_eq!(promoted_from(-1, 1, "total_net_repl_input_bytes:200"), None);
+    }
+}

@@ -25,6 +25,8 @@ source "$parts/tls.sh"
 source "$parts/announcer.sh"
 # shellcheck source=entrypoint/data.sh
 source "$parts/data.sh"
+# shellcheck source=entrypoint/snapshot.sh
+source "$parts/snapshot.sh"
 # shellcheck source=entrypoint/probe.sh
 source "$parts/probe.sh"
 # shellcheck source=entrypoint/supervise.sh

@@ -16,6 +16,7 @@ open_data_dir() {
   require_writable "$data_root" "mount a volume there, or set FLOTA_DATA_DIR"
   require_writable "${TMPDIR:-/tmp}" "mount a tmpfs or an emptyDir there, or set TMPDIR"
   require_program flock "install util-linux"
+  require_program setpriv "install util-linux"
   if [[ $data_slots == on ]]; then
     ! has_files "$data_root" 'appendonly*' dump.rdb ||
       refuse "FLOTA_DATA_SLOTS is on, so the server would ignore the data in ${data_root@Q}" \
@@ -82,11 +83,12 @@ check_stored_format() {
       ;;
     aof:no | both:no)
       [[ -s $data_dir/dump.rdb ]] || return 0
-      # A snapshot is a valid start of an append-only file.
-      log "converting the snapshot dump.rdb to an append-only file"
-      mv "$data_dir/dump.rdb" "$data_dir/appendonly.aof"
+      convert_snapshot
       ;;
   esac
+  if has_files "$data_dir" 'appendonlydir/*' && [[ $("${server_command[0]}" --version) == *' v=6.'* ]]; then
+    refuse "Redis 6 would ignore the append-only files in ${data_dir@Q}/appendonlydir" "$OTHER_SERVER_REMEDY"
+  fi
 }
 
 # has_files DIRECTORY PATTERN...

@@ -10,7 +10,6 @@ server_pid='' announcer_pid='' idle_pipe=''
 stop_signal=''
 
 supervise() {
-  require_program setpriv "install util-linux"
   export -n IMQ_REQUIREPASS
   exec {idle_pipe}<> <(:)
   trap 'stop_signal=${stop_signal:-TERM}' TERM
@@ -97,6 +96,7 @@ withdraw_dead_server() {
     wait_for_status _ "$announcer_pid"
   fi
   rm -f "$(probe_socket)"
+  explain_unknown_format
   exit $((status != 0 ? status : 1))
 }
 

@@ -11,6 +11,7 @@ from brokers import ENTRYPOINT, Broker, BrokerTestCase, children, is_running, ru
 from support import FLOTA, ROOT, RedisError, answers, redis, wait_for
 
 AWKWARD_PASSWORD = """ p"a's\\s $(id) #wörd\\x41 """
+REDIS_6 = Path(os.environ.get("FLOTA_SERVERS", ROOT / "target/servers")) / "redis-6.2/bin/redis-server"
 
 
 class Defaults(BrokerTestCase):
@@ -160,6 +161,52 @@ class Data(BrokerTestCase):
         for path in Path(env["FLOTA_DATA_DIR"]).glob("appendonly*"):
             shutil.rmtree(path) if path.is_dir() else path.unlink()
         self.assertEqual(redis(self.broker(**env).address, "GET", "starts"), "3")
+
+    def stopped_broker(self, **variables):
+        """Returns the variables and the directory of a broker that has stored a key and stopped."""
+        broker = self.broker(**variables)
+        redis(broker.address, "SET", "kept", "yes")
+        self.assertEqual(broker.stop(), 0, broker.log())
+        return broker.env, Path(broker.env["FLOTA_DATA_DIR"])
+
+    def test_a_snapshot_that_the_server_cannot_read_stays_in_place(self):
+        env, directory = self.stopped_broker(IMQ_PERSISTENCE="rdb")
+        snapshot = directory / "dump.rdb"
+        good, names = snapshot.read_bytes(), sorted(directory.iterdir())
+        for content, problem, remedy in [
+            (b"REDIS0999" + good[9:], "dump.rdb' (REDIS0999)", "the image that wrote this volume"),
+            (b"VALKEY999" + good[9:], "dump.rdb' (VALKEY999)", "the image that wrote this volume"),
+            (good[:-12], "did not load", "restore a backup"),
+        ]:
+            with self.subTest(problem):
+                snapshot.write_bytes(content)
+                self.assert_refused(problem, remedy, **env | {"IMQ_PERSISTENCE": "aof"})
+                self.assertEqual((sorted(directory.iterdir()), snapshot.read_bytes()), (names, content))
+        snapshot.write_bytes(good)
+        self.assertEqual(redis(self.broker(**env).address, "GET", "kept"), "yes")
+
+    def test_a_failed_start_names_the_format_of_another_server(self):
+        for persistence, pattern in [("rdb", "dump.rdb"), ("aof", "appendonlydir/*.base.rdb")]:
+            with self.subTest(persistence):
+                env, directory = self.stopped_broker(IMQ_PERSISTENCE=persistence)
+                (snapshot,) = directory.glob(pattern)
+                good = snapshot.read_bytes()
+                snapshot.write_bytes(b"REDIS0999" + good[9:])
+                failed = self.launch(**env)
+                self.assertEqual(failed.process.wait(), 1, failed.log())
+                self.assertIn(f"cannot read the format of '{snapshot}' (REDIS0999)", failed.log())
+
+                snapshot.write_bytes(good)
+                broker = self.broker(**env)
+                self.assertEqual(redis(broker.address, "GET", "kept"), "yes")
+                os.kill(broker.child("redis-server"), signal.SIGKILL)
+                broker.process.wait()
+                self.assertNotIn("cannot read", broker.log())
+
+    @unittest.skipUnless(REDIS_6.exists(), "needs Redis 6.2: run sim/servers.sh target/servers")
+    def test_redis_6_does_not_start_empty_on_the_volume_of_a_later_server(self):
+        env, _ = self.stopped_broker()
+        self.assert_refused("Redis 6 would ignore", "the image that wrote this volume", REDIS_6, **env)
 
     def test_two_brokers_cannot_use_one_directory(self):
         directory = self.broker().env["FLOTA_DATA_DIR"]

@@ -31,6 +31,11 @@ class Tls(BrokerTestCase):
         self.watch(**self.client | {"FLOTA_TLS_CERT": "", "FLOTA_TLS_KEY": ""})("unready", broker.address)
         self.assertEqual(broker.stop(), 0, broker.log())
 
+    def test_a_snapshot_is_converted_with_tls_on(self):
+        broker = self.broker(IMQ_PERSISTENCE="rdb", **self.server())
+        self.assertEqual(broker.stop(), 0, broker.log())
+        self.broker(**broker.env | {"IMQ_PERSISTENCE": "aof"}).wait_for_log("converting the snapshot")
+
     def test_an_encrypted_key_and_a_wildcard_name(self):
         passphrase = 'open "sesame" \\'
         variables = self.server("subjectAltName=DNS:*.fleet.test", passphrase=passphrase)

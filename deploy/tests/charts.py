@@ -29,10 +29,10 @@ class ChartTestCase(support.TestCase):
     def kubectl(self, *args, stdin=None):
         return self.cluster.kubectl("--namespace", self.namespace, *args, stdin=stdin)
 
-    def helm(self, command, values=None, *args, release="flota"):
+    def helm(self, command, values=None, *args, release="flota", chart=CHART):
         """Runs `helm template`, `install` or `upgrade` on the chart."""
         flags = ("--namespace", self.namespace, "--values=-")
-        return self.cluster.helm(command, release, CHART, *flags, *args, stdin=json.dumps(values or {}))
+        return self.cluster.helm(command, release, chart, *flags, *args, stdin=json.dumps(values or {}))
 
     def get(self, *what):
         return json.loads(self.kubectl("get", *what, "--output=json"))

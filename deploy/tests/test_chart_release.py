@@ -1,10 +1,10 @@
 """Installs, upgrades and removes the chart with Helm, with the real StatefulSet controller."""
 
 import base64
-import json
 
 from charts import ChartTestCase
 from cluster import CommandError
+from kubelet import Kubelet
 from support import wait_for
 
 TLS = {"tls": {"enabled": True}}
@@ -29,15 +29,23 @@ class ReleaseTest(ChartTestCase):
     def test_the_controller_creates_admitted_pods_and_their_claims_outlive_them(self):
         # The longest name, which must still fit into the labels that the controller adds.
         name = "a" * 52
-        self.helm("install", {"fullnameOverride": name})
+        # No pod becomes ready here, so only Parallel creates all three.
+        self.helm("install", {"fullnameOverride": name, "podManagementPolicy": "Parallel"})
         self.wait_for_pods([f"{name}-{number}" for number in range(3)])
 
-        self.helm("upgrade", {"fullnameOverride": name, "replicaCount": 1})
+        self.helm("upgrade", {"replicaCount": 1}, "--reuse-values")
         self.wait_for_pods([f"{name}-0"])
         # The garbage collector deletes only claims that have an owner.
         claims = [claim["metadata"] for claim in self.get("persistentvolumeclaims")["items"]]
         self.assertEqual([claim.get("ownerReferences") for claim in claims], [None] * 3)
         self.assertEqual([claim.get("deletionTimestamp") for claim in claims], [None] * 3)
+
+    def test_an_upgrade_that_scales_in_and_changes_the_pod_stops_one_broker_at_a_time(self):
+        kubelet = Kubelet(self.cluster, self.namespace)
+        self.helm("install")
+        kubelet.settle()
+        self.helm("upgrade", {"replicaCount": 1, "maxmemory": "600Mi"})
+        self.assertEqual(kubelet.settle(), [[2], [1], [0]])
 
     def test_generated_secrets_survive_upgrade_and_reinstallation(self):
         self.helm("install", TLS)
@@ -81,12 +89,23 @@ class ReleaseTest(ChartTestCase):
     def test_upgrades_keep_the_size_when_the_autoscaler_takes_over(self):
         autoscaled = {"autoscaling": {"enabled": True}}
         self.helm("install")
-        # The Helm 4 step from docs/kubernetes.md. Without it, Kubernetes resets the number of brokers to 1.
-        size = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "flota"}, "spec": {"replicas": 3}}
-        self.kubectl("apply", "--server-side", "--field-manager=handover", "--filename=-", stdin=json.dumps(size))
-        self.helm("upgrade", autoscaled)
-        self.assertEqual(self.get("statefulset/flota")["spec"]["replicas"], 3)
+        # The second upgrade comes before the autoscaler has changed the size.
+        for _ in range(2):
+            self.helm("upgrade", autoscaled)
+            self.assertEqual(self.get("statefulset/flota")["spec"]["replicas"], 3)
 
         self.kubectl("scale", "statefulset/flota", "--replicas=6")
         self.helm("upgrade", autoscaled | {"maxmemory": "600Mi"})
         self.assertEqual(self.get("statefulset/flota")["spec"]["replicas"], 6)
+
+    def test_a_fleet_that_began_with_an_autoscaler_leaves_the_size_to_it(self):
+        autoscaled = {"autoscaling": {"enabled": True}}
+        self.helm("install", autoscaled)
+        self.helm("upgrade", autoscaled | {"maxmemory": "600Mi"})
+        self.kubectl("scale", "statefulset/flota", "--replicas=6")
+        for revision in (1, 2):
+            self.cluster.helm("rollback", "flota", revision, "--namespace", self.namespace)
+            self.assertEqual(self.get("statefulset/flota")["spec"]["replicas"], 6)
+
+    def test_the_notes_warn_once_about_the_image(self):
+        self.assertEqual(self.helm("install").count("is published"), 1)

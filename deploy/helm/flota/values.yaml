@@ -16,6 +16,9 @@ fullnameOverride: ""
 
 # The number of brokers. Ignored if autoscaling.enabled is true.
 replicaCount: 3
+# OrderedReady starts and stops one broker at a time, and waits while one is not ready. Parallel does not wait, so it can
+# stop brokers that others must drain into. Default: the policy of the running StatefulSet, or else OrderedReady.
+podManagementPolicy: ""
 
 # The TCP port of each broker, with or without TLS.
 port: 6379

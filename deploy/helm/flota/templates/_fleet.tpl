@@ -1,0 +1,68 @@
+{{/* Reads the running fleet. Under `helm template`, `lookup` finds nothing, as in a first installation. */}}
+
+{{- define "flota.minReadySeconds" -}}
+15
+{{- end -}}
+
+{{/* Gives JSON: `set` is the StatefulSet or {}, `brokers` describes its pods, and `size` is the number that it should have. */}}
+{{- define "flota.fleet" -}}
+{{- $name := include "flota.name" . -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $brokers := list -}}
+{{- $size := 0 -}}
+{{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
+  {{- $labels := .metadata.labels | default dict -}}
+  {{- if and (regexMatch (printf "^%s-[0-9]+$" $name) .metadata.name) (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) -}}
+    {{- $ordinal := regexFind "[0-9]+$" .metadata.name | atoi -}}
+    {{- $stopping := hasKey .metadata "deletionTimestamp" -}}
+    {{- $ready := false -}}
+    {{- range dig "status" "conditions" list . -}}
+      {{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = not $stopping }}{{ end -}}
+    {{- end -}}
+    {{- $outdated := ne (get $labels "controller-revision-hash") (dig "status" "updateRevision" "" $set) -}}
+    {{- $brokers = append $brokers (dict "name" .metadata.name "ordinal" $ordinal "ready" $ready "stopping" $stopping "outdated" $outdated) -}}
+    {{- /* After `kubectl delete --cascade=orphan`, only the pods show the size. */ -}}
+    {{- if not $stopping }}{{ $size = add1 $ordinal | max $size }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- dict "set" $set "brokers" $brokers "size" (dig "spec" "replicas" $size $set) | toJson -}}
+{{- end -}}
+
+{{/*
+Only with OrderedReady does the controller stop one broker at a time, finish a scale-in before it restarts a broker, and
+wait for unready ones. The field is immutable, so a StatefulSet keeps its policy until it is created again.
+*/}}
+{{- define "flota.podManagementPolicy" -}}
+{{- $name := include "flota.name" . -}}
+{{- $running := dig "spec" "podManagementPolicy" "" (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
+{{- $policy := .Values.podManagementPolicy | default $running | default "OrderedReady" -}}
+{{- if and $running (ne $running $policy) -}}
+  {{- fail (printf "podManagementPolicy cannot change from %s to %s in place: run `%s`, which stops no broker, and repeat this upgrade" $running $policy (include "flota.orphanCommand" .)) -}}
+{{- end -}}
+{{- $policy -}}
+{{- end -}}
+
+{{- define "flota.orphanCommand" -}}
+kubectl --namespace {{ .Release.Namespace }} delete statefulset {{ include "flota.name" . }} --cascade=orphan
+{{- end -}}
+
+{{/*
+The StatefulSet's `replicas`, or nothing if the field is left to the autoscaler. Kubernetes resets the field to 1 when Helm
+stops setting it, so a fleet that began with a fixed size repeats its current size.
+*/}}
+{{- define "flota.replicas" -}}
+{{- if not .Values.autoscaling.enabled -}}
+  {{- .Values.replicaCount -}}
+{{- else -}}
+  {{- $fleet := include "flota.fleet" . | fromJson -}}
+  {{- $autoscaler := lookup "autoscaling/v2" "HorizontalPodAutoscaler" .Release.Namespace (include "flota.name" .) -}}
+  {{- $repeats := or (not $autoscaler) (not $fleet.set) (dig "metadata" "annotations" "flota/repeats-replicas" "" $fleet.set) -}}
+  {{- /* With server-side apply, Helm can omit the field once the autoscaler has taken it. */ -}}
+  {{- range dig "metadata" "managedFields" list $fleet.set -}}
+    {{- if and (eq .manager "helm") (eq .operation "Apply") -}}
+      {{- $repeats = hasKey (dig "fieldsV1" "f:spec" dict .) "f:replicas" -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if and $repeats $fleet.size }}{{ int $fleet.size }}{{ end -}}
+{{- end -}}
+{{- end -}}

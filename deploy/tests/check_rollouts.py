@@ -1,0 +1,157 @@
+"""Which brokers the real StatefulSet controller stops together. `.ci/run kubernetes` runs this on several versions."""
+
+import subprocess
+import time
+
+from charts import ChartTestCase
+from cluster import CHART, CommandError
+from kubelet import Kubelet
+from support import ROOT, wait_for
+
+# The first release with a chart. Its StatefulSet has the policy Parallel.
+RELEASED = "2210e824"
+NEW_POD = {"resources": {"limits": {"memory": "2Gi"}}}
+OWN_SECRETS = {"auth": {"existingSecret": "mine"}, "signing": {"existingSecret": "mine"}}
+
+
+class RolloutTest(ChartTestCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.cluster.start_controllers("statefulset", "garbagecollector")
+        archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASED, "deploy/helm/flota"])
+        subprocess.run(["tar", "-x", "-C", cls.cluster.folder], input=archive, check=True)
+        cls.released = cls.cluster.folder / "deploy/helm/flota"
+
+    def setUp(self):
+        super().setUp()
+        self.kubelet = Kubelet(self.cluster, self.namespace)
+
+    def install(self, values=None, chart=CHART):
+        self.helm("install", values, chart=chart)
+        self.kubelet.settle()
+
+    def upgrade(self, values, *args):
+        notes = self.helm("upgrade", values, *args)
+        self.kubelet.wait_for_controller()
+        return notes
+
+    def apply(self, values, chart=CHART):
+        """Deploys as Argo CD does, without access to the cluster while rendering."""
+        self.kubectl("apply", "--filename=-", stdin=self.helm("template", OWN_SECRETS | values, chart=chart))
+
+    def orphan(self):
+        self.kubectl("delete", "statefulset", "flota", "--cascade=orphan")
+
+    def assert_refused(self, problem, values):
+        before = self.get("statefulset/flota")["spec"]
+        with self.assertRaisesRegex(CommandError, f"{problem}.*delete statefulset flota --cascade=orphan"):
+            self.helm("upgrade", values)
+        self.assertEqual(self.get("statefulset/flota")["spec"], before)
+
+    def test_a_rollback_that_scales_in_and_changes_the_pod_stops_one_broker_at_a_time(self):
+        self.install(NEW_POD | {"replicaCount": 1})
+        self.upgrade({"replicaCount": 3})
+        self.assertEqual(self.kubelet.settle(), [[0]])
+        self.cluster.helm("rollback", "flota", "--namespace", self.namespace)
+        self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
+
+    def test_rendered_manifests_stop_one_broker_at_a_time(self):
+        self.apply({})
+        self.kubelet.settle()
+        self.apply(NEW_POD | {"replicaCount": 1})
+        self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
+
+    def test_a_rollout_waits_for_a_scale_in_that_began_before_or_during_it(self):
+        self.install({"replicaCount": 4})
+        self.upgrade({"replicaCount": 3})
+        self.upgrade(NEW_POD | {"replicaCount": 3})
+        self.assertEqual(self.kubelet.stopping(), [3])
+        self.kubelet.end_drain(3)
+        wait_for(lambda: self.kubelet.stopping() == [2], "the rollout does not begin")
+        # An autoscaler uses the same subresource.
+        self.kubectl("scale", "statefulset/flota", "--replicas=1")
+        self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
+
+    def test_an_unready_broker_holds_up_a_rollout_and_the_notes_name_it(self):
+        self.install({"replicaCount": 2})
+        self.kubelet.set_ready(0, False)
+        wait_for(lambda: self.get("statefulset/flota")["status"]["readyReplicas"] == 1, "flota-0 stays ready")
+        notes = self.upgrade(NEW_POD | {"replicaCount": 2})
+        self.assertEqual(self.kubelet.stopping(), [])
+        self.assertIn("flota-0 is not ready", notes)
+        self.assertNotIn("flota-1 is not ready", notes)
+
+        self.kubectl("delete", "pod", "flota-0", "--wait=false")
+        self.assertEqual(self.kubelet.settle(), [[0], [1]])
+
+    def test_a_restarted_broker_is_ready_for_15_seconds_before_the_next_stops(self):
+        self.install({"replicaCount": 2})
+        self.upgrade(NEW_POD | {"replicaCount": 2})
+        wait_for(lambda: self.kubelet.stopping() == [1], "the rollout does not begin")
+        self.kubelet.end_drain(1)
+        wait_for(lambda: 1 in self.kubelet.pods(), "flota-1 does not return")
+        ready = self.kubelet.set_ready_now(1)
+        wait_for(lambda: self.kubelet.stopping() == [0], "the rollout does not continue")
+        self.assertGreaterEqual(time.time() - ready, 15)
+
+    def test_a_released_fleet_upgrades_scales_and_rolls_with_its_own_values(self):
+        sidecar = {"name": "more", "image": "unused", "ports": [{"containerPort": 9121}]}
+        sidecar["securityContext"] = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+        self.install({"extraContainers": [sidecar], "serverConfig": "hz 20", "tls": {"enabled": True}}, self.released)
+        self.assertIn("--cascade=orphan", self.upgrade({"replicaCount": 2}, "--reuse-values"))
+        self.assertEqual(self.kubelet.settle(), [[2]])
+
+        self.upgrade(NEW_POD, "--reuse-values")
+        self.assertEqual(self.kubelet.settle(), [[1], [0]])
+        probe = self.kubelet.pods()[0]["spec"]["containers"][0]["readinessProbe"]
+        self.assertEqual((probe["successThreshold"] - 1) * probe["periodSeconds"], 15)
+        self.upgrade({"replicaCount": 1}, "--reuse-values")
+        self.assertEqual(self.kubelet.settle(), [[1]])
+
+    def test_a_released_fleet_refuses_upgrades_that_would_stop_brokers_together(self):
+        note = {"podAnnotations": {"note": "a"}}
+        self.install(note, self.released)
+        removed, autoscaled = "while others are being removed", {"enabled": True}
+        self.assert_refused(removed, note | NEW_POD | {"replicaCount": 1})
+        self.assert_refused(removed, {"replicaCount": 1})
+        self.assert_refused(removed, NEW_POD | {"autoscaling": autoscaled | {"maxReplicas": 2}})
+        self.assert_refused("may remove all but one", NEW_POD | {"autoscaling": autoscaled | {"minReplicas": 1}})
+        self.assert_refused("cannot change from Parallel", {"podManagementPolicy": "OrderedReady"})
+        self.kubelet.set_ready(0, False)
+        self.assert_refused("flota-0 is not ready", NEW_POD)
+        self.kubelet.set_ready(0)
+
+        self.upgrade(NEW_POD)
+        self.assert_refused(removed, NEW_POD | {"replicaCount": 1})
+        self.kubelet.settle()
+        self.upgrade(NEW_POD | {"replicaCount": 2})
+        self.assert_refused(removed, {"replicaCount": 2})
+        self.kubelet.settle()
+        self.upgrade({"autoscaling": autoscaled})
+        self.assertEqual(self.kubelet.settle(), [[1], [0]])
+
+    def test_a_released_fleet_changes_its_policy_without_a_restart(self):
+        autoscaled = {"autoscaling": {"enabled": True}}
+        self.install(autoscaled, self.released)
+        self.kubectl("scale", "statefulset/flota", "--replicas=3")
+        self.kubelet.settle()
+        uids = self.kubelet.uids()
+        self.orphan()
+        self.upgrade(autoscaled)
+        self.assertEqual((self.kubelet.settle(), self.kubelet.uids()), ([], uids))
+        self.upgrade(autoscaled | NEW_POD)
+        self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
+        self.assertEqual(self.get("statefulset/flota")["spec"]["podManagementPolicy"], "OrderedReady")
+
+    def test_rendered_manifests_of_a_released_fleet_keep_or_change_the_policy(self):
+        self.apply({}, self.released)
+        self.kubelet.settle()
+        smaller = NEW_POD | {"replicaCount": 1}
+        with self.assertRaisesRegex(CommandError, "Forbidden"):
+            self.apply(smaller)
+        self.apply({"podManagementPolicy": "Parallel"})
+        self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
+        self.orphan()
+        self.apply(smaller)
+        self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])

@@ -204,3 +204,19 @@ tests:
             exp_annotations:
               summary: "50% of the attempts of orders/billing are retried"
               action: "Read the `handler_failed` warnings in the consumers' logs"
+
+  - name: one fleet is stuck, and another is in a rollout
+    interval: 1m
+    input_series:
+      - {series: 'kube_statefulset_replicas{statefulset="flota"}', values: 3x15}
+      - {series: 'kube_statefulset_status_replicas_ready{statefulset="flota"}', values: 3 2x14}
+      - {series: 'kube_statefulset_replicas{statefulset="shop-flota"}', values: 5x15}
+      - {series: 'kube_statefulset_status_replicas_ready{statefulset="shop-flota"}', values: 5 4 4 5 4 4 5 4 4 5 4 4 5 4 4 4}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: FlotaBrokerPodNotReady
+        exp_alerts:
+          - exp_labels: {severity: critical, statefulset: flota}
+            exp_annotations:
+              summary: "A broker of flota is not ready, so scaling, restarts and missing pods wait"
+              action: "Repair the unready pod with the lowest number, then delete it"

@@ -90,6 +90,19 @@ groups:
           summary: The doctor reports {{ $labels.code }}
           action: Run `flota doctor` for the details and the fix
 
+  # From kube-state-metrics. Change the pattern if fullnameOverride gives the chart's StatefulSet another name.
+  - name: flota-kubernetes
+    rules:
+      - alert: FlotaBrokerPodNotReady
+        expr: >-
+          kube_statefulset_status_replicas_ready{statefulset=~".*flota.*"} < kube_statefulset_replicas
+          and changes(kube_statefulset_status_replicas_ready[5m]) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A broker of {{ $labels.statefulset }} is not ready, so scaling, restarts and missing pods wait
+          action: Repair the unready pod with the lowest number, then delete it
+
   # From services with the `metrics` feature, and from commands with `--metrics`.
   - name: flota-services
     rules:

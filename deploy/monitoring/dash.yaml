@@ -1,6 +1,8 @@
 # The dashboard and the fleet's metrics, for `helm install flota deploy/helm/flota` in the same namespace.
-# Create its token first:  kubectl create secret generic flota-dash --from-literal=token="$(openssl rand -hex 32)"
-# Open the page with:      kubectl port-forward deployment/flota-dash 8630
+#   kubectl create secret generic flota-dash --from-literal=token="$(openssl rand -hex 32)"
+#   sed "s|image: flota-broker|image: $REGISTRY/flota-broker|" dash.yaml | kubectl apply -f -
+#   kubectl apply -f dash-podmonitor.yaml            # lets the Prometheus Operator scrape it
+#   kubectl port-forward deployment/flota-dash 8630  # opens the page
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,5 +1,5 @@
 # Scales the Deployment of deploy/examples/service.yaml between 0 and 20 workers with KEDA. Prometheus must scrape
-# `flota dash`. See docs/monitoring.md.
+# `flota dash`, as dash-podmonitor.yaml arranges. See docs/monitoring.md.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -15,6 +15,7 @@ spec:
   triggers:
     - type: prometheus
       metadata:
+        # The Prometheus Operator's Service, if your Prometheus is in the namespace "monitoring".
         serverAddress: http://prometheus-operated.monitoring:9090
         # Messages per worker.
         threshold: "100"

@@ -3,6 +3,7 @@
 import base64
 import http.client
 import itertools
+import json
 import os
 import signal
 import socket
@@ -130,12 +131,21 @@ class PodTest(ChartTestCase):
         token = "0123456789abcdef" * 4
         self.kubectl("create", "secret", "generic", "flota-dash", f"--from-literal=token={token}")
         manifest = (ROOT / "deploy/monitoring/dash.yaml").read_text()
-        pod = LocalPod(self, one(self.dry_run(manifest), "Deployment")["spec"]["template"])
+        template = one(self.dry_run(manifest), "Deployment")["spec"]["template"]
+        pod = LocalPod(self, template)
+        # The test cluster lacks the Prometheus Operator's resource, so kubectl only parses the monitor.
+        monitor = ROOT / "deploy/monitoring/dash-podmonitor.yaml"
+        monitor = json.loads(self.kubectl("label", "--local", "--filename", monitor, "--output=json", "a=b"))["spec"]
+        (endpoint,) = monitor["podMetricsEndpoints"]
+        self.assertLessEqual(monitor["selector"]["matchLabels"].items(), template["metadata"]["labels"].items())
+        self.assertIn(endpoint["port"], [port["name"] for port in pod.container["ports"]])
+        secret = endpoint["authorization"]["credentials"]
+        bearer = base64.b64decode(self.get("secret", secret["name"])["data"][secret["key"]]).decode()
         broker, _ = self.start_broker()
         command = [word.replace(":8630", f":{self.metrics_port}") for word in pod.container["command"]]
         dash = pod.start(*(pod.local_path(word) if word[0] == "/" else word for word in command))
         ready = f'flota_broker_state{{broker="{broker.ip}:{self.port}",state="ready"}} 1'
-        wait_for(lambda: ready in pod.get("/metrics", Authorization=f"Bearer {token}")[1], dash.stderr)
+        wait_for(lambda: ready in pod.get(endpoint["path"], Authorization=f"Bearer {bearer}")[1], dash.stderr)
         self.assertEqual((pod.probes(), pod.get("/metrics")[0]), (["readinessProbe", "livenessProbe"], 401))
 
     def test_the_example_consumes_from_a_broker_with_the_list_only_role(self):

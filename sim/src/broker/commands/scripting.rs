@@ -8,6 +8,9 @@ use super::super::{Broker, Value, script};
 use super::flag::{COMPOUND, NO_SCRIPT};
 use super::{Ask, Command, is};
 
+/// How many cached scripts `EVAL` compares with its text. Flota has fewer.
+const COMPARED: usize = 100;
+
 pub(super) const TABLE: &[Command] = &[
     Command::server("EVAL", -3, NO_SCRIPT | COMPOUND, eval),
     Command::server("EVALSHA", -3, NO_SCRIPT | COMPOUND, evalsha),
@@ -18,10 +21,14 @@ pub(super) const TABLE: &[Command] = &[
 ];
 
 fn eval(broker: &mut Broker, ask: &Ask<'_>) -> Reaction {
-    let body = ask.args.get(1).ok_or(SYNTAX)?.clone();
+    let body = ask.args.get(1).ok_or(SYNTAX)?;
     let keys = key_count(ask)?;
-    keep(broker, &body)?;
-    run(broker, ask, &body, keys)
+    // Comparing texts is much cheaper than SHA-1, and the Lua state finds the stored copy by its address.
+    let known = broker.scripts.values().take(COMPARED).find(|known| *known == body).cloned();
+    if known.is_none() {
+        keep(broker, body)?;
+    }
+    run(broker, ask, known.as_ref().unwrap_or(body), keys)
 }
 
 fn evalsha(broker: &mut Broker, ask: &Ask<'_>) -> Reaction {

@@ -452,7 +452,7 @@ impl Ledger {
             }
             Change::Field { .. } | Change::HashGone { .. } => {}
             Change::Queue { .. } => {
-                let stored = self.queues.stored().filter(|_| !recovering);
+                let stored = self.queues.stored().filter(|_| !recovering && !moves);
                 if let Some(state) = stored.and_then(|item| self.items.get_mut(item.0 as usize)) {
                     state.stores.push((broker, StreamId::MIN, at));
                 }

@@ -20,6 +20,8 @@ const PAGE: u32 = 100;
 pub(crate) struct Operating {
     /// The number of messages that a drain has copied but not yet removed from the source.
     at_both: u32,
+    /// The messages that an operator has copied.
+    copied: BTreeSet<Item>,
     /// The number of times that an operator crashed or lost a connection.
     interruptions: u32,
     /// The messages that each group has handled.
@@ -150,8 +152,11 @@ impl Operating {
         if !scene.ledger.runs_for_operator(broker) {
             return;
         }
+        self.copied.extend(written(change));
         match change {
-            Change::Acked { key, id, .. } if self.at_both == 0 && lies_there(scene, broker, key, *id) => {
+            Change::Acked { key, id, .. }
+                if item_at(scene, broker, key, *id).is_some_and(|m| !self.copied.contains(&m)) =>
+            {
                 verdict.fail(62, seen.at, seen.host, || {
                     format!("entry {id} was acknowledged on the draining broker before it was copied")
                 });
@@ -175,9 +180,14 @@ impl Operating {
     }
 }
 
-/// Whether a stream has an entry. A trimmed one may still be pending.
-fn lies_there(scene: &Scene<'_>, broker: u32, stream: &Bytes, id: StreamId) -> bool {
-    scene.ledger.streams.get(&(broker, stream.clone())).is_some_and(|stream| stream.entries.contains_key(&id))
+/// The message in an entry. A trimmed entry has none, but may still be pending.
+fn item_at(scene: &Scene<'_>, broker: u32, stream: &Bytes, id: StreamId) -> Option<Item> {
+    scene.ledger.streams.get(&(broker, stream.clone()))?.entries.get(&id)?.item
+}
+
+/// The message that a change adds to a stream.
+fn written(change: &Change) -> Option<Item> {
+    if let Change::Added { fields, .. } = change { crate::world::item_in(fields) } else { None }
 }
 
 /// Whether a change concerns messages rather than the metadata of topics and groups.

@@ -492,7 +492,8 @@ impl Producer {
                             )
                         });
                     }
-                } else {
+                } else if !scene.ledger.runs_for_operator(broker) {
+                    // A drain deletes entries that it has copied. Invariant 62 follows the copies.
                     removed(broker, at, key, *id, item, scene, verdict);
                 }
             }

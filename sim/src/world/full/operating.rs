@@ -73,6 +73,7 @@ impl App {
                 _ => drain.move_idle().await?,
             };
             if drain.look().await?.is_empty() {
+                drain.copy_topic_settings().await?;
                 self.outside.see(What::Operated(Operated::Emptied(broker)));
                 return Ok(());
             }

@@ -50,6 +50,8 @@ impl Consumer {
             if paused {
                 // A blocked read would take the next message.
                 self.wake(at, cx);
+            } else {
+                self.catch_up_after_pause(at, cx);
             }
         }
     }

@@ -1,12 +1,15 @@
-//! An ordered consumer that takes over a partition reads its retry stream to the end first.
+//! An ordered consumer that takes over a partition, or is resumed, reads its retry stream to the end first.
 //!
-//! `flota drain --move` puts a group's backlog into the retry stream, while newer messages of the same keys arrive in
+//! `flota drain --move` can put a group's backlog into the retry stream, while newer messages of the same keys arrive in
 //! the partition. Reading both at once would interleave them.
 
 use alloc::collections::BTreeSet;
 
 use super::{Reader, is_retry_stream};
+use crate::effect::Cx;
 use crate::key::Key;
+use crate::machine::consumer::Consumer;
+use crate::op::Order;
 
 /// The retry streams that hold back their partitions.
 #[derive(Debug, Default)]
@@ -14,6 +17,20 @@ pub(super) struct CatchUp {
     streams: BTreeSet<u16>,
     /// The stream that the outstanding read is for.
     reading: Option<u16>,
+}
+
+impl Consumer {
+    /// Repeats the takeover of a reader's partitions, because a drain may have moved a backlog there during the pause.
+    pub(in crate::machine::consumer) fn catch_up_after_pause(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at).filter(|_| self.spec.order != Order::None) else { return };
+        let reads = reader.fetch.last_read();
+        for partition in reader.leases.iter_mut().flat_map(|leases| leases.partitions.values_mut()) {
+            (partition.reads, partition.taken) = (reads, [false; 2]);
+        }
+        reader.wake_lease();
+        // The reply to this poll precedes the end of the takeover, so new retry streams are known by then.
+        self.poll_due(at, cx);
+    }
 }
 
 impl Reader {

@@ -199,6 +199,10 @@ mutants! {
     SilentWhileStopping, "silent-while-stopping", [65], "a stopping server sends no heartbeats although it has requests in flight";
     // ---- operators ----
     TakenIsGone, "taken-is-gone", [62], "a drain acknowledges a message before it is stored on another broker";
+    DrainSkipsWait, "drain-skips-wait", [62], "a drain writes to a primary that may have been replaced, and does not wait for replicas";
+    DrainTrustsSource, "drain-trusts-source", [62], "a drain ignores the groups that only other brokers know";
+    DrainForgetsAttempt, "drain-forgets-attempt", [62], "a moved message loses its delivery count";
+    DrainSkipsReorder, "drain-skips-reorder", [62], "a drain leaves a key's newer messages before the moved ones";
     MarkIgnored, "mark-ignored", [63], "producers ignore that a broker is draining";
     PausedReads, "paused-reads", [64], "a paused group keeps reading";
     // ---- resources and shutdown ----
@@ -271,13 +275,6 @@ impl Mutant {
                 let (from, to) = ("for i = 1, 4 do redis.call('PEXPIRE'", "for i = 2, 4 do redis.call('PEXPIRE'");
                 return Some(Patch { script: Script::Tick, from, to });
             }
-            Self::TakenIsGone => {
-                let (from, to) = (
-                    "out[#out + 1] = { p[1], f }",
-                    "out[#out + 1] = { p[1], f }; redis.call('XACK', KEYS[1], g, p[1])",
-                );
-                return Some(Patch { script: Script::Take, from, to });
-            }
             Self::TrimAll => {
                 let (from, to) = (
                     "gone = redis.call('XTRIM', KEYS[1], 'MINID', '~', low, 'LIMIT', L)",
@@ -294,6 +291,7 @@ impl Mutant {
     #[must_use]
     pub const fn is_in_driver(self) -> bool {
         matches!(self, Self::DriverDropsDelivery | Self::DriverSentUnreported)
+            || ((self as u8) >= (Self::TakenIsGone as u8) && (self as u8) <= (Self::DrainSkipsReorder as u8))
     }
 }
 

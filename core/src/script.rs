@@ -77,7 +77,8 @@ pub enum Script {
     Start,
     /// Returns the last generated id of each stream.
     Tail,
-    /// Takes the unacknowledged entries of a group without consumers, so that a drain can move them to another broker.
+    /// Takes the unacknowledged entries of a group without consumers, which counts as a delivery. Only the drains of earlier
+    /// releases run it.
     Take,
     /// Sends a consumer's lease heartbeat. One call per group also expires, renews, releases, balances and grants
     /// partitions.

@@ -172,9 +172,9 @@ impl Broker {
     }
 
     /// Appends an entry with a plain `XADD`, which takes any number of fields. A new stream gets `group`, unless that is empty.
-    async fn append_oversized(&self, stream: &Key, group: &str, fields: Vec<Bytes>) -> Result<(), Error> {
+    async fn append_oversized(&self, stream: &Key, group: &str, fields: Vec<Bytes>) -> Result<StreamId, Error> {
         self.eval(Script::Put, core::slice::from_ref(stream), [Arg::Text(group.into())].into(), parse::any).await?;
-        self.read(on("XADD", stream, [word("*")].into_iter().chain(fields)), parse::any).await
+        self.read(on("XADD", stream, [word("*")].into_iter().chain(fields)), |reply| parse::id(reply.view())).await
     }
 }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use crate::command::{Arg, Command};
 use crate::key::{self, Key};
-use crate::reply::Reply;
+use crate::reply::{Reply, View};
 
 /// How long a broker's registration reply stays valid. Producers then register again, and so notice a growth or a lost
 /// registry without any notification mechanism.
@@ -69,9 +69,14 @@ impl Count {
         Command::Raw(words.map(|word| Bytes::copy_from_slice(word.as_bytes())).into())
     }
 
-    /// Reads the reply to [`query`](Self::query). A larger `partitionCount` of the Java layout is a growth, as in `ensure`.
+    /// Reads the reply to [`query`](Self::query).
     pub(crate) fn read(reply: &Reply) -> Option<Self> {
-        let mut parts = reply.view().items()?;
+        Self::of_fields(reply.view())
+    }
+
+    /// Reads the fields of [`query`](Self::query). A larger `partitionCount` of the Java layout is a growth, as in `ensure`.
+    pub(crate) fn of_fields(fields: View<'_>) -> Option<Self> {
+        let mut parts = fields.items()?;
         let mut number = || -> Option<Option<i64>> {
             let part = parts.next()?;
             Some(part.as_str().and_then(|text| text.parse().ok()))

@@ -295,15 +295,12 @@ async fn drain_moves_each_key_in_order_to_its_new_home() {
 
     send_keyed(&client_of(&servers[1..]).await, 120..125).await;
     for server in &servers[1..] {
-        let moved = by_key(server, RETRIES);
-        assert!(moved.values().all(|bodies| bodies.iter().copied().eq(0..120)), "{moved:?}");
-        assert!(moved.keys().eq(by_key(server, &stream("t", 0)).keys()));
+        let moved = by_key(server, &stream("t", 0));
+        assert!(moved.values().all(|bodies| bodies.iter().copied().eq(0..125)), "{moved:?}");
     }
-    // A second drain puts the backlog of the first before the newer messages.
-    let keys = by_key(&servers[1], RETRIES).into_keys();
     empty(&drain_first(&servers[1..]).await).await;
-    let moved = by_key(&servers[2], RETRIES);
-    keys.for_each(|key| assert!(moved[&key].iter().copied().eq(0..125)));
+    let moved = by_key(&servers[2], &stream("t", 0));
+    assert!(moved.len() == 8 && moved.values().all(|bodies| bodies.iter().copied().eq(0..125)), "{moved:?}");
 }
 
 #[tokio::test]
@@ -371,8 +368,10 @@ async fn wide_entries_are_moved_and_replayed() {
     assert_eq!(servers[1].count(&["XLEN", DEAD]), 1);
     servers[1].ask(&["CONFIG", "SET", "maxmemory", "0"]);
     assert_eq!(admin.replay("t", Letters::all()).await.unwrap().done, 1);
-    let fields = servers[1].ask(&["XRANGE", RETRIES, "-", "+"]).iter().filter(|word| *word == "f").count();
-    assert_eq!((servers[1].count(&["XLEN", RETRIES]), fields), (6, 10_000));
+    for key in [RETRIES, &stream("t", 0), &stream("u", 0)] {
+        let fields = servers[1].ask(&["XRANGE", key, "-", "+"]).iter().filter(|word| *word == "f").count();
+        assert_eq!((servers[1].count(&["XLEN", key]), fields), (3, 5_000), "{key}");
+    }
 }
 
 #[tokio::test]
@@ -408,6 +407,7 @@ async fn drain_needs_a_constant_number_of_commands_per_topic() {
         assert!(commands < 25 * topics + 100, "{commands} commands for {topics} topics");
         drain.look().await.unwrap();
         let idle = client.inspect().await.unwrap().stats.ops - commands;
-        assert!(idle < 30, "{idle} commands to look at {topics} finished topics");
+        // For each hundred topics: one command for the streams, and one for the settings on each broker.
+        assert!(idle < 20 + 6 * topics.div_ceil(100), "{idle} commands to look at {topics} finished topics");
     }
 }

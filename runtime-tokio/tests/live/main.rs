@@ -18,6 +18,8 @@ mod cuts;
 mod diagnostics;
 mod doctor;
 mod drain;
+mod drain_moves;
+mod drain_replicas;
 mod exclusive;
 mod faults;
 mod fleet;

@@ -5,15 +5,20 @@
 //! receiving it as an argument, because the name is constant and every caller would otherwise have to pass it. The mark
 //! holds its creation time, so any process can tell when all producers have seen it.
 //!
-//! A message is first copied to another broker, and then acknowledged or deleted on the source. An interruption loses
-//! nothing, but the next drain copies the message again under the same message id. A backlog goes to the retry stream
-//! of the group that has not processed it, so other groups do not receive it again.
+//! A message is first copied to another broker and its replicas, and then acknowledged or deleted on the source. An
+//! interruption loses nothing, but the next drain copies the message again under the same message id.
 
+mod backlog;
 mod container;
+mod courier;
 mod inventory;
+mod item;
 mod moving;
+mod order;
 mod preview;
 mod queues;
+mod records;
+mod replicas;
 mod settings;
 mod shutdown;
 mod targets;
@@ -24,14 +29,18 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::inventory::{Inventory, Topic};
+use self::order::Unordered;
 pub use self::preview::DrainPreview;
+use self::settings::Settings;
 use self::targets::{History, Targets};
-use super::{Access, Admin, Broker, GroupReport, PartitionReport, lua, parse, words};
+use super::scope::{is_outage, join_all};
+use super::{Access, Admin, Broker, GroupReport, PartitionReport, lua, parse, word, words};
 use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::Error;
 use crate::key;
 use crate::list::PREFIX;
+use crate::mutant::Mutant;
 use crate::reply::{Reply, View};
 use crate::sync::Mutex;
 
@@ -74,7 +83,10 @@ pub struct Drain {
     prefixes: Vec<String>,
     /// Whether the targets may be shutting down too: see [`Admin::drain_for_shutdown`].
     is_for_shutdown: bool,
+    /// The store id and the mark of the broker, by which its promoted replica is recognized.
+    identity: Mutex<Option<(String, u64)>>,
     history: Mutex<History>,
+    unordered: Mutex<Unordered>,
     unrecognized: Mutex<Vec<String>>,
     namespaces: Mutex<Vec<String>>,
     /// The warnings reported so far.
@@ -156,7 +168,8 @@ impl Admin {
     /// Starts or resumes draining a broker, in order to retire it.
     ///
     /// Within 12 seconds producers stop sending to the broker, while consumers continue to read from it. It is safe to
-    /// interrupt a drain at any time and to resume it from any process.
+    /// interrupt a drain at any time and to resume it from any process. If a replica replaces the broker's server, the
+    /// drain continues there.
     ///
     /// # Errors
     ///
@@ -174,6 +187,8 @@ impl Admin {
             self.cancel_drain(broker).await?;
             return Err(error);
         }
+        let (store, marked_at_ms) = (source.store().await?, source.marked_at_ms().await?);
+        *drain.identity.lock() = marked_at_ms.map(|ms| (store, ms));
         Ok(drain)
     }
 
@@ -207,7 +222,9 @@ impl Drain {
             address: address.clone(),
             prefixes: [PREFIX.into()].into(),
             is_for_shutdown: false,
+            identity: Mutex::new(None),
             history: Mutex::new(History::default()),
+            unordered: Mutex::new(Unordered::default()),
             unrecognized: Mutex::new(Vec::new()),
             namespaces: Mutex::new(Vec::new()),
             warned: Mutex::new(BTreeSet::new()),
@@ -239,6 +256,9 @@ impl Drain {
 
     /// Returns the broker's remaining contents. Call it periodically until [`Drained::is_empty`].
     ///
+    /// The broker first gets the groups, resets and pauses that only other brokers know, because they decide which of its
+    /// messages are unprocessed.
+    ///
     /// # Errors
     ///
     /// [`Error::NotDraining`] if the drain was cancelled or the broker lost its data, and when the broker is
@@ -249,21 +269,58 @@ impl Drain {
         if now.is_empty() { self.look_once().await } else { Ok(now) }
     }
 
+    /// Gives the other brokers everything besides messages that would be lost with this one: the groups, pauses, partition count
+    /// and retention of every topic, unless theirs are newer, and the ids that groups have recorded for deduplication. Call it
+    /// when the broker is empty, and remove the broker only if it succeeds.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LastBroker`] if there is no other broker, and when a broker is full or does not respond. It is safe to repeat.
+    pub async fn copy_topic_settings(&self) -> Result<(), Error> {
+        let source = &self.source().await?;
+        // Each iteration follows a change of a target's replicas.
+        let targets = &loop {
+            if let Some(targets) = Targets::find_writable(self, source).await? {
+                break targets;
+            }
+        };
+        self.restore_order(targets, None).await?;
+        let (_, settings) = &self.merged_inventory(source, source.now_ms().await?).await?;
+        let copied = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;
+        // Services spread the settings from any one broker.
+        if !copied.iter().any(Result::is_ok) {
+            copied.into_iter().collect::<Result<(), Error>>()?;
+        }
+        records::copy_records(source, targets).await?;
+        join_all(targets.iter().map(|target| target.confirm(self)).collect()).await.into_iter().collect()
+    }
+
     async fn look_once(&self) -> Result<Drained, Error> {
         let broker = self.source().await?;
-        let now_ms = broker.now_ms().await?;
         let Some(since) = broker.marked_at_ms().await? else {
             return Err(Error::NotDraining(self.address.clone()));
         };
-        let known_for = Duration::from_millis(now_ms.saturating_sub(since));
-        self.contents(&broker, now_ms, HEARD.saturating_sub(known_for)).await
+        let now_ms = broker.now_ms().await?;
+        if since > now_ms {
+            // The broker's clock was set back, and the mark would otherwise count as new until the clock has caught up.
+            let mark = lua(include_str!("scripts/mark_again.lua"), &[key::DRAINING.into()], [word(now_ms)]);
+            broker.read(mark, parse::any).await?;
+        }
+        let unheard = HEARD.saturating_sub(Duration::from_millis(now_ms.saturating_sub(since)));
+        let (inventory, settings) = self.merged_inventory(&broker, now_ms).await?;
+        Ok(Drained { unheard, ..self.contents(&broker, inventory, &settings, now_ms).await? })
     }
 
-    async fn contents(&self, broker: &Broker, now_ms: u64, unheard: Duration) -> Result<Drained, Error> {
-        let mut now = Drained { unheard, ..Drained::default() };
-        let inventory = Inventory::take(broker, &self.prefixes, now_ms).await?;
+    async fn contents(
+        &self,
+        broker: &Broker,
+        inventory: Inventory,
+        settings: &Settings,
+        now_ms: u64,
+    ) -> Result<Drained, Error> {
+        let mut now = Drained::default();
         for (name, topic) in &inventory.topics {
-            self.look_at(broker, name, topic, now_ms, &mut now).await?;
+            Self::look_at(broker, (name, topic), settings, now_ms, &mut now).await?;
         }
         now.left.extend(inventory.queues.left(broker, now_ms).await?);
         *self.unrecognized.lock() = inventory.queues.unrecognized;
@@ -272,16 +329,15 @@ impl Drain {
     }
 
     async fn look_at(
-        &self,
         broker: &Broker,
-        topic: &str,
-        found: &Topic,
+        (topic, found): (&str, &Topic),
+        settings: &Settings,
         now_ms: u64,
         now: &mut Drained,
     ) -> Result<(), Error> {
         let partitions = broker.reports(topic, &found.unfinished, now_ms).await?;
         let live = broker.live_groups(topic, found, &partitions).await?;
-        let first = now.left.len();
+        let (first, paused) = (now.left.len(), settings.groups(topic));
         let mut add = |group: Option<&str>, kind, messages, consumed| {
             let topic = String::from(topic);
             match now.left.iter_mut().skip(first).find(|left| left.group.as_deref() == group && left.kind == kind) {
@@ -295,7 +351,9 @@ impl Drain {
                 add(None, LeftKind::Unclaimed, partition.length, false);
             }
             for group in &partition.groups {
-                let consumed = live.contains(&group.group);
+                // A paused group only finishes its messages in flight.
+                let is_paused = paused.get(group.group.as_str()) == Some(&true) && group.pending == 0;
+                let consumed = live.contains(&group.group) && !is_paused;
                 add(Some(&group.group), LeftKind::Backlog, group.pending.saturating_add(group.lag), consumed);
                 if group.retrying > 0 {
                     let bucket = key::retry_bucket(topic, partition.partition, &group.group);
@@ -321,8 +379,25 @@ impl Drain {
         Ok(())
     }
 
+    /// The draining broker: the server at its address, or else the replica that has replaced it.
     async fn source(&self) -> Result<Broker, Error> {
-        self.admin.broker_at(&self.address).await
+        let (found, identity) = (self.admin.broker_at(&self.address).await, self.identity.lock().clone());
+        let (Err(Error::NoSuchBroker(_)), Some((store, marked_at_ms))) = (&found, identity) else { return found };
+        for broker in self.admin.ready_in(&self.admin.client.fleet()) {
+            let is_same =
+                async { Ok(broker.marked_at_ms().await? == Some(marked_at_ms) && broker.store().await? == store) };
+            if is_same.await.or_else(|error| if is_outage(&error) { Ok(false) } else { Err(error) })? {
+                let address = &broker.info.address;
+                let message = alloc::format!("{address} has replaced {}, so the drain continues there", self.address);
+                self.warn(Diagnostic::warning("drain_follows_failover", message).with_broker(address.clone()));
+                return Ok(broker);
+            }
+        }
+        found
+    }
+
+    fn is_mutant(&self, mutant: Mutant) -> bool {
+        self.admin.client.admin_shared().mutant == Some(mutant)
     }
 
     fn note_namespaces(&self, names: Vec<String>) {

@@ -17,6 +17,7 @@ use crate::driver::certificates::Certificates;
 use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::message::Message;
 use crate::id::BrokerId;
+use crate::mutant::Mutant;
 use crate::op::{OpError, Reject};
 use crate::options::Options;
 use crate::reply::ErrorClass;
@@ -36,6 +37,7 @@ pub(in crate::driver) struct Shared {
     /// The ACL user, if it is the same for all brokers.
     pub(super) user: Option<String>,
     pub(super) certificates: Arc<Certificates>,
+    pub(super) mutant: Option<Mutant>,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
 }
@@ -47,7 +49,8 @@ impl Shared {
         let (send_init, connect) = (config.timing.send_init, config.timing.connect);
         let (user, certificates) = (super::doctor::configured_user(options), Arc::new(Certificates::new()));
         let reported = Mutex::new(BTreeSet::new());
-        Self { send_init, connect, placement: config.placement, namespace, user, certificates, reported }
+        let mutant = Mutant::ALL.iter().copied().find(|mutant| config.is_mutant(*mutant));
+        Self { send_init, connect, placement: config.placement, namespace, user, certificates, mutant, reported }
     }
 
     pub(in crate::driver) fn certificates(&self) -> Arc<Certificates> {

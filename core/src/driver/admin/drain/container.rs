@@ -1,54 +1,63 @@
 //! The Redis structures that hold messages, and how a page of each is read, copied and removed.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::slice::from_ref;
 
 use bytes::Bytes;
 
 use super::Broker;
+use super::item::Item;
 use crate::command::Arg;
-use crate::driver::admin::{PAGE, PAGE_BYTES, SCRIPT_VALUES, lua, on, parse, word};
+use crate::driver::admin::{PAGE, PAGE_BYTES, lua, on, parse, word};
 use crate::driver::client::Error;
-use crate::key::{Bucket, Key};
-use crate::name::fnv1a;
+use crate::key::{self, Bucket, Key};
 use crate::reply::{Entries, Reply, StreamId, View};
 use crate::script::Script;
 
-/// The consumer name under which a backlog is taken. Other consumers claim its entries if the drain dies.
-pub(super) const MOVER: &str = "@drain";
 /// Messages due sooner than this are left to running consumers, which may be moving them already.
 const MARGIN_MS: u32 = 5_000;
 
+/// A partition of a topic.
+#[derive(Clone, Copy)]
+pub(super) struct Partition<'a> {
+    pub(super) topic: &'a str,
+    pub(super) number: u32,
+}
+
+impl Partition<'_> {
+    pub(super) fn stream(self) -> Key {
+        key::partition(self.topic, self.number)
+    }
+
+    pub(super) fn retry_stream(self, group: &str) -> Key {
+        key::retry_stream(self.topic, self.number, group)
+    }
+
+    fn bucket(self, group: Option<&str>) -> Bucket {
+        match group {
+            Some(group) => key::retry_bucket(self.topic, self.number, group),
+            None => key::delay_bucket(self.topic, self.number),
+        }
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(super) enum Container<'a> {
-    /// A group's unfinished entries, of which `pending` were delivered. They go to its retry stream, hidden from other groups.
-    /// A delivered entry is taken once it has been idle for `min_idle_ms`.
-    Backlog { from: &'a Key, to: &'a Key, group: &'a str, pending: u64, min_idle_ms: u32 },
-    /// A stream without groups.
-    Stream(&'a Key),
-    /// Scheduled messages or retries. `store` is the store id of the draining broker.
-    Bucket { bucket: &'a Bucket, partition: u32, has_consumer: bool, store: &'a str },
+    /// Entries that go to the target's partition, where every group reads them. `groups` have yet to acknowledge the originals.
+    /// The originals are kept unless `deletes`, because another group may have them in flight.
+    Shared { partition: Partition<'a>, groups: &'a [String], deletes: bool },
+    /// Entries of the stream `from` that go to one group's retry stream, hidden from other groups.
+    Backlog { partition: Partition<'a>, from: &'a Key, group: &'a str },
+    /// A group's retries, or scheduled messages. `store` is the store id of the draining broker.
+    Bucket { partition: Partition<'a>, group: Option<&'a str>, has_consumer: bool, store: &'a str },
+    /// The dead letters of a topic.
+    Dead(&'a str),
     /// A list queue, or its rejected messages.
     List(&'a Key),
     /// The delayed messages of a list queue.
-    Delayed(&'a Key),
-}
-
-/// One message in transit.
-pub(super) struct Item {
-    /// Identifies the message on the source: an entry id, a bucket item or a list element.
-    id: Bytes,
-    /// The arguments that store it on a target.
-    values: Vec<Bytes>,
-    /// The hash of its ordering key.
-    pub(super) key: Option<u64>,
-}
-
-impl Item {
-    /// Whether the message is written by a command of its own, so that a refusal affects no other message.
-    pub(super) fn is_oversized(&self) -> bool {
-        self.values.len() > SCRIPT_VALUES || self.values.iter().map(Bytes::len).sum::<usize>() > PAGE_BYTES
-    }
+    Delayed { set: &'a Key, has_consumer: bool },
 }
 
 /// The messages at the front of a container that stay on the source.
@@ -61,132 +70,166 @@ pub(super) struct Skipped {
 impl Skipped {
     pub(super) fn add(&mut self, item: &Item) {
         self.count += 1;
-        self.last = self.last.max(StreamId::parse(&item.id));
+        self.last = self.last.max(StreamId::parse(item.id()));
     }
 }
 
 impl Container<'_> {
     pub(super) fn is_of_queue(self) -> bool {
-        matches!(self, Self::List(_) | Self::Delayed(_))
+        matches!(self, Self::List(_) | Self::Delayed { .. })
     }
 
-    /// Reads the oldest messages after the skipped ones.
-    pub(super) async fn read(self, source: &Broker, skipped: &Skipped) -> Result<Vec<Item>, Error> {
-        let after = skipped.last.unwrap_or(StreamId::MIN);
+    /// The partition of a message on the source. Messages of list queues count as partition 0.
+    pub(super) fn partition_of(self, item: &Item) -> u32 {
         match self {
-            Self::Backlog { from, group, pending, min_idle_ms, .. } => {
-                // Pending entries that were trimmed produce empty pages.
-                for _ in 0..=pending.div_ceil(PAGE as u64) {
-                    let args = [word(group), word(MOVER), word(PAGE), word(min_idle_ms), word(PAGE_BYTES), word(after)];
-                    let page =
-                        source.eval(Script::Take, from_ref(from), args.map(Arg::Bytes).into(), parse::range).await?;
-                    if !page.is_empty() {
-                        return Ok(entries(&page));
-                    }
-                }
-                Ok(Vec::new())
+            Self::Shared { partition, .. } | Self::Backlog { partition, .. } | Self::Bucket { partition, .. } => {
+                partition.number
             }
-            Self::Stream(stream) => Ok(entries(&source.range(stream, after, StreamId::MAX, PAGE).await?.entries)),
-            Self::Bucket { bucket, has_consumer, store, .. } => {
+            Self::Dead(_) => item.number("dead-partition").and_then(|number| number.try_into().ok()).unwrap_or(0),
+            Self::List(_) | Self::Delayed { .. } => 0,
+        }
+    }
+
+    /// The stream from which consumers read the copies in the target's partition `number`, if the copies go to one.
+    pub(super) fn destination(self, number: u32) -> Option<Key> {
+        match self {
+            Self::Shared { partition, .. } => Some(Partition { number, ..partition }.stream()),
+            Self::Backlog { partition, group, .. } => Some(Partition { number, ..partition }.retry_stream(group)),
+            _ => None,
+        }
+    }
+
+    /// Reads the oldest messages after the skipped ones. The entries of groups are [taken](super::backlog) instead.
+    pub(super) async fn read(self, source: &Broker, skipped: &Skipped) -> Result<Vec<Item>, Error> {
+        let range = async |stream: Key| {
+            let after = skipped.last.unwrap_or(StreamId::MIN);
+            source.range(&stream, after, StreamId::MAX, PAGE).await.map(|range| entries(&range.entries))
+        };
+        let page = |key, margin| {
+            let args = [skipped.count, PAGE, PAGE_BYTES].map(word).into_iter().chain([margin]);
+            source.read(lua(include_str!("../scripts/queue_page.lua"), from_ref(key), args), elements)
+        };
+        match self {
+            Self::Backlog { .. } => Ok(Vec::new()),
+            Self::Shared { partition, .. } => {
+                let entries = range(partition.stream()).await?.into_iter();
+                Ok(entries.map(|(id, fields)| Item::of_partition(id, fields)).collect())
+            }
+            Self::Dead(topic) => {
+                let entries = range(key::dead_letters(topic)).await?.into_iter();
+                Ok(entries.map(|(id, fields)| dead_letter(id, fields)).collect())
+            }
+            Self::Bucket { partition, group, has_consumer, store } => {
                 let from = if has_consumer { word(MARGIN_MS) } else { word("-") };
                 let args = [from, word(PAGE), word(PAGE_BYTES), word(skipped.count)].map(Arg::Bytes);
-                let keys = [bucket.items.clone(), bucket.bodies.clone()];
-                source.eval(Script::Waits, &keys, args.into(), |reply| waiting(reply, store)).await
+                let Bucket { items, bodies, .. } = partition.bucket(group);
+                let parse = |reply: &Reply| waiting(reply, &format!("{store}/{}/", partition.number));
+                source.eval(Script::Waits, &[items, bodies], args.into(), parse).await
             }
-            Self::List(key) | Self::Delayed(key) => {
-                let args = [skipped.count, PAGE, PAGE_BYTES].map(word);
-                source.read(lua(include_str!("../scripts/queue_page.lua"), from_ref(key), args), elements).await
+            Self::List(list) => page(list, Bytes::new()).await,
+            Self::Delayed { set, has_consumer } => {
+                page(set, if has_consumer { word(MARGIN_MS) } else { Bytes::new() }).await
             }
         }
     }
 
-    /// Stores copies on a target whose clock is `offset_ms` ahead of the source's. A full target stores none of them.
-    pub(super) async fn write(self, target: &Broker, offset_ms: i64, items: &[Item]) -> Result<(), Error> {
+    /// Stores copies in the partition `number` of a target whose clock is `offset_ms` ahead of the source's, and returns their
+    /// entry ids if they have any. A full target stores none of them.
+    pub(super) async fn write(
+        self,
+        target: &Broker,
+        (number, offset_ms): (u32, i64),
+        items: &mut [Item],
+    ) -> Result<Vec<StreamId>, Error> {
         let command = match self {
-            Self::Backlog { to, group, .. } => return append(target, to, group, items).await,
-            Self::Stream(stream) => return append(target, stream, "", items).await,
-            Self::Bucket { bucket, partition, .. } => {
-                let args = [word(offset_ms), word(partition)].into_iter().chain(counted(items));
+            Self::Shared { partition, .. } => {
+                return append(target, &Partition { number, ..partition }.stream(), "", items).await;
+            }
+            Self::Backlog { partition, group, .. } => {
+                return append(target, &Partition { number, ..partition }.retry_stream(group), group, items).await;
+            }
+            Self::Dead(topic) => {
+                // A replay adds the message to the retry stream of this partition.
+                let named = items.iter_mut().filter(|item| item.number("dead-partition").is_some());
+                named.for_each(|item| item.set("dead-partition", word(number)));
+                return append(target, &key::dead_letters(topic), "", items).await;
+            }
+            Self::Bucket { partition, group, .. } => {
+                let args = [word(offset_ms), word(number)].into_iter().chain(counted(items));
+                let bucket = Partition { number, ..partition }.bucket(group);
                 lua(include_str!("../scripts/bucket_put.lua"), &keys_of(bucket), args)
             }
-            Self::List(list) => on("LPUSH", list, values(items)),
-            Self::Delayed(set) => {
-                let args = [word(offset_ms)].into_iter().chain(values(items));
+            Self::List(list) => on("LPUSH", list, items.iter().flat_map(Item::values)),
+            Self::Delayed { set, .. } => {
+                let args = [word(offset_ms)].into_iter().chain(items.iter().flat_map(Item::values));
                 lua(include_str!("../scripts/delayed_put.lua"), from_ref(set), args)
             }
         };
-        target.read(command, parse::any).await
+        target.read(command, parse::any).await.map(|()| Vec::new())
     }
 
     /// Removes copied messages from the source.
     pub(super) async fn remove(self, source: &Broker, items: &[Item]) -> Result<(), Error> {
-        let ids: Vec<Bytes> = items.iter().map(|item| item.id.clone()).collect();
+        let ids = items.iter().map(|item| item.id().clone());
         let command = match self {
+            Self::Shared { partition, groups, deletes } => {
+                let head = [word(u8::from(deletes)), word(groups.len())].into_iter().chain(groups.iter().map(word));
+                lua(include_str!("../scripts/remove_backlog.lua"), &[partition.stream()], head.chain(ids))
+            }
             Self::Backlog { from, group, .. } => on("XACK", from, [word(group)].into_iter().chain(ids)),
-            Self::Stream(stream) => on("XDEL", stream, ids),
-            Self::Bucket { bucket, partition, .. } => {
-                let args = [word(partition)].into_iter().chain(ids).map(Arg::Bytes).collect();
-                return source.eval(Script::Cancel, &keys_of(bucket), args, parse::any).await;
+            Self::Dead(topic) => on("XDEL", &key::dead_letters(topic), ids),
+            Self::Bucket { partition, group, .. } => {
+                let args = [word(partition.number)].into_iter().chain(ids).map(Arg::Bytes).collect();
+                return source.eval(Script::Cancel, &keys_of(partition.bucket(group)), args, parse::any).await;
             }
             Self::List(list) => lua(include_str!("../scripts/queue_remove.lua"), from_ref(list), ids),
-            Self::Delayed(set) => on("ZREM", set, ids),
+            Self::Delayed { set, .. } => on("ZREM", set, ids),
         };
         source.read(command, parse::any).await
     }
 }
 
-async fn append(target: &Broker, stream: &Key, group: &str, items: &[Item]) -> Result<(), Error> {
+async fn append(target: &Broker, stream: &Key, group: &str, items: &[Item]) -> Result<Vec<StreamId>, Error> {
     if let [item] = items
         && item.is_oversized()
     {
-        return target.append_oversized(stream, group, item.values.clone()).await;
+        return target.append_oversized(stream, group, item.values().collect()).await.map(|id| [id].into());
     }
     let args = [word(group)].into_iter().chain(counted(items)).map(Arg::Bytes).collect();
-    target.eval(Script::Put, from_ref(stream), args, parse::any).await
+    target.eval(Script::Put, from_ref(stream), args, parse::ids).await
 }
 
-fn keys_of(bucket: &Bucket) -> [Key; 3] {
-    [&bucket.items, &bucket.bodies, &bucket.index].map(Key::clone)
-}
-
-fn values(items: &[Item]) -> impl Iterator<Item = Bytes> {
-    items.iter().flat_map(|item| item.values.iter().cloned())
+fn keys_of(bucket: Bucket) -> [Key; 3] {
+    [bucket.items, bucket.bodies, bucket.index]
 }
 
 /// Each item's values, preceded by their number.
 fn counted(items: &[Item]) -> impl Iterator<Item = Bytes> {
-    items.iter().flat_map(|item| [word(item.values.len())].into_iter().chain(item.values.iter().cloned()))
+    items.iter().flat_map(|item| [word(item.value_count())].into_iter().chain(item.values()))
 }
 
-fn entries(page: &Entries) -> Vec<Item> {
-    let item = |at| {
-        let values: Vec<Bytes> =
-            page.fields(at).flat_map(|(name, value)| [name, value]).map(Bytes::copy_from_slice).collect();
-        Item { id: word(page.id(at)), key: key_of(&values), values }
-    };
-    (0..page.len()).map(item).collect()
+/// The id and the fields of each entry.
+pub(super) fn entries(page: &Entries) -> Vec<(StreamId, Vec<Bytes>)> {
+    let fields = |at| page.fields(at).flat_map(|(name, value)| [name, value]).map(Bytes::copy_from_slice).collect();
+    (0..page.len()).map(|at| (page.id(at), fields(at))).collect()
 }
 
-fn key_of(fields: &[Bytes]) -> Option<u64> {
-    fields.chunks(2).find_map(|pair| match pair {
-        [name, key] if name == "key" => Some(fnv1a(key)),
-        _ => None,
-    })
+/// Records when the message was dead-lettered, because the copy gets another entry id.
+fn dead_letter(id: StreamId, fields: Vec<Bytes>) -> Item {
+    let mut item = Item::new(word(id), Vec::new(), fields);
+    item.set("dead-ms", word(item.number("dead-ms").unwrap_or(id.ms)));
+    item
 }
 
 /// Parses `{item, ms left, fields, due time}` for each message of a bucket.
-fn waiting(reply: &Reply, store: &str) -> Option<Vec<Item>> {
+fn waiting(reply: &Reply, prefix: &str) -> Option<Vec<Item>> {
     let item = |view: View<'_>| {
         let mut parts = view.items()?;
         let id = parts.next()?.slice()?;
-        let fields: Vec<Bytes> = parts.nth(1)?.items()?.filter_map(View::slice).collect();
-        // A retry is named after its entry id, which is unique only within one store.
-        let name = if id.get(1) == Some(&b':') { [store.as_bytes(), b"/", &id].concat().into() } else { id.clone() };
-        Some(Item {
-            id,
-            key: key_of(&fields),
-            values: [name, parts.next()?.slice()?].into_iter().chain(fields).collect(),
-        })
+        let fields = parts.nth(1)?.items()?.filter_map(View::slice).collect();
+        // A retry is named after its entry id, which is unique only within one partition of one store.
+        let name = if id.get(1) == Some(&b':') { [prefix.as_bytes(), &id].concat().into() } else { id.clone() };
+        Some(Item::new(id, [name, parts.next()?.slice()?].into(), fields))
     };
     reply.view().items()?.map(item).collect()
 }
@@ -194,7 +237,7 @@ fn waiting(reply: &Reply, store: &str) -> Option<Vec<Item>> {
 fn elements(reply: &Reply) -> Option<Vec<Item>> {
     let item = |view: View<'_>| {
         let values: Vec<Bytes> = view.items()?.filter_map(View::slice).collect();
-        Some(Item { id: values.first()?.clone(), values, key: None })
+        Some(Item::new(values.first()?.clone(), values, Vec::new()))
     };
     reply.view().items()?.map(item).collect()
 }

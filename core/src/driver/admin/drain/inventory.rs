@@ -26,6 +26,9 @@ pub(super) struct Inventory {
 
 #[derive(Default)]
 pub(super) struct Topic {
+    pub(super) partitions: BTreeSet<u32>,
+    /// Whether a partition has entries, but not every registered group.
+    pub(super) lacks_group: bool,
     /// Partitions with unfinished entries or retries.
     pub(super) unfinished: BTreeSet<u32>,
     /// The length of each partition, if the topic's retention keeps handled messages.
@@ -42,6 +45,7 @@ pub(super) struct Probe {
     /// Whether the key has the property that the script tests for.
     pub(super) matches: bool,
     versioned: Option<VersionedRetention>,
+    lacks_group: bool,
 }
 
 impl Inventory {
@@ -49,8 +53,10 @@ impl Inventory {
         let (mut sets, scans) = broker.scan("*", "zset").await?;
         let streams = broker.keys("stream:topic:*", "stream").await?;
         let mut topics = topics(broker, &streams, &sets).await?;
-        let connections = broker.connections().await?;
-        for (name, _) in connections.iter().flatten().filter(|(_, idle_s)| *idle_s <= SILENT_MS / 1_000) {
+        // The server lists the connection of a consumer whose machine has vanished until its keepalive fails.
+        let mut connections = broker.connections().await?;
+        connections.iter_mut().for_each(|all| all.retain(|(_, idle_s)| *idle_s <= SILENT_MS / 1_000));
+        for (name, _) in connections.iter().flatten() {
             if let Some((_, topic, group)) = parse_reader_name(name)
                 && let Some(topic) = topics.get_mut(topic)
             {
@@ -76,7 +82,8 @@ async fn topics(
 ) -> Result<BTreeMap<String, Topic>, Error> {
     let mut topics: BTreeMap<String, Topic> = BTreeMap::new();
     let ours: Vec<_> = streams.iter().filter_map(|stream| Some((stream.as_str(), parse_stream(stream)?))).collect();
-    let keys: Vec<[Key; 2]> = ours.iter().map(|(stream, (topic, _))| [Key::from(*stream), key::meta(topic)]).collect();
+    let keys: Vec<[Key; 3]> =
+        ours.iter().map(|(stream, (topic, _))| [Key::from(*stream), key::meta(topic), key::groups(topic)]).collect();
     let probes = broker.probe(include_str!("../scripts/probe_streams.lua"), &keys).await?;
     for ((stream, (name, partition)), probe) in ours.into_iter().zip(probes) {
         let topic = topics.entry(name.into()).or_default();
@@ -85,8 +92,12 @@ async fn topics(
             continue;
         };
         topic.unfinished.extend(probe.matches.then_some(partition));
-        if key::parse_partition(stream).is_some() && !probe.versioned.unwrap_or_default().retention.is_acked() {
-            topic.retained.insert(partition, probe.length);
+        if key::parse_partition(stream).is_some() {
+            topic.partitions.insert(partition);
+            topic.lacks_group |= probe.lacks_group;
+            if !probe.versioned.unwrap_or_default().retention.is_acked() {
+                topic.retained.insert(partition, probe.length);
+            }
         }
     }
     let delay_index = key::delay_index("");
@@ -138,11 +149,8 @@ fn parse_probes(reply: &Reply) -> Option<Vec<Probe>> {
     let probe = |view: View<'_>| {
         let mut parts = view.items()?;
         let (length, matches) = (parse::unsigned(parts.next()?)?, parts.next()?.as_int()? == 1);
-        Some(Probe {
-            length,
-            matches,
-            versioned: parts.next().and_then(View::as_str).and_then(VersionedRetention::parse),
-        })
+        let versioned = parts.next().and_then(View::as_str).and_then(VersionedRetention::parse);
+        Some(Probe { length, matches, versioned, lacks_group: parts.next().and_then(View::as_int) == Some(1) })
     };
     reply.view().items()?.map(probe).collect::<Option<Vec<_>>>().filter(|probes| !probes.is_empty())
 }

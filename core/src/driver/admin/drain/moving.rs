@@ -1,39 +1,33 @@
-//! Moving messages from a draining broker to other brokers.
+//! Deciding which messages of a draining broker are moved, and where consumers will find them.
 //!
-//! A backlog is taken the way a consumer takes it, so a consumer that returns meanwhile does not handle the same entries.
+//! An entry that no group has received goes to the target's partition, once. Any other goes to the retry stream of each
+//! group that has not handled it, so that the other groups do not receive it again.
 
-use alloc::collections::BTreeSet;
-use alloc::format;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::time::Duration;
+use core::slice::from_ref;
 
-use super::container::{Container, Item, MOVER, Skipped};
-use super::inventory::{Inventory, Topic};
+use super::backlog::{Backlog, Taken};
+use super::container::{Container, Partition, Skipped};
+use super::courier::Courier;
+use super::inventory::Topic;
+use super::item::Item;
 use super::queues::Queue;
-use super::targets::{Failures, Targets, is_full};
+use super::settings::Settings;
+use super::targets::Targets;
 use super::{Broker, Drain, SILENT_MS};
-use crate::command::Arg;
-use crate::diagnostic::Diagnostic;
-use crate::driver::admin::scope::{cause, is_outage};
-use crate::driver::admin::{GroupReport, PAGE, parse, words};
+use crate::driver::admin::{PAGE, PartitionReport, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
-use crate::op::OpError;
+use crate::mutant::Mutant;
 use crate::script::Script;
 
 /// Messages per call, so that the caller can report progress.
 const BUDGET: u64 = 2_000;
-/// Further messages per unit of [`Inventory::cost`]. Every call takes an inventory, so a fixed budget would make a drain
-/// quadratic in the number of topics.
+/// Further messages per unit of [`Inventory::cost`](super::inventory::Inventory::cost). Every call takes an inventory, so a
+/// fixed budget would make a drain quadratic in the number of topics.
 const BUDGET_PER_KEY: u64 = 500;
-/// After this many refused oversized messages of one topic or queue, the targets are assumed to be full.
-const REFUSALS: usize = 16;
-/// The interval and number of checks whether a target has recovered from an oversized message.
-const RECOVERY_PAUSE: Duration = Duration::from_millis(250);
-const RECOVERY_CHECKS: u32 = 20;
-/// A drain for shutdown looks at its broker for longer than this after it has set the mark. A copy that arrived within
-/// this time of the mark is therefore seen, and moved on or reported.
-const FRESH_MARK_MS: u64 = 1_000;
 
 /// Which messages a call moves. Each variant includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,8 +38,8 @@ enum Selection {
 }
 
 impl Drain {
-    /// Moves the messages that will not be consumed here soon to other brokers: the backlog of groups and list queues without
-    /// consumers, topics without groups, scheduled messages, retries that are not due, and dead letters. The backlog of a group
+    /// Moves the messages that will not be consumed here soon to other brokers: the backlog of paused groups and of groups and list
+    /// queues without consumers, topics without groups, scheduled messages, retries that are not due, and dead letters. The backlog of a group
     /// that Flota did not create stays, because its consumers do not read retry streams.
     ///
     /// Returns the number of messages moved; call it again until that is 0. One call moves a few thousand messages, or more
@@ -53,8 +47,10 @@ impl Drain {
     ///
     /// # Errors
     ///
-    /// When nothing could be moved because a broker is unavailable, full or refuses a message. A key that is partly moved
-    /// waits for its target; a new [`Drain`] sends the rest elsewhere. No message is lost, but the last page may be duplicated.
+    /// When nothing could be moved because a broker is unavailable, full or refuses a message. A server that has lost its
+    /// replicas, or whose replicas do not confirm a copy, counts as unavailable. A key that is partly moved waits for its target,
+    /// except in a drain for shutdown; a new [`Drain`] sends the rest elsewhere.
+    /// No message is lost, but the last page may be duplicated.
     pub async fn move_idle(&self) -> Result<u64, Error> {
         self.move_selected(Selection::Idle).await
     }
@@ -82,39 +78,31 @@ impl Drain {
     }
 
     async fn move_selected(&self, selection: Selection) -> Result<u64, Error> {
-        let source = self.source().await?;
-        let targets = Targets::find(self, &source).await?;
-        let (store, now_ms) = (source.store().await?, source.now_ms().await?);
-        let inventory = Inventory::take(&source, &self.prefixes, now_ms).await?;
-        let mut mover = Mover {
-            drain: self,
-            selection,
-            source: &source,
-            store: &store,
-            now_ms,
-            targets,
-            failed: Failures::new(),
-            current: Current::default(),
-            budget: BUDGET.saturating_add(inventory.cost.saturating_mul(BUDGET_PER_KEY)),
-            moved: 0,
-            error: None,
-        };
+        let source = &self.source().await?;
+        let Some(targets) = Targets::find_writable(self, source).await? else { return Ok(0) };
+        let (store, now_ms) = (&source.store().await?, source.now_ms().await?);
+        let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
+        let courier = Courier::new(self, source, settings, targets);
+        let budget = BUDGET.saturating_add(inventory.cost.saturating_mul(BUDGET_PER_KEY));
+        let mut mover = Mover { drain: self, selection, source, store, settings, courier, budget };
         for (name, topic) in &inventory.topics {
-            mover.current = Current { name, ..Current::default() };
-            let result = mover.topic(topic).await;
-            mover.defer(result);
-            if mover.moved >= mover.budget {
-                return Ok(mover.moved);
+            mover.courier.begin(name);
+            let result = mover.topic(name, topic, now_ms).await;
+            mover.courier.defer(result);
+            if mover.courier.moved() >= mover.budget {
+                return mover.courier.finish();
             }
+            let result = mover.courier.restore_order(Some(name)).await;
+            mover.courier.defer(result);
         }
         // A queue is moved in one call, so that it stays together on one target.
         mover.budget = u64::MAX;
         for (name, queue) in &inventory.queues.found {
-            mover.current = Current { name, ..Current::default() };
-            let result = mover.queue(queue).await;
-            mover.defer(result);
+            mover.courier.begin(name);
+            let result = mover.queue(queue, now_ms).await;
+            mover.courier.defer(result);
         }
-        mover.error.filter(|_| mover.moved == 0).map_or(Ok(mover.moved), Err)
+        mover.courier.finish()
     }
 }
 
@@ -124,107 +112,185 @@ struct Mover<'a> {
     selection: Selection,
     source: &'a Broker,
     store: &'a str,
-    now_ms: u64,
-    targets: Targets,
-    /// Targets that are full or unavailable.
-    failed: Failures,
-    current: Current<'a>,
+    settings: &'a Settings,
+    courier: Courier<'a>,
     budget: u64,
-    moved: u64,
-    /// The first failure. It does not stop the other topics and queues.
-    error: Option<Error>,
 }
 
-/// The topic or queue being moved.
-#[derive(Default)]
-struct Current<'a> {
-    name: &'a str,
-    /// Targets on which the topic has been registered.
-    registered: BTreeSet<usize>,
-    /// The keys of oversized messages that no target accepted. Later messages of these keys must not overtake them.
-    refused: Vec<Option<u64>>,
+/// The groups of one partition whose backlog is moved.
+struct Selected {
+    groups: Vec<String>,
+    /// Those that neither read nor claim, because they are paused or have no consumer.
+    idle: Vec<String>,
+    /// Whether an entry that all of them need can go to the target's partition.
+    can_share: bool,
 }
 
 impl Mover<'_> {
-    fn defer(&mut self, result: Result<(), Error>) {
-        self.error = self.error.take().or(result.err());
-    }
-
-    async fn topic(&mut self, topic: &Topic) -> Result<(), Error> {
-        let (source, store, name) = (self.source, self.store, self.current.name);
-        let reports = source.reports(name, &topic.unfinished, self.now_ms).await?;
-        let live = source.live_groups(name, topic, &reports).await?;
+    async fn topic(&mut self, name: &str, topic: &Topic, now_ms: u64) -> Result<(), Error> {
+        let (source, store) = (self.source, self.store);
+        let reports = source.reports(name, &topic.unfinished, now_ms).await?;
+        let mut running = source.live_groups(name, topic, &reports).await?;
+        let registered = self.settings.groups(name);
+        running.retain(|group| registered.get(group.as_str()) != Some(&true));
         for report in &reports {
-            let partition = report.partition;
+            let partition = Partition { topic: name, number: report.partition };
             if report.groups.is_empty() {
-                self.transfer(Container::Stream(&key::partition(name, partition))).await?;
+                self.transfer(Container::Shared { partition, groups: &[], deletes: true }).await?;
             }
-            for group in &report.groups {
-                let has_consumer = live.contains(&group.group);
-                let has_backlog = group.pending.saturating_add(group.lag) > 0;
-                let is_selected = !has_consumer || self.selection >= Selection::Undelivered;
-                if has_backlog && is_selected && source.is_registered(name, &group.group).await? {
-                    let result = self.backlog(partition, group).await;
-                    self.defer(result);
-                }
-                if group.retrying > 0 {
-                    let bucket = &key::retry_bucket(name, partition, &group.group);
-                    let has_consumer = has_consumer && self.selection < Selection::All;
-                    self.transfer(Container::Bucket { bucket, partition, has_consumer, store }).await?;
-                }
+            let selected =
+                self.select(name, report, |group| registered.contains_key(group), |group| running.contains(group));
+            let result = self.backlog(partition, &selected).await;
+            self.courier.defer(result);
+            for group in report.groups.iter().filter(|group| group.retrying > 0) {
+                let has_consumer = running.contains(&group.group) && self.selection < Selection::All;
+                self.transfer(Container::Bucket { partition, group: Some(&group.group), has_consumer, store }).await?;
             }
         }
         if topic.has_scheduled {
             let has_consumer = self.selection < Selection::All && source.is_read(name, topic).await?;
-            for partition in source.partitions_with_scheduled(name).await? {
-                let bucket = &key::delay_bucket(name, partition);
-                self.transfer(Container::Bucket { bucket, partition, has_consumer, store }).await?;
+            for number in source.partitions_with_scheduled(name).await? {
+                let partition = Partition { topic: name, number };
+                self.transfer(Container::Bucket { partition, group: None, has_consumer, store }).await?;
             }
         }
         if topic.dead > 0 {
-            self.transfer(Container::Stream(&key::dead_letters(name))).await?;
+            self.transfer(Container::Dead(name)).await?;
         }
         Ok(())
     }
 
-    async fn backlog(&mut self, partition: u32, report: &GroupReport) -> Result<(), Error> {
-        let (topic, group) = (self.current.name, report.group.as_str());
-        let to = &key::retry_stream(topic, partition, group);
-        // The retry stream comes first: its entries are older, and may be the backlog of an earlier drain.
-        let streams = [to.clone(), key::partition(topic, partition)];
-        let min_idle_ms = if self.selection == Selection::All { 0 } else { SILENT_MS };
-        for from in &streams {
-            self.transfer(Container::Backlog { from, to, group, pending: report.pending, min_idle_ms }).await?;
-        }
-        self.source.eval(Script::Leave, &streams, [Arg::Text(group.into()), MOVER.into()].into(), parse::any).await
+    fn select(
+        &self,
+        topic: &str,
+        report: &PartitionReport,
+        is_registered: impl Fn(&str) -> bool,
+        is_running: impl Fn(&str) -> bool,
+    ) -> Selected {
+        let with_backlog = report.groups.iter().filter(|group| group.pending.saturating_add(group.lag) > 0);
+        let mut groups: Vec<String> = with_backlog.map(|group| group.group.clone()).collect();
+        groups.retain(|group| is_registered(group) && (!is_running(group) || self.selection >= Selection::Undelivered));
+        let idle = groups.iter().filter(|group| !is_running(group)).cloned().collect();
+        let is_whole = groups.len() == report.groups.len() && groups.len() == self.settings.groups(topic).len();
+        Selected { groups, idle, can_share: is_whole && !self.settings.has_length_limit(topic) }
     }
 
-    async fn queue(&mut self, queue: &Queue) -> Result<(), Error> {
+    async fn backlog(&mut self, partition: Partition<'_>, selected: &Selected) -> Result<(), Error> {
+        // Retry streams come first: their entries are older, and may be the backlog of an earlier drain.
+        for group in &selected.groups {
+            self.take_all(partition, &partition.retry_stream(group), from_ref(group), None).await?;
+        }
+        if selected.groups.is_empty() {
+            return Ok(());
+        }
+        self.take_all(partition, &partition.stream(), &selected.groups, Some(selected)).await
+    }
+
+    /// Moves the backlog that `groups` have in the stream `from`. `selected` is `None` for a retry stream.
+    async fn take_all(
+        &mut self,
+        partition: Partition<'_>,
+        from: &Key,
+        groups: &[String],
+        selected: Option<&Selected>,
+    ) -> Result<(), Error> {
+        let min_idle_ms = if self.selection == Selection::All { 0 } else { SILENT_MS };
+        let mut backlog = Backlog::new(self.source, from, groups, min_idle_ms);
+        let moved = async {
+            while self.wants_more()? {
+                let Some(page) = backlog.take().await? else { break };
+                self.distribute(partition, from, page, selected).await?;
+                self.courier.rotate();
+            }
+            Ok(())
+        };
+        moved.await.and(backlog.release().await)
+    }
+
+    /// Moves each entry of a page to the target's partition, or to the retry streams of its groups.
+    async fn distribute(
+        &mut self,
+        partition: Partition<'_>,
+        from: &Key,
+        page: Vec<Taken>,
+        selected: Option<&Selected>,
+    ) -> Result<(), Error> {
+        // Runs of consecutive entries that the same groups need.
+        let mut shared: Vec<(Vec<String>, Vec<Item>)> = Vec::new();
+        let (mut by_group, mut multiplies) = (BTreeMap::<String, Vec<Item>>::new(), false);
+        for Taken { item, mut needs } in page {
+            let unread = needs.iter().filter(|(_, deliveries)| *deliveries == 0);
+            let groups: Vec<String> = unread.map(|(group, _)| group.clone()).collect();
+            if selected.is_some_and(|selected| self.shares(partition.topic, &item, &groups, selected)) {
+                needs.retain(|(_, deliveries)| *deliveries > 0);
+                match shared.last_mut() {
+                    Some((last, items)) if *last == groups => items.push(item.clone()),
+                    _ => shared.push((groups, [item.clone()].into())),
+                }
+            }
+            multiplies |= needs.len() > 1;
+            for (group, deliveries) in needs {
+                let deliveries = if self.drain.is_mutant(Mutant::DrainForgetsAttempt) { 0 } else { deliveries };
+                by_group.entry(group).or_default().push(item.clone().delivered(deliveries));
+            }
+        }
+        for (group, items) in by_group {
+            if multiplies {
+                self.courier.spare_crowded_targets().await?;
+            }
+            self.move_taken(Container::Backlog { partition, from, group: &group }, items).await?;
+        }
+        for (groups, items) in shared {
+            let deletes = selected.is_some_and(|selected| selected.can_share && selected.groups.len() == groups.len());
+            self.move_taken(Container::Shared { partition, groups: &groups, deletes }, items).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether an entry that was never delivered to `groups` goes to the target's partition.
+    fn shares(&self, topic: &str, item: &Item, groups: &[String], selected: &Selected) -> bool {
+        // A foreign entry has no place for its age, except in a retry stream.
+        if item.is_foreign() {
+            return false;
+        }
+        let is_for_all = selected.can_share && groups.len() == selected.groups.len();
+        let Some(key) = item.key() else { return is_for_all };
+        // In a retry stream, the entry would overtake the shared ones of its key. The order of a waiting group counts for more
+        // than the duplicate that a group gets if it has started to run meanwhile.
+        let follows_shared =
+            groups.iter().any(|group| selected.idle.contains(group)) && self.drain.history.lock().is_shared(topic, key);
+        // A running group would read the newer messages of the key before they can be put behind this one.
+        follows_shared || (is_for_all && selected.idle.len() == selected.groups.len())
+    }
+
+    async fn move_taken(&mut self, container: Container<'_>, items: Vec<Item>) -> Result<(), Error> {
+        if self.drain.is_mutant(Mutant::TakenIsGone) {
+            container.remove(self.source, &items).await?;
+        }
+        self.courier.move_page(container, items).await.map(drop)
+    }
+
+    async fn queue(&mut self, queue: &Queue, now_ms: u64) -> Result<(), Error> {
         let Some(spec) = &queue.spec else { return Ok(()) };
-        self.targets.rotate();
+        self.courier.rotate();
         if queue.counts.rejected > 0 {
             self.transfer(Container::List(&spec.rejected())).await?;
         }
-        if queue.has_consumer && self.selection == Selection::Idle {
-            return Ok(());
-        }
-        // Expired leases return to the front of the queue, newest first, which restores their order.
-        let expired: Vec<Key> = queue
-            .leases
-            .iter()
-            .rev()
-            .filter(|(_, until_ms)| *until_ms <= self.now_ms || self.selection == Selection::All)
-            .map(|(key, _)| key.clone())
-            .collect();
-        for leases in expired.chunks(PAGE) {
-            let keys = [core::slice::from_ref(spec.queue()), leases].concat();
-            self.source.eval(Script::ListBack, &keys, Vec::new(), parse::any).await?;
-        }
-        if queue.counts.length > 0 || !expired.is_empty() {
-            self.transfer(Container::List(spec.queue())).await?;
+        if !queue.has_consumer || self.selection > Selection::Idle {
+            // Expired leases return to the front of the queue, newest first, which restores their order.
+            let is_expired = |(_, until_ms): &&(Key, u64)| *until_ms <= now_ms || self.selection == Selection::All;
+            let expired: Vec<Key> = queue.leases.iter().rev().filter(is_expired).map(|(key, _)| key.clone()).collect();
+            for leases in expired.chunks(PAGE) {
+                let keys = [from_ref(spec.queue()), leases].concat();
+                self.source.eval(Script::ListBack, &keys, Vec::new(), parse::any).await?;
+            }
+            if queue.counts.length > 0 || !expired.is_empty() {
+                self.transfer(Container::List(spec.queue())).await?;
+            }
         }
         if queue.counts.scheduled > 0 {
-            self.transfer(Container::Delayed(spec.delayed())).await?;
+            let has_consumer = queue.has_consumer && self.selection < Selection::All;
+            self.transfer(Container::Delayed { set: spec.delayed(), has_consumer }).await?;
         }
         Ok(())
     }
@@ -232,149 +298,25 @@ impl Mover<'_> {
     /// Moves the messages of a container, oldest first, until it is empty or the budget is spent.
     async fn transfer(&mut self, container: Container<'_>) -> Result<(), Error> {
         let mut skipped = Skipped::default();
-        while self.moved < self.budget && self.current.refused.len() < REFUSALS {
-            // Reading a backlog counts as a delivery, so first check that a target is left.
-            self.pick(None, &self.failed)?;
+        while self.wants_more()? {
             let page = container.read(self.source, &skipped).await?;
             if page.is_empty() {
                 break;
             }
-            let mut batch = Vec::new();
-            for item in page {
-                if item.key.is_some() && self.current.refused.contains(&item.key) {
-                    skipped.add(&item);
-                } else if item.is_oversized() {
-                    self.move_batch(container, core::mem::take(&mut batch)).await?;
-                    if !self.move_oversized(container, &item).await? {
-                        skipped.add(&item);
-                    }
-                } else {
-                    batch.push(item);
-                }
-            }
-            self.move_batch(container, batch).await?;
+            self.courier.move_page(container, page).await?.iter().for_each(|item| skipped.add(item));
             if !container.is_of_queue() {
-                self.targets.rotate();
+                self.courier.rotate();
             }
         }
         Ok(())
     }
 
-    /// Moves messages with one write per target. Each iteration places a message or excludes a target.
-    async fn move_batch(&mut self, container: Container<'_>, mut items: Vec<Item>) -> Result<(), Error> {
-        while let Some(first) = items.first() {
-            let index = self.pick(first.key, &self.failed)?;
-            let batch: Vec<Item>;
-            (batch, items) = items.into_iter().partition(|item| self.pick(item.key, &self.failed) == Ok(index));
-            match self.copy(container, index, &batch).await {
-                Ok(()) if self.is_safe_on(index).await? => self.remove(container, &batch).await?,
-                Ok(()) => items.extend(batch),
-                Err(error) if is_full(&error) || is_outage(&error) => {
-                    self.exclude(index, error);
-                    items.extend(batch);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns false if no target accepts the message. The targets remain in use for smaller ones.
-    async fn move_oversized(&mut self, container: Container<'_>, item: &Item) -> Result<bool, Error> {
-        let (items, mut failed) = (core::slice::from_ref(item), self.failed.clone());
-        let error = loop {
-            let index = match self.pick(item.key, &failed) {
-                Ok(index) => index,
-                Err(error) => break error,
-            };
-            let Err(error) = self.copy(container, index, items).await else {
-                if self.is_safe_on(index).await? {
-                    return self.remove(container, items).await.map(|()| true);
-                }
-                failed.clone_from(&self.failed);
-                continue;
-            };
-            if !self.targets.at(index).broker.recovers().await? {
-                self.exclude(index, error.clone());
-            }
-            failed.insert(index, error);
-        };
-        let message = format!("cannot move an oversized message of {}: {}", self.current.name, cause(&error));
-        let diagnostic = Diagnostic::warning("drain_message_refused", message).with_broker(self.drain.address.clone());
-        self.drain.warn(
-            diagnostic
-                .with_remedy("consume the message, or raise maxmemory or proto-max-bulk-len on the other brokers"),
-        );
-        self.current.refused.push(item.key);
-        self.defer(Err(error));
-        Ok(false)
-    }
-
-    /// Whether copies that were just written to a target may be removed from the source. They may not if the target began
-    /// to drain so long before that it could have been found empty. A draining target gets no further copies.
-    async fn is_safe_on(&mut self, index: usize) -> Result<bool, Error> {
-        if !self.drain.is_for_shutdown {
-            return Ok(true);
-        }
-        let target = &self.targets.at(index).broker;
-        let Some(marked_at_ms) = target.marked_at_ms().await? else { return Ok(true) };
-        self.failed.insert(index, Error::NoSuchBroker(target.info.address.clone()));
-        Ok(target.now_ms().await?.saturating_sub(marked_at_ms) < FRESH_MARK_MS)
-    }
-
-    fn exclude(&mut self, index: usize, error: Error) {
-        let address = &self.targets.at(index).broker.info.address;
-        let message = format!("cannot move messages to {address}: {}", cause(&error));
-        let remedy = "to keep the order of partly moved keys, restore this broker before restarting the drain";
-        self.drain
-            .warn(Diagnostic::warning("drain_target_failed", message).with_broker(address.clone()).with_remedy(remedy));
-        self.failed.insert(index, error);
-    }
-
-    fn pick(&self, key: Option<u64>, failed: &Failures) -> Result<usize, Error> {
-        self.targets.pick(self.current.name, key, &self.drain.history.lock(), failed)
-    }
-
-    async fn copy(&mut self, container: Container<'_>, index: usize, items: &[Item]) -> Result<(), Error> {
-        let (target, name) = (self.targets.at(index), self.current.name);
-        if !container.is_of_queue() && !self.current.registered.contains(&index) {
-            self.source.introduce(name, &target.broker).await?;
-            self.current.registered.insert(index);
-        }
-        let result = container.write(&target.broker, target.offset_ms, items).await;
-        // A write without a reply may have been executed.
-        if matches!(result, Ok(()) | Err(Error::Op(OpError::Ambiguous(_)))) {
-            self.drain.history.lock().pin(name, items.iter().filter_map(|item| item.key), target);
-        }
-        result
-    }
-
-    async fn remove(&mut self, container: Container<'_>, items: &[Item]) -> Result<(), Error> {
-        container.remove(self.source, items).await?;
-        self.moved += items.len() as u64;
-        Ok(())
+    fn wants_more(&self) -> Result<bool, Error> {
+        Ok(self.courier.moved() < self.budget && self.courier.accepts_more()?)
     }
 }
 
 impl Broker {
-    /// Waits until the broker accepts writes again after refusing an oversized message. The enlarged query buffer counts
-    /// against `maxmemory` until the server shrinks it, and a value above `proto-max-bulk-len` closes the connection.
-    async fn recovers(&self) -> Result<bool, Error> {
-        for _ in 0..RECOVERY_CHECKS {
-            self.admin.wait(RECOVERY_PAUSE, |_| false).await?;
-            if self.read(words(["SET", key::nothing().as_str(), "", "XX"]), parse::any).await.is_ok() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Whether the group is in Flota's registry, rather than created by another program.
-    async fn is_registered(&self, topic: &str, group: &str) -> Result<bool, Error> {
-        let entry = words(["HGET", key::groups(topic).as_str(), group]);
-        self.read(entry, |reply| Some(!reply.view().is_nil())).await
-    }
-
     /// Whether the topic has an active consumer. Consumers move due scheduled messages to the partitions.
     pub(super) async fn is_read(&self, topic: &str, found: &Topic) -> Result<bool, Error> {
         if !found.connected.is_empty() {

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Admin, Broker, Drain, Drained, HEARD, Targets};
+use super::{Admin, Broker, Drain, Drained, HEARD, Inventory, Settings, Targets};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 
@@ -44,7 +44,10 @@ impl Admin {
 
 impl Drain {
     async fn preview(&self, source: &Broker) -> Result<DrainPreview, Error> {
-        let contents = self.contents(source, source.now_ms().await?, HEARD).await?;
+        let now_ms = source.now_ms().await?;
+        let inventory = Inventory::take(source, &self.prefixes, now_ms).await?;
+        let contents =
+            Drained { unheard: HEARD, ..self.contents(source, inventory, &Settings::default(), now_ms).await? };
         Ok(DrainPreview { contents, unrecognized_keys: self.unrecognized_keys() })
     }
 }

@@ -144,13 +144,15 @@ impl Queues {
     /// The messages that remain in the queues.
     pub(super) async fn left(&self, broker: &Broker, now_ms: u64) -> Result<Vec<Left>, Error> {
         let mut left = Vec::new();
-        for (key, Queue { counts, has_consumer, .. }) in &self.found {
+        for (key, Queue { counts, has_consumer, leases, .. }) in &self.found {
+            // Either its consumer finishes a message in flight, or the lease expires and the message can be moved.
+            let has_lease = leases.iter().any(|(_, deadline_ms)| *deadline_ms > now_ms);
             let delayed = Key::from(alloc::format!("{key}:delayed"));
             let is_soon = *has_consumer
                 && counts.scheduled > 0
                 && broker.last_due(&delayed).await? < now_ms.saturating_add(SOON_MS);
             for (kind, messages, consumed) in [
-                (LeftKind::Queue, counts.length.saturating_add(counts.in_hand), *has_consumer),
+                (LeftKind::Queue, counts.length.saturating_add(counts.in_hand), *has_consumer || has_lease),
                 (LeftKind::Scheduled, counts.scheduled, is_soon),
                 (LeftKind::Dead, counts.rejected, false),
             ] {

@@ -4,30 +4,66 @@
 //! same choice. If that broker is full or unavailable the next one is used, unless part of the key has been moved already.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
+use super::replicas::{PROMOTION_NOTICE, Replicas, info_number};
 use super::{Broker, Drain};
 use crate::command::Command;
 use crate::config::{Endpoint, Placement};
+use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
 use crate::driver::client::Error;
-use crate::name::fnv1a;
-use crate::name::weigh;
+use crate::mutant::Mutant;
+use crate::name::{MessageId, fnv1a, weigh};
 use crate::reply::{ErrorClass, Reply};
+
+/// Messages that are copied once for each group may fill a target's memory up to this share.
+const CROWDED_PERCENT: u64 = 80;
 
 /// The choices that a drain has made so far. Targets are identified by their seeds, which survive a change of address.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The target of each moved key, by topic.
-    homes: BTreeMap<String, BTreeMap<u64, u64>>,
+    homes: BTreeMap<String, BTreeMap<u64, Home>>,
     /// The address and clock offset of each target.
     targets: BTreeMap<u64, (Endpoint, i64)>,
+    /// The replicas that each server had when the drain last checked it.
+    replicas: Vec<(Endpoint, Replicas)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Home {
+    seed: u64,
+    /// Whether messages of the key were appended to a partition, which consumers read after their retry stream.
+    is_shared: bool,
 }
 
 impl History {
-    pub(super) fn pin(&mut self, topic: &str, keys: impl Iterator<Item = u64>, target: &Target) {
-        self.homes.entry(topic.into()).or_default().extend(keys.map(|key| (key, target.seed)));
+    pub(super) fn pin(&mut self, topic: &str, keys: impl Iterator<Item = u64>, target: &Target, is_shared: bool) {
+        let homes = self.homes.entry(topic.into()).or_default();
+        for key in keys {
+            let was_shared = homes.get(&key).is_some_and(|home| home.is_shared && home.seed == target.seed);
+            homes.insert(key, Home { seed: target.seed, is_shared: is_shared || was_shared });
+        }
+    }
+
+    pub(super) fn is_shared(&self, topic: &str, key: u64) -> bool {
+        self.homes.get(topic).and_then(|homes| homes.get(&key)).is_some_and(|home| home.is_shared)
+    }
+
+    fn replicas(&self, address: &Endpoint) -> Option<Replicas> {
+        self.replicas.iter().find(|(known, _)| known == address).map(|(_, replicas)| *replicas)
+    }
+
+    /// Records the replicas of a server. Returns whether they have changed.
+    fn note_replicas(&mut self, address: &Endpoint, replicas: Replicas) -> bool {
+        let before = self.replicas(address);
+        self.replicas.retain(|(known, _)| known != address);
+        self.replicas.push((address.clone(), replicas));
+        before != Some(replicas)
     }
 }
 
@@ -35,13 +71,17 @@ pub(super) struct Target {
     pub(super) broker: Broker,
     /// How far its clock is ahead of the source's.
     pub(super) offset_ms: i64,
-    seed: u64,
+    pub(super) seed: u64,
+    store: String,
+    replicas: Replicas,
 }
 
 /// The brokers that can receive messages during one call of [`Drain::move_idle`].
 pub(super) struct Targets {
     all: Vec<Target>,
     turn: usize,
+    /// Whether a key that is partly moved waits for its target.
+    keeps_keys_together: bool,
 }
 
 /// The targets that have failed, by index.
@@ -61,11 +101,51 @@ impl Targets {
                 Err(error) => return Err(error),
             }
         }
-        if all.is_empty() { Err(failure) } else { Ok(Self { all, turn: 0 }) }
+        if all.is_empty() {
+            Err(failure)
+        } else {
+            Ok(Self { all, turn: 0, keeps_keys_together: !drain.is_for_shutdown })
+        }
     }
 
-    pub(super) fn brokers(&self) -> impl Iterator<Item = Broker> {
-        self.all.iter().map(|target| target.broker.clone())
+    /// Like [`find`](Self::find), without the servers that a promoted replica may have replaced. Returns `None` if a drain for
+    /// shutdown must first let its caller discover new brokers.
+    pub(super) async fn find_writable(drain: &Drain, source: &Broker) -> Result<Option<Self>, Error> {
+        let mut targets = Self::find(drain, source).await?;
+        if drain.is_mutant(Mutant::DrainSkipsWait) {
+            return Ok(Some(targets));
+        }
+        // Each iteration follows a change of a target's replicas.
+        while targets.note_replicas(drain) {
+            // The other replicas still confirm writes, so only the new primary can show that the lost one was promoted.
+            drain.admin.wait(PROMOTION_NOTICE, |_| false).await?;
+            if drain.is_for_shutdown {
+                return Ok(None);
+            }
+            targets = Self::find(drain, source).await?;
+        }
+        let stores: Vec<String> =
+            targets.all.iter().map(|target| target.store.clone()).chain([source.store().await?]).collect();
+        let verdicts = join_all(targets.all.iter().map(|target| target.verify(drain, &stores)).collect()).await;
+        let mut failure = None;
+        let mut verdicts = verdicts.into_iter();
+        targets
+            .all
+            .retain(|_| verdicts.next().is_some_and(|verdict| verdict.map_err(|why| failure = Some(why)).is_ok()));
+        failure.filter(|_| targets.all.is_empty()).map_or(Ok(Some(targets)), Err)
+    }
+
+    /// Returns whether a target that still has replicas has lost one since the last call.
+    fn note_replicas(&self, drain: &Drain) -> bool {
+        let mut history = drain.history.lock();
+        self.all.iter().fold(false, |has_lost, Target { broker, replicas, .. }| {
+            let has_changed = history.note_replicas(&broker.info.address, *replicas);
+            has_lost || (has_changed && replicas.has_lost_one() && !replicas.has_lost_all())
+        })
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Target> {
+        self.all.iter()
     }
 
     /// Sends the next messages without a key to another broker.
@@ -86,12 +166,15 @@ impl Targets {
         history: &History,
         failed: &Failures,
     ) -> Result<usize, Error> {
-        if let Some(seed) = key.and_then(|key| history.homes.get(topic)?.get(&key))
-            && let Some((address, _)) = history.targets.get(seed)
+        if let Some(home) = key.and_then(|key| history.homes.get(topic)?.get(&key))
+            && let Some((address, _)) = history.targets.get(&home.seed)
         {
-            let index = self.all.iter().rposition(|target| target.seed == *seed);
-            let index = index.ok_or_else(|| Error::NoSuchBroker(address.clone()))?;
-            return failed.get(&index).cloned().map_or(Ok(index), Err);
+            let index = self.all.iter().rposition(|target| target.seed == home.seed);
+            let index = index.ok_or_else(|| Error::NoSuchBroker(address.clone()));
+            let picked = index.and_then(|index| failed.get(&index).cloned().map_or(Ok(index), Err));
+            if picked.is_ok() || self.keeps_keys_together {
+                return picked;
+            }
         }
         let usable = (0..self.all.len()).filter(|index| !failed.contains_key(index));
         let picked = match key {
@@ -102,18 +185,42 @@ impl Targets {
             failed.values().find(|error| !is_full(error)).cloned().unwrap_or_else(|| Error::NoRoom(topic.into()))
         })
     }
+
+    /// The indexes of the two targets on which consumers look up whether a message has been handled.
+    pub(super) fn record_brokers(&self, message: MessageId) -> Vec<usize> {
+        let mut indexes: Vec<usize> = (0..self.all.len()).collect();
+        indexes.sort_by_key(|index| Reverse(weigh(fnv1a(self.at(*index).store.as_bytes()), fnv1a(&message.0))));
+        indexes.truncate(2);
+        indexes
+    }
 }
 
 impl Target {
+    /// Waits until the target's replicas have every copy so far.
+    pub(super) async fn confirm(&self, drain: &Drain) -> Result<(), Error> {
+        if drain.is_mutant(Mutant::DrainSkipsWait) || self.replicas.confirm(&self.broker).await? {
+            return Ok(());
+        }
+        Err(self.refuse(drain, "its replicas do not confirm writes", "restore its replicas"))
+    }
+
+    /// Whether the target should keep the rest of its memory for other topics.
+    pub(super) async fn is_crowded(&self) -> Result<bool, Error> {
+        let info = self.broker.info_text(Some("memory")).await?.unwrap_or_default();
+        let [used, most] = ["used_memory:", "maxmemory:"].map(|name| info_number(&info, name).unwrap_or(0));
+        Ok(most > 0 && used / CROWDED_PERCENT >= most / 100)
+    }
+
     async fn check(drain: &Drain, source: &Broker, broker: Broker) -> Result<Option<Self>, Error> {
         if broker.is_draining().await? {
             // Its own drain moves the keys that went there, so the rest of those keys need a new target.
             drain.history.lock().targets.retain(|_, (address, _)| *address != broker.info.address);
             return Ok(None);
         }
+        let known = drain.history.lock().replicas(&broker.info.address);
+        let (store, replicas) = (broker.store().await?, Replicas::of(&broker, known).await?);
         let is_strict = drain.admin.client.admin_shared().placement == Placement::Strict;
-        let name = if is_strict { broker.info.address.to_string() } else { broker.store().await? };
-        let seed = fnv1a(name.as_bytes());
+        let seed = fnv1a(if is_strict { broker.info.address.to_string() } else { store.clone() }.as_bytes());
         let times = [source.now_ms().await?, broker.now_ms().await?, source.now_ms().await?];
         let [before, there, after] = times.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
         // The offset changes only if the measurement contradicts it: jitter would reorder messages that are due close together.
@@ -121,7 +228,29 @@ impl Target {
         let known = history.targets.get(&seed).map_or(0, |(_, offset_ms)| *offset_ms);
         let offset_ms = known.max((there - after).saturating_sub(1)).min((there - before).saturating_add(1));
         history.targets.insert(seed, (broker.info.address.clone(), offset_ms));
-        Ok(Some(Self { broker, offset_ms, seed }))
+        Ok(Some(Self { broker, offset_ms, seed, store, replicas }))
+    }
+
+    /// Fails if the server may have been replaced. `stores` are the store ids of the source and all targets.
+    async fn verify(&self, drain: &Drain, stores: &[String]) -> Result<(), Error> {
+        if self.replicas.has_lost_all() {
+            let remedy =
+                "restore a replica; if it was removed for good, run CONFIG SET repl-backlog-ttl 1 on this server";
+            return Err(self.refuse(drain, "it has lost its replicas, and one may have replaced it", remedy));
+        }
+        if self.replicas.may_have_failed_over() && stores.iter().filter(|store| **store == self.store).count() > 1 {
+            let remedy = "wait until the old primary has become a replica";
+            return Err(self.refuse(drain, "another primary has its store id, and may have replaced it", remedy));
+        }
+        // Otherwise every call would leave another unconfirmed page on a target whose replica is stuck.
+        self.confirm(drain).await
+    }
+
+    fn refuse(&self, drain: &Drain, cause: &str, remedy: &str) -> Error {
+        let address = &self.broker.info.address;
+        let warning = Diagnostic::warning("drain_target_failed", format!("cannot move messages to {address}: {cause}"));
+        drain.warn(warning.with_broker(address.clone()).with_remedy(remedy));
+        Error::NoSuchBroker(address.clone())
     }
 }
 

@@ -1,0 +1,131 @@
+//! A message in transit, and the fields that keep its age, expiry and attempt number on another broker.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::driver::admin::{PAGE_BYTES, SCRIPT_VALUES, word};
+use crate::name::fnv1a;
+use crate::reply::StreamId;
+
+#[derive(Clone)]
+pub(super) struct Item {
+    /// Identifies the message on the source: an entry id, a bucket item or a list element.
+    id: Bytes,
+    /// The arguments that precede the fields: a bucket item and its due time, or a list element and its due time.
+    head: Vec<Bytes>,
+    /// Alternating names and values.
+    fields: Vec<Bytes>,
+    /// The hash of its ordering key.
+    key: Option<u64>,
+    /// Whether all fields are another program's data, so that none may be interpreted or added.
+    is_opaque: bool,
+}
+
+impl Item {
+    /// A message whose fields Flota wrote: a retry, a scheduled message or a dead letter.
+    pub(super) fn new(id: Bytes, head: Vec<Bytes>, fields: Vec<Bytes>) -> Self {
+        let item = Self { id, head, fields, key: None, is_opaque: false };
+        Self { key: item.field("key").map(|key| fnv1a(key)), ..item }
+    }
+
+    /// An entry of a partition, as it is stored.
+    pub(super) fn of_partition(id: StreamId, fields: Vec<Bytes>) -> Self {
+        let item = Self::new(word(id), Vec::new(), fields);
+        if item.is_foreign() { Self { is_opaque: true, ..item } } else { item.with_times_of(id) }
+    }
+
+    /// Makes the age and the expiry independent of the entry id `id`, because a copy gets another one.
+    pub(super) fn with_times_of(mut self, id: StreamId) -> Self {
+        let origin = self.origin().unwrap_or(id);
+        self.set("origin", word(origin));
+        if let Some(after_ms) = self.field("expires").and_then(|text| number(text.strip_prefix(b"+")?)) {
+            self.set("expires", word(origin.ms.saturating_add(after_ms)));
+        }
+        self
+    }
+
+    /// Adds the deliveries of the source's entry to the attempt number.
+    pub(super) fn delivered(mut self, deliveries: u64) -> Self {
+        // Without deliveries the field stays absent, because `attempt 1` marks a replay.
+        if deliveries > 0 {
+            let attempt = self.field("attempt").and_then(|text| number(text)).unwrap_or(1);
+            self.set("attempt", word(attempt.saturating_add(deliveries)));
+        }
+        self
+    }
+
+    /// The copy for a broker whose clock is `offset_ms` ahead of the source's.
+    pub(super) fn shifted(&self, offset_ms: i64) -> Self {
+        let mut copy = self.clone();
+        if offset_ms == 0 || self.is_opaque {
+            return copy;
+        }
+        for name in ["origin", "dead-origin"] {
+            if let Some(id) = self.field(name).and_then(|id| StreamId::parse(id)) {
+                copy.set(name, word(StreamId { ms: id.ms.saturating_add_signed(offset_ms), ..id }));
+            }
+        }
+        for name in ["expires", "dead-ms"] {
+            if let Some(ms) = self.field(name).and_then(|text| number(text)) {
+                copy.set(name, word(ms.saturating_add_signed(offset_ms)));
+            }
+        }
+        copy
+    }
+
+    pub(super) fn id(&self) -> &Bytes {
+        &self.id
+    }
+
+    pub(super) fn key(&self) -> Option<u64> {
+        self.key
+    }
+
+    /// When the message was first stored, if the copy records it.
+    pub(super) fn origin(&self) -> Option<StreamId> {
+        self.field("origin").filter(|_| !self.is_opaque).and_then(|id| StreamId::parse(id))
+    }
+
+    pub(super) fn is_foreign(&self) -> bool {
+        self.field("payload").is_none()
+    }
+
+    /// The arguments that store the message on a target.
+    pub(super) fn values(&self) -> impl Iterator<Item = Bytes> {
+        self.head.iter().chain(&self.fields).cloned()
+    }
+
+    pub(super) fn value_count(&self) -> usize {
+        self.head.len() + self.fields.len()
+    }
+
+    /// Whether the message is written by a command of its own, so that a refusal affects no other message.
+    pub(super) fn is_oversized(&self) -> bool {
+        let bytes: usize = self.head.iter().chain(&self.fields).map(Bytes::len).sum();
+        self.value_count() > SCRIPT_VALUES || bytes > PAGE_BYTES
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        number(self.field(name)?)
+    }
+
+    pub(super) fn set(&mut self, name: &'static str, value: Bytes) {
+        match self.fields.chunks_mut(2).find(|pair| pair.first().is_some_and(|first| first == name)) {
+            Some([_, old]) => *old = value,
+            _ => self.fields.extend([Bytes::from_static(name.as_bytes()), value]),
+        }
+    }
+
+    fn field(&self, name: &str) -> Option<&Bytes> {
+        self.fields.chunks(2).find_map(|pair| match pair {
+            [first, value] if first == name => Some(value),
+            _ => None,
+        })
+    }
+}
+
+/// Parses digits. A sign is refused, because `+` marks a relative expiry.
+fn number(text: &[u8]) -> Option<u64> {
+    core::str::from_utf8(text).ok().filter(|text| !text.starts_with('+'))?.parse().ok()
+}

@@ -1,0 +1,113 @@
+//! Restoring the order of keys in a stream that has received moved messages.
+//!
+//! Producers switch to a key's new broker while its older messages are still on the draining one, and a stream can only be
+//! appended to. So once a topic has been moved, the newer messages of its keys are appended again, behind the moved ones,
+//! and their first entries are deleted.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::slice::from_ref;
+
+use bytes::Bytes;
+
+use super::container::entries;
+use super::item::Item;
+use super::targets::{Target, Targets};
+use super::{Broker, Drain};
+use crate::driver::admin::{PAGE, lua, parse, word, words};
+use crate::driver::client::Error;
+use crate::key::Key;
+use crate::mutant::Mutant;
+use crate::reply::StreamId;
+
+const REQUEUE: &str = concat!(include_str!("../../../scripts/lib/fold.lua"), include_str!("../scripts/requeue.lua"));
+
+/// The streams whose order has yet to be restored, by topic, the seed of the target, and key.
+#[derive(Debug, Default)]
+pub(super) struct Unordered(BTreeMap<(String, u64, Key), Appended>);
+
+impl Unordered {
+    /// Records that `copies` were stored under the entry ids `ids`.
+    pub(super) fn add(&mut self, topic: &str, target: &Target, stream: Key, copies: &[Item], ids: &[StreamId]) {
+        self.0.entry((topic.into(), target.seed, stream)).or_default().add(copies, ids);
+    }
+}
+
+impl Drain {
+    /// Restores the order of the keys that have been moved in one topic, or in all.
+    pub(super) async fn restore_order(&self, targets: &Targets, topic: Option<&str>) -> Result<(), Error> {
+        let mut streams: Vec<_> = self.unordered.lock().0.keys().cloned().collect();
+        streams
+            .retain(|(name, ..)| topic.is_none_or(|topic| topic == name) && !self.is_mutant(Mutant::DrainSkipsReorder));
+        for at in streams {
+            // A target that is unavailable keeps its entry, because it may return before the drain ends.
+            let Some(target) = targets.iter().find(|target| target.seed == at.1) else { continue };
+            let Some(appended) = self.unordered.lock().0.get(&at).cloned() else { continue };
+            appended.restore_order(&target.broker, &at.2).await?;
+            self.unordered.lock().0.remove(&at);
+        }
+        Ok(())
+    }
+}
+
+/// The messages with a key that have been appended to one stream of a target.
+#[derive(Clone, Debug, Default)]
+struct Appended {
+    /// When the oldest moved message of each key was first stored, by the target's clock.
+    oldest: BTreeMap<u64, StreamId>,
+    /// The first and the last entry id of each batch. A script appends a batch, so it has no other entries in it.
+    batches: BTreeMap<StreamId, StreamId>,
+}
+
+impl Appended {
+    fn add(&mut self, copies: &[Item], ids: &[StreamId]) {
+        for (key, origin) in copies.iter().filter_map(|copy| copy.key().zip(copy.origin())) {
+            self.oldest.entry(key).and_modify(|oldest| *oldest = origin.min(*oldest)).or_insert(origin);
+        }
+        self.add_batch(ids);
+    }
+
+    /// Puts every unread entry that is newer than the moved messages of its key behind them.
+    async fn restore_order(mut self, target: &Broker, stream: &Key) -> Result<(), Error> {
+        let Some(oldest) = self.oldest.values().min() else { return Ok(()) };
+        let groups = target.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await?;
+        let read_by_all = groups.iter().map(|group| group.last).min().unwrap_or(StreamId::MIN);
+        let (mut after, mut has_requeued) = (read_by_all.max(*oldest), false);
+        // Each iteration passes a page or a batch. A page at the end of the stream is the last one.
+        loop {
+            if let Some((_, last)) = self.batches.range(..=after).next_back() {
+                after = after.max(*last);
+            }
+            let next = self.batches.range(after..).map(|(first, _)| *first).find(|first| *first > after);
+            if next.is_none() && !has_requeued {
+                return Ok(());
+            }
+            let page = target.range(stream, after, next.unwrap_or(StreamId::MAX), PAGE).await?;
+            let is_last = next.is_none() && !page.more;
+            let entries = entries(&page.entries).into_iter().filter(|(id, _)| Some(*id) != next);
+            let items = entries.map(|(id, fields)| Item::of_partition(id, fields));
+            let newer: Vec<Bytes> = items.filter(|item| self.is_newer(item)).map(|item| item.id().clone()).collect();
+            after = if page.more { page.last() } else { next.or(page.last()) }.unwrap_or(after);
+            if !newer.is_empty() {
+                // The entries that arrive while this script is on its way are newer still, so the last one requeues them too.
+                let latest = if is_last { word(after) } else { Bytes::new() };
+                let requeue = lua(REQUEUE, from_ref(stream), [latest].into_iter().chain(newer));
+                self.add_batch(&target.read(requeue, parse::ids).await?);
+                has_requeued = true;
+            }
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    fn add_batch(&mut self, ids: &[StreamId]) {
+        self.batches.extend(ids.first().copied().zip(ids.last().copied()));
+    }
+
+    fn is_newer(&self, item: &Item) -> bool {
+        let oldest = item.key().and_then(|key| self.oldest.get(&key));
+        oldest.zip(item.origin()).is_some_and(|(oldest, origin)| origin > *oldest)
+    }
+}

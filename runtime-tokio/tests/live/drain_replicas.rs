@@ -1,0 +1,116 @@
+//! Drains whose source or target has replicas.
+
+use flota_tokio::{Client, Config, Drain, Error, connect};
+
+use crate::support::{Redis, eventually, require_redis, stream, within};
+
+fn server() -> Redis {
+    Redis::with(&["--repl-diskless-sync-delay", "0"])
+}
+
+async fn replica_of(primary: &Redis) -> Redis {
+    let replica = server();
+    replica.ask(&["REPLICAOF", "127.0.0.1", &primary.address.port().to_string()]);
+    // The primary sends no writes before the replica's first acknowledgement.
+    let token = replica.address();
+    primary.ask(&["SET", "token", &token]);
+    eventually(|| replica.text(&["GET", "token"]), |value| *value == token).await;
+    replica
+}
+
+/// Stores 250 messages on the first server, and starts to drain it.
+async fn drain_first(servers: &[&Redis], primaries: usize) -> (Client, Drain) {
+    let fill = "for i = 1, 250 do redis.call('XADD', KEYS[1], '*', 'payload', i) end return 0";
+    servers[0].ask(&["EVAL", fill, "1", &stream("t", 0)]);
+    let client = connect(Config::brokers(servers.iter().map(|server| server.address())).unwrap()).await.unwrap();
+    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == primaries)).await.unwrap();
+    let drain = within(client.admin().drain(&servers[0].address.into())).await.unwrap();
+    (client, drain)
+}
+
+fn length(server: &Redis) -> u64 {
+    server.count(&["XLEN", &stream("t", 0)])
+}
+
+/// Repeats moves, as the command does, until the source is empty.
+async fn empty(drain: &Drain) {
+    within(async {
+        while !drain.look().await.is_ok_and(|now| now.left.is_empty()) {
+            let _ = drain.move_idle().await;
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_originals_stay_until_the_replicas_of_the_target_confirm_the_copies() {
+    require_redis!();
+    for may_read_info in [true, false] {
+        let (source, target) = (server(), server());
+        let replica = replica_of(&target).await;
+        if !may_read_info {
+            target.ask(&["ACL", "SETUSER", "default", "-info"]);
+        }
+        let (_client, drain) = drain_first(&[&source, &target], 2).await;
+        replica.signal("STOP");
+        for _ in 0..2 {
+            assert_eq!(within(drain.move_idle()).await, Err(Error::NoSuchBroker(target.address.into())));
+        }
+        assert!(length(&source) == 250 && length(&target) <= 100);
+        replica.signal("CONT");
+        empty(&drain).await;
+        assert!(length(&replica) >= 250);
+    }
+}
+
+#[tokio::test]
+async fn a_primary_whose_replica_was_promoted_out_of_sight_gets_no_messages() {
+    require_redis!();
+    let (source, old) = (server(), server());
+    let new = replica_of(&old).await;
+    new.ask(&["REPLICAOF", "NO", "ONE"]);
+    eventually(|| old.info("replication", "connected_slaves"), |replicas| *replicas == 0).await;
+    let (client, drain) = drain_first(&[&source, &old], 2).await;
+    let mut diagnostics = client.diagnostics();
+    assert_eq!(within(drain.move_idle()).await, Err(Error::NoSuchBroker(old.address.into())));
+    assert_eq!([&source, &old].map(length), [250, 0]);
+    while !within(diagnostics.next()).await.unwrap().message().contains("has lost its replicas") {}
+}
+
+#[tokio::test]
+async fn an_old_primary_that_still_has_a_replica_gets_no_messages() {
+    require_redis!();
+    let (source, old) = (server(), server());
+    let (new, _third) = (replica_of(&old).await, replica_of(&old).await);
+    let (_client, drain) = drain_first(&[&source, &old, &new], 2).await;
+    new.ask(&["REPLICAOF", "NO", "ONE"]);
+    empty(&drain).await;
+    assert_eq!([&old, &new].map(length), [0, 250]);
+}
+
+#[tokio::test]
+async fn a_backup_is_not_a_lost_replica() {
+    require_redis!();
+    let (source, target) = (server(), server());
+    let mut backup = std::net::TcpStream::connect(target.address).unwrap();
+    std::io::Write::write_all(&mut backup, b"SYNC\r\n").unwrap();
+    eventually(|| target.info("stats", "sync_full"), |syncs| *syncs == 1).await;
+    drop(backup);
+    eventually(|| target.info("replication", "connected_slaves"), |replicas| *replicas == 0).await;
+    let (_client, drain) = drain_first(&[&source, &target], 2).await;
+    assert_eq!(within(drain.move_idle()).await, Ok(250));
+}
+
+#[tokio::test]
+async fn a_drain_continues_on_the_replica_that_replaces_its_source() {
+    require_redis!();
+    let (mut source, target) = (server(), server());
+    let replica = replica_of(&source).await;
+    let (_client, drain) = drain_first(&[&source, &replica, &target], 2).await;
+    eventually(|| replica.count(&["EXISTS", flota_core::key::DRAINING]), |marked| *marked == 1).await;
+    source.kill();
+    replica.ask(&["REPLICAOF", "NO", "ONE"]);
+    empty(&drain).await;
+    assert_eq!([&replica, &target].map(length), [0, 250]);
+}

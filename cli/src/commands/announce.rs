@@ -13,6 +13,7 @@ mod peers;
 mod role;
 mod server;
 mod shutdown;
+mod space;
 
 use std::env;
 use std::pin::pin;
@@ -36,8 +37,12 @@ pub(crate) const PORT: u16 = 63000;
 /// stack.
 pub(crate) const CLOSE: Duration = Duration::from_secs(2);
 
+/// The service name of the announcer's connections, which tells them apart from those of producers.
+const SERVICE: &str = "flota-announce";
+
 pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
-    let options = args.connection.options_for_server(args.redis.as_str())?;
+    let mut options = args.connection.options_for_server(args.redis.as_str())?;
+    options.config_mut().service = Some(SERVICE.into());
     let [server] = &options.config().brokers[..] else {
         return Err(Failure::usage("--redis lists more than one server").hint("run one announcer for each server"));
     };

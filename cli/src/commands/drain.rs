@@ -3,7 +3,8 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Left};
+use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left};
+use flota_core::op::{OpError, Reject};
 use serde::Serialize;
 
 use crate::args::DrainArgs;
@@ -21,6 +22,8 @@ const EMPTY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const NAMED: usize = 10;
 /// The drain is reported as stuck after this many consecutive checks without progress.
 const STUCK_CHECKS: u32 = 3;
+/// How long the drain waits for an unavailable broker. A failover ends within this time.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) async fn run(args: &DrainArgs) -> Outcome {
     interruptible(async {
@@ -95,10 +98,15 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
     let (mut moved, mut idle, mut before, mut last_line) = (0, 0, 0, String::new());
     loop {
         let begun = Instant::now();
-        let now = drain.look().await.map_err(fail)?;
+        let mut now = patiently(|| drain.look()).await.map_err(fail)?;
+        if now.is_empty() {
+            patiently(|| drain.copy_topic_settings()).await.map_err(fail)?;
+            now = patiently(|| drain.look()).await.map_err(fail)?;
+        }
         let (took, coverage, unrecognized) = (begun.elapsed(), admin.take_coverage(), drain.unrecognized_keys());
         let is_capped = is_capped(&now, &coverage);
-        let step = if args.moves && !now.left.is_empty() { drain.move_idle().await.map_err(fail)? } else { 0 };
+        let moves = args.moves && !now.left.is_empty();
+        let step = if moves { patiently(|| drain.move_idle()).await.map_err(fail)? } else { 0 };
         moved = total([moved, step]);
         // Without CLIENT LIST, a falling count may be the only sign of a consumer.
         let is_falling = messages(&now) < std::mem::replace(&mut before, messages(&now));
@@ -121,10 +129,7 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
             warn_unrecognized(args, &unrecognized);
         }
         match event {
-            "empty" => {
-                copy_topic_settings(drain).await;
-                return finished(args, &now, moved, namespace, &drain.other_namespaces());
-            }
+            "empty" => return finished(args, &now, moved, namespace, &drain.other_namespaces()),
             "stuck" => return Err(stuck(args, &now, is_capped)),
             _ if step == 0 => tokio::time::sleep(pause(&now, took)).await,
             _ => {}
@@ -132,10 +137,33 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
     }
 }
 
-/// A failure is only a warning, because it loses no stored message and running services spread the settings too.
-pub(crate) async fn copy_topic_settings(drain: &Drain) {
-    if let Err(error) = drain.copy_topic_settings().await {
-        tracing::warn!("cannot copy the groups and settings of topics to the other brokers: {error}");
+/// Repeats a step of the drain while a broker that it needs is unavailable, as during a failover.
+async fn patiently<T, F: Future<Output = Result<T, Error>>>(step: impl Fn() -> F) -> Result<T, Error> {
+    let mut failing_since = None;
+    loop {
+        match step().await {
+            Err(error)
+                if is_outage(&error) && failing_since.is_none_or(|since: Instant| since.elapsed() < PATIENCE) =>
+            {
+                failing_since.get_or_insert_with(|| {
+                    tracing::warn!(code = "drain_retrying", "{error}; waiting for up to {PATIENCE:?}");
+                    Instant::now()
+                });
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn is_outage(error: &Error) -> bool {
+    use flota_core::reply::ErrorClass::{Busy, Loading, MasterDown, NoReplicas, ReadOnly};
+    match error {
+        Error::Op(OpError::Refused(refused)) => {
+            matches!(refused.error.class(), Busy | Loading | MasterDown | NoReplicas | ReadOnly)
+        }
+        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(_)) | Error::Rejected(Reject::NotReady) => true,
+        other => matches!(other, Error::NoSuchBroker(_) | Error::LastBroker(_)),
     }
 }
 
@@ -272,7 +300,7 @@ fn why(left: &Left) -> &'static str {
     use flota_core::driver::LeftKind;
     match left.kind {
         _ if left.consumed => "being consumed",
-        LeftKind::Backlog => "the group has no active consumer",
+        LeftKind::Backlog => "the group is paused or has no active consumer",
         LeftKind::Unclaimed => "the topic has no group",
         LeftKind::Retries | LeftKind::Scheduled => "not due soon, or no active consumer",
         LeftKind::Queue => "the queue has no active consumer",

@@ -346,6 +346,49 @@ fn an_announcer_listens_on_the_port_that_it_announces_to_and_warns_if_it_hears_n
 }
 
 #[test]
+fn no_send_reaches_a_broker_after_its_announcer_has_exited_with_success() {
+    require_redis!();
+    for (limit, knows_other) in [("1h", false), ("10s", true)] {
+        let (network, leaving, staying) = (Network::new(), Redis::start(), Redis::start());
+        let (from, to) = (leaving.address(), staying.address());
+        let peers = if knows_other { ["--broker", &to] } else { ["--discover", &network.to] };
+        let announcer = network.announce(&leaving, &[&["--drain-on-stop", limit][..], &peers].concat());
+        create_group(&[&leaving, &staying], "t", "g");
+        // A producer trusts its registration for 10 s.
+        let (reader, mut input) = std::io::pipe().unwrap();
+        let producer = Running::reading(flota(&["send", "t", "--broker", &from, "--broker", &to]), reader);
+        input.write_all(numbered("early", 10).as_bytes()).unwrap();
+        on(&from, &["consume", "t", "-g", "g", "--max", "10", "--broker", &to], "");
+
+        announcer.signal("TERM");
+        announcer.ended_after(SILENT_DRAIN).succeeded();
+        let before = staying.count(&["XLEN", &stream_of("t")]);
+        input.write_all(numbered("late", 100).as_bytes()).unwrap();
+        drop(input);
+        producer.ended().succeeded();
+        assert_eq!(staying.count(&["XLEN", &stream_of("t")]), before + 100);
+    }
+}
+
+#[test]
+fn an_empty_broker_keeps_its_disk_if_it_cannot_rule_out_producers_or_unknown_groups() {
+    require_redis!();
+    let (network, server, other) = (Network::new(), Redis::start(), Redis::start());
+    let silent = format!("127.0.0.1:{}", free_tcp_port());
+    let announcer = network.announce(&server, &["--drain-on-stop", "1h", "--broker", &silent]);
+    announcer.signal("TERM");
+    let said = network.drained(&server, announcer);
+    assert!(said.code() == 1 && said.err.contains("its groups could not be compared"), "{said:?}");
+
+    let server = Redis::start();
+    server.text(&["ACL", "SETUSER", "default", "-client|list"]);
+    let announcer = network.announce(&server, &["--drain-on-stop", "4s", "--broker", &other.address()]);
+    announcer.signal("TERM");
+    let said = announcer.ended();
+    assert!(said.code() == 1 && said.err.contains("producers can still send"), "{said:?}");
+}
+
+#[test]
 fn sigint_ends_a_drain() {
     require_redis!();
     let (network, server, other) = (Network::new(), Redis::start(), Redis::start());

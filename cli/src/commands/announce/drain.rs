@@ -4,19 +4,19 @@
 //! The broker is announced until its list queues have been moved: `@imqueue` clients ignore the drain mark and stop only
 //! on `down`, and version 2 then deletes its queues on that broker.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use flota_core::driver::{Admin, Drain, Error, KeySpace};
-use flota_tokio::{Client, Diagnostics, Endpoint};
+use flota_core::driver::{Error, KeySpace};
+use flota_tokio::Endpoint;
 use tokio::time::sleep;
 
 use super::contents::Contents;
 use super::peers::Peers;
 use super::server::{Server, connect_quietly};
 use super::shutdown::Announcer;
-use crate::commands::drain::copy_topic_settings;
+use super::space::Space;
 use crate::output::count;
 
 /// The time after which every producer has noticed the drain mark.
@@ -33,9 +33,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 const CAUGHT_UP: u64 = 1_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Which messages are moved; see the `move_*` methods of [`Drain`].
+/// Which messages are moved; see the `move_*` methods of [`Drain`](flota_core::driver::Drain).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+pub(super) enum Stage {
     Idle,
     Undelivered,
     All,
@@ -88,6 +88,9 @@ pub(super) struct Drainer<'a> {
     spaces: BTreeMap<KeySpace, Space>,
     moved: u64,
     last_error: Option<String>,
+    /// Whether the last complete round found that no producer can still send to the broker.
+    is_quiet: bool,
+    has_target: bool,
 }
 
 impl<'a> Drainer<'a> {
@@ -95,19 +98,41 @@ impl<'a> Drainer<'a> {
     pub(super) fn new(server: &'a Server, peers: &'a Peers, limit: Duration, interval: Duration) -> Self {
         let patience = PATIENCE.max(interval.saturating_mul(2));
         let (announced, spaces) = (Vec::new(), BTreeMap::new());
-        Self { server, peers, limit, patience, announced, spaces, moved: 0, last_error: None }
+        Self {
+            server,
+            peers,
+            limit,
+            patience,
+            announced,
+            spaces,
+            moved: 0,
+            last_error: None,
+            is_quiet: false,
+            has_target: true,
+        }
     }
 
     /// Drains until the broker is empty, or returns the reason for giving up. The caller enforces the time limit.
     pub(super) async fn run(&mut self, announcer: &mut Announcer, log: impl Fn(&str)) -> Result<(), String> {
         let begun = Instant::now();
-        let (mut last_possible, mut last_logged) = (begun, begun);
+        let (mut last_possible, mut last_logged, mut moved) = (begun, begun, 0);
+        let (mut is_alone, is_short) = (false, self.limit < PRODUCERS_NOTICE + FINAL_STAGE);
         loop {
             let (stage, is_final) = (Stage::after(begun.elapsed(), self.limit), announcer.is_forgotten());
             let before = self.moved;
-            let round = self.round(stage).await;
-            let moved = self.moved - before;
+            let hurries = is_alone || (is_short && stage != Stage::Idle);
+            let round = self.round(stage, hurries, moved > 0).await;
+            moved = self.moved - before;
             match round.obstacle {
+                // Without a target, an empty broker only has to outlast its producers.
+                Some(Obstacle::NoTarget) if round.contents.is_empty() && last_possible.elapsed() >= self.patience => {
+                    self.last_error = None;
+                    if round.is_empty && is_final {
+                        return self.peers.check_none_is_silent();
+                    }
+                    is_alone = true;
+                    announcer.withdraw().await;
+                }
                 Some(obstacle @ (Obstacle::NoServer(_) | Obstacle::NoTarget)) => {
                     let reason = self.describe(obstacle);
                     if last_possible.elapsed() >= self.patience {
@@ -157,6 +182,19 @@ impl<'a> Drainer<'a> {
         self.moved
     }
 
+    /// Why the broker's disk must be kept even if it is empty now, after the drain has ended early.
+    pub(super) fn doubt(&self) -> Option<String> {
+        if !self.is_quiet {
+            return Some("producers can still send to it".into());
+        }
+        let is_saved = if self.has_target {
+            self.spaces.values().all(Space::has_copied_settings)
+        } else {
+            self.peers.check_none_is_silent().is_ok()
+        };
+        (!is_saved).then(|| "its groups could not be compared with those of another broker".into())
+    }
+
     /// The error of the last round, if it had one.
     pub(super) fn last_error(&self) -> Option<&str> {
         self.last_error.as_deref()
@@ -170,9 +208,10 @@ impl<'a> Drainer<'a> {
         }
     }
 
-    async fn round(&mut self, stage: Stage) -> Round {
-        let mut round = Round { contents: Contents::new(), is_empty: true, obstacle: None };
-        if let Err(obstacle) = self.connect().await {
+    /// With `hurries`, the round disconnects the producers instead of waiting for them to notice the mark.
+    async fn round(&mut self, stage: Stage, hurries: bool, is_moving: bool) -> Round {
+        let mut round = Round { contents: Contents::new(), is_empty: false, obstacle: None };
+        if let Err(obstacle) = self.connect(is_moving).await {
             return Round { obstacle: Some(obstacle), ..round };
         }
         let (address, lifetime) = (self.server.address(), self.limit.saturating_add(MARK_LIFETIME));
@@ -182,81 +221,39 @@ impl<'a> Drainer<'a> {
             errors.extend(space.mark(address, lifetime).await.err());
         }
         for space in self.spaces.values_mut() {
-            errors.extend(space.step(stage, &mut self.moved, &mut round).await.err());
+            if hurries {
+                errors.extend(space.disconnect_producers(address).await.err());
+            }
+            errors.extend(space.step(stage, &mut self.moved, &mut round.contents).await.err());
         }
+        self.is_quiet = self.spaces.values().all(Space::is_quiet);
+        round.is_empty = self.is_quiet && round.contents.is_empty();
+        // Any other error leaves the count incomplete, so it comes first.
+        errors.sort_by_key(|error| matches!(error, Error::LastBroker(_)));
         round.obstacle = errors.first().map(|error| match error {
             Error::LastBroker(_) => Obstacle::NoTarget,
             Error::NoSuchBroker(broker) if broker == address => Obstacle::NoServer(error.to_string()),
             _ => Obstacle::Other(error.to_string()),
         });
+        self.has_target = !matches!(round.obstacle, Some(Obstacle::NoTarget));
         round
     }
 
     /// Makes sure that every key space has a client for the current fleet.
-    async fn connect(&mut self) -> Result<(), Obstacle> {
+    async fn connect(&mut self, is_moving: bool) -> Result<(), Obstacle> {
         let announced = self.peers.announced();
-        if announced != self.announced {
+        // A new drain does not know which keys are partly moved. But a new broker may have replaced a target.
+        let has_new = announced.iter().any(|address| !self.announced.contains(address));
+        if has_new || (announced != self.announced && !is_moving) {
             (self.announced, self.spaces) = (announced, BTreeMap::new());
         }
         for space in self.server.key_spaces().await.map_err(|error| Obstacle::NoServer(error.to_string()))? {
             if let Entry::Vacant(entry) = self.spaces.entry(space) {
                 let client = connect_quietly(self.peers.fleet(&self.announced).key_space(entry.key())).await;
-                entry.insert(Space::new(&client.map_err(|failure| Obstacle::Other(failure.in_one_line()))?));
+                entry.insert(Space::new(client.map_err(|failure| Obstacle::Other(failure.in_one_line()))?));
             }
         }
         Ok(())
-    }
-}
-
-/// The drain of one database and namespace.
-struct Space {
-    admin: Admin,
-    /// `None` after an error. A new drain restores a lost mark, and does not wait for the target of a partly moved key.
-    drain: Option<Drain>,
-    has_copied_settings: bool,
-}
-
-impl Space {
-    fn new(client: &Client) -> Self {
-        drop(tokio::spawn(log_refusals(client.diagnostics())));
-        Self { admin: client.admin(), drain: None, has_copied_settings: false }
-    }
-
-    async fn mark(&mut self, address: &Endpoint, lifetime: Duration) -> Result<(), Error> {
-        if self.drain.is_none() {
-            self.drain = Some(self.admin.drain_for_shutdown(address, lifetime).await?);
-        }
-        Ok(())
-    }
-
-    async fn step(&mut self, stage: Stage, moved: &mut u64, round: &mut Round) -> Result<(), Error> {
-        let Some(drain) = self.drain.take() else { return Ok(()) };
-        *moved += match stage {
-            Stage::Idle => drain.move_idle().await?,
-            Stage::Undelivered => drain.move_undelivered().await?,
-            Stage::All => drain.move_all().await?,
-        };
-        let now = drain.look().await?;
-        round.contents.add(&now, &self.admin.take_coverage(), drain.unrecognized_keys());
-        round.is_empty &= now.is_empty();
-        // Messages come first, so this waits until only consumers have work left.
-        if now.left.iter().all(|left| left.consumed) && !std::mem::replace(&mut self.has_copied_settings, true) {
-            copy_topic_settings(&drain).await;
-        }
-        self.drain = Some(drain);
-        Ok(())
-    }
-}
-
-/// Logs the targets that refuse messages. A move fails only if it could move nothing at all.
-async fn log_refusals(mut diagnostics: Diagnostics) {
-    // Each new drain repeats its predecessor's warnings.
-    let mut logged = BTreeSet::new();
-    while let Some(diagnostic) = diagnostics.next().await {
-        let is_refusal = matches!(diagnostic.code(), "drain_target_failed" | "drain_message_refused");
-        if is_refusal && logged.insert(diagnostic.message().to_string()) {
-            tracing::warn!(code = diagnostic.code(), "{}", diagnostic.message());
-        }
     }
 }
 

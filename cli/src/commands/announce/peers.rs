@@ -9,7 +9,7 @@ use std::time::Duration;
 use flota_core::config::Announce;
 use flota_tokio::{BrokerInfo, BrokerUrl, Client, Endpoint, Options};
 
-use super::server::Server;
+use super::server::{Server, connect_quietly};
 use super::variable;
 use crate::args::AnnounceArgs;
 use crate::error::Failure;
@@ -17,6 +17,8 @@ use crate::fleet::why_unready;
 
 /// How long an announcer listens before it warns that it hears no other broker.
 const ALONE: Duration = Duration::from_secs(15);
+/// How long a replica's primary has to answer.
+const ANSWER: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(super) struct Peers {
@@ -39,6 +41,7 @@ impl Peers {
         let environment = |name: &str| env::var(name).ok();
         let mut options =
             args.connection.options_for_fleet(&flags.brokers, flags.discover, name, &flags.allow, environment)?;
+        options.config_mut().service = Some(super::SERVICE.into());
         check_databases(args, server.url())?;
         let has_address = flags.discover.is_some() || variable("FLOTA_DISCOVER").is_some_and(|text| text.contains(':'));
         if let Some(discovery) = options.config_mut().discovery.as_mut().filter(|_| !has_address) {
@@ -75,6 +78,25 @@ impl Peers {
         let brokers = &mut options.config_mut().brokers;
         brokers.extend(announced.iter().filter(|address| !self.options.config().brokers.contains(address)).cloned());
         options
+    }
+
+    /// Fails if there are other brokers but none of them answers. One of them may know a group that has yet to read this
+    /// broker's messages.
+    pub(super) fn check_none_is_silent(&self) -> Result<(), String> {
+        let fleet = self.client.fleet();
+        let others = || fleet.iter().filter(|broker| !self.own.contains(&broker.address) && !broker.leaving);
+        if others().next().is_some() && !others().any(|broker| broker.ready) {
+            Err(self.explain_absence())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether the server at `address` answers as a primary.
+    pub(super) async fn is_primary(&self, address: &Endpoint) -> bool {
+        let Ok(client) = connect_quietly(self.fleet(std::slice::from_ref(address))).await else { return false };
+        let is_ready = |fleet: &[BrokerInfo]| fleet.iter().any(|broker| broker.ready && broker.address == *address);
+        matches!(tokio::time::timeout(ANSWER, client.until(is_ready)).await, Ok(Ok(())))
     }
 
     /// Explains why no broker can take messages.

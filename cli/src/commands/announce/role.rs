@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use flota_core::command::Command;
 use flota_core::output::UnreadyReason;
-use flota_tokio::{BrokerInfo, Client};
+use flota_tokio::{BrokerInfo, Client, Endpoint};
 use tokio::time::sleep;
 
 use super::server::is_denied;
@@ -25,9 +25,9 @@ impl Replica {
         Some(Self { description: one_line(&why.detail) })
     }
 
-    /// Whether the primary is known to be alive, so that the replica does not hold the only copy of the messages.
-    pub(super) fn has_primary(&self) -> bool {
-        self.description.contains(", connected to its primary")
+    /// The primary, if the replica's link to it is up. A link to a vanished primary looks up for `repl-timeout`.
+    pub(super) fn primary(&self) -> Option<Endpoint> {
+        self.description.split_once(", connected to its primary ")?.1.split_whitespace().next()?.parse().ok()
     }
 
     pub(super) fn description(&self) -> &str {

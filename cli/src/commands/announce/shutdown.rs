@@ -54,7 +54,7 @@ impl Shutdown {
         if let Some((_, limit)) = drain.as_ref().filter(|(_, limit)| *limit < PRODUCERS_NOTICE) {
             tracing::warn!(
                 "--drain-on-stop is {limit:?}, but services with a fixed broker list need {PRODUCERS_NOTICE:?} to stop \
-                 sending; allow at least 30s"
+                 sending, so the drain will close their connections; allow at least 30s"
             );
         }
         let (name, json) = (what.advertise.clone(), args.json);
@@ -74,7 +74,7 @@ impl Shutdown {
         let mut announcer = Announcer { client: Some(client), withdrawn_at: None };
         if let Some(replica) = replica {
             announcer.withdraw().await;
-            return self.stop_replica(end, &replica);
+            return self.stop_replica(end, &replica).await;
         }
         if let (End::Done, Some((peers, limit))) = (end, &self.drain) {
             self.monitor.keep_drain_marks();
@@ -92,14 +92,15 @@ impl Shutdown {
     }
 
     /// A replica has no messages of its own, so it is neither drained nor counted.
-    fn stop_replica(&self, end: End, replica: &Replica) -> Outcome {
-        if end != End::Done || self.drain.is_none() {
-            return Ok(end);
-        }
-        let (name, state) = (&self.name, replica.description());
-        if replica.has_primary() {
-            log(&format!("nothing to drain on {name}: {state}"), self.json);
-            return Ok(End::Done);
+    async fn stop_replica(&self, end: End, replica: &Replica) -> Outcome {
+        let (End::Done, Some((peers, _))) = (end, &self.drain) else { return Ok(end) };
+        let (name, mut state) = (&self.name, replica.description().to_string());
+        if let Some(primary) = replica.primary() {
+            if peers.is_primary(&primary).await {
+                log(&format!("nothing to drain on {name}: {state}"), self.json);
+                return Ok(End::Done);
+            }
+            state = format!("the server is a replica, and its primary {primary} does not answer");
         }
         Err(Failure::new("not_empty", format!("cannot drain {name}: {state}"))
             .hint("keep the replica's data, which may be the only copy of its primary's messages"))
@@ -129,12 +130,13 @@ impl Shutdown {
         let moved = format!("{at_least}{}", count(drainer.moved(), "message"));
         let late = format!("the drain did not finish in {limit:?}, so allow more time with --drain-on-stop");
         let reason = result.map_or_else(|_| Some(drainer.last_error().map_or(late, String::from)), Result::err);
+        let doubt = reason.as_ref().and_then(|_| drainer.doubt());
         announcer.withdraw().await;
         sleep(announcer.time_until_forgotten()).await;
         let failure = match self.count().await {
             Ok(contents) if contents.is_empty() => {
                 self.warn_of_other_data(&contents);
-                None
+                doubt.map(|doubt| format!("{name} is empty, but {doubt}"))
             }
             Ok(contents) => Some(format!("{name} stops with {contents}")),
             // The drain has just found the broker empty, without a time limit on that count.

@@ -78,6 +78,11 @@ fn drain_on_stop_leaves_a_replica_alone_and_fails_only_without_its_primary() {
     };
     assert!(stop().succeeded().err.contains("nothing to drain"));
 
+    // The replica takes a minute to notice that its primary is silent.
+    primary.signal("STOP");
+    let failed = stop();
+    assert!(failed.code() == 1 && failed.err.contains("does not answer"), "{failed:?}");
+
     drop(primary);
     wait_for_info(&replica, "master_link_status:down");
     let failed = stop();

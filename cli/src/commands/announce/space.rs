@@ -1,0 +1,121 @@
+//! The part of a drain on stop that covers one database and namespace.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use flota_core::command::Command;
+use flota_core::driver::{Admin, Drain, Error};
+use flota_tokio::{Client, Diagnostics, Endpoint};
+
+use super::SERVICE;
+use super::contents::Contents;
+use super::drain::Stage;
+use super::server::is_denied;
+
+pub(super) struct Space {
+    client: Client,
+    admin: Admin,
+    /// `None` until the broker is marked, and after it has lost the mark.
+    drain: Option<Drain>,
+    /// Whether every producer has noticed the mark, or must read it before its next send.
+    is_quiet: bool,
+    has_copied_settings: bool,
+    /// Whether the settings were copied after the last message had left.
+    is_finished: bool,
+}
+
+impl Space {
+    pub(super) fn new(client: Client) -> Self {
+        drop(tokio::spawn(log_warnings(client.diagnostics())));
+        let admin = client.admin();
+        Self { client, admin, drain: None, is_quiet: false, has_copied_settings: false, is_finished: false }
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_quiet
+    }
+
+    pub(super) fn has_copied_settings(&self) -> bool {
+        self.has_copied_settings
+    }
+
+    pub(super) async fn mark(&mut self, address: &Endpoint, lifetime: Duration) -> Result<(), Error> {
+        if self.drain.is_none() {
+            self.drain = Some(self.admin.drain_for_shutdown(address, lifetime).await?);
+        }
+        Ok(())
+    }
+
+    /// Closes the connections on which services send. On a new connection, a producer reads the mark first. Does nothing if the
+    /// user may not list or close connections.
+    pub(super) async fn disconnect_producers(&mut self, address: &Endpoint) -> Result<(), Error> {
+        if self.is_quiet || self.drain.is_none() {
+            return Ok(());
+        }
+        let server = self.client.fleet().iter().find(|broker| broker.address == *address).map(|broker| broker.id);
+        let server = server.ok_or_else(|| Error::NoSuchBroker(address.clone()))?;
+        let ask = |words: &[&str]| {
+            self.client.command(server, Command::Raw(words.iter().map(|word| word.to_string().into()).collect()))
+        };
+        let closed = async {
+            let connections = ask(&["CLIENT", "LIST"]).await?;
+            for id in connections.view().as_str().unwrap_or_default().lines().filter_map(producer_id) {
+                ask(&["CLIENT", "KILL", "ID", id]).await?;
+            }
+            Ok(true)
+        };
+        self.is_quiet = closed.await.or_else(|error| if is_denied(&error) { Ok(false) } else { Err(error) })?;
+        Ok(())
+    }
+
+    /// Moves once, and adds the remaining messages to `contents`. Without any target, it fails but still counts.
+    pub(super) async fn step(&mut self, stage: Stage, moved: &mut u64, contents: &mut Contents) -> Result<(), Error> {
+        let Some(drain) = &self.drain else { return Ok(()) };
+        let result = match stage {
+            Stage::Idle => drain.move_idle().await,
+            Stage::Undelivered => drain.move_undelivered().await,
+            Stage::All => drain.move_all().await,
+        };
+        *moved += result.as_ref().unwrap_or(&0);
+        let now = match drain.look().await {
+            Err(error @ Error::NotDraining(_)) => {
+                (self.drain, self.is_quiet) = (None, false);
+                return Err(error);
+            }
+            now => now?,
+        };
+        contents.add(&now, &self.admin.take_coverage(), drain.unrecognized_keys());
+        self.is_quiet |= now.unheard.is_zero();
+        result?;
+        // Messages come first, so the first copy waits until only consumers have work left. The second has their last records.
+        let is_empty = self.is_quiet && now.left.is_empty();
+        if (!self.has_copied_settings && now.left.iter().all(|left| left.consumed)) || (is_empty && !self.is_finished) {
+            drain.copy_topic_settings().await?;
+            (self.has_copied_settings, self.is_finished) = (true, is_empty);
+        }
+        Ok(())
+    }
+}
+
+/// The client id in a line of `CLIENT LIST`, if a service can send on that connection: see `docs/wire.md`, section 4.
+fn producer_id(line: &str) -> Option<&str> {
+    let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
+    let name = field("name=")?.strip_prefix("flota.")?;
+    let sends = name.split_once(':').is_none_or(|(_, purpose)| purpose.starts_with("replicas-"));
+    let is_announcer = name.rsplit_once('.').is_some_and(|(service, _)| service == SERVICE);
+    field("id=").filter(|_| sends && !is_announcer)
+}
+
+/// Logs the brokers that refuse messages or do not answer. A move fails only if it could move nothing at all.
+async fn log_warnings(mut diagnostics: Diagnostics) {
+    // Each new drain repeats its predecessor's warnings.
+    let mut logged = BTreeSet::new();
+    while let Some(diagnostic) = diagnostics.next().await {
+        let is_ours =
+            matches!(diagnostic.code(), "drain_target_failed" | "drain_message_refused" | "drain_peer_missed");
+        if is_ours && logged.insert(diagnostic.message().to_string()) {
+            let remedy = diagnostic.remedy().map(|remedy| format!("; {remedy}")).unwrap_or_default();
+            tracing::warn!(code = diagnostic.code(), "{}{remedy}", diagnostic.message());
+        }
+    }
+}

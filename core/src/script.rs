@@ -141,11 +141,13 @@ impl Script {
             Self::Claim => concat!(
                 include_str!("scripts/lib/fold.lua"),
                 include_str!("scripts/lib/foreign.lua"),
+                include_str!("scripts/lib/clock.lua"),
                 include_str!("scripts/claim.lua")
             ),
             Self::Dead => concat!(
                 include_str!("scripts/lib/fold.lua"),
                 include_str!("scripts/lib/foreign.lua"),
+                include_str!("scripts/lib/clock.lua"),
                 include_str!("scripts/dead.lua")
             ),
             Self::Due => concat!(
@@ -153,14 +155,22 @@ impl Script {
                 include_str!("scripts/lib/memory.lua"),
                 include_str!("scripts/due.lua")
             ),
-            Self::Ensure => concat!(include_str!("scripts/lib/namespace.lua"), include_str!("scripts/ensure.lua")),
+            Self::Ensure => concat!(
+                include_str!("scripts/lib/namespace.lua"),
+                include_str!("scripts/lib/clock.lua"),
+                include_str!("scripts/ensure.lua")
+            ),
             Self::Leave => include_str!("scripts/leave.lua"),
             Self::ListBack => include_str!("scripts/list_back.lua"),
             Self::ListDelay => concat!(include_str!("scripts/lib/score.lua"), include_str!("scripts/list_delay.lua")),
             Self::ListDue => include_str!("scripts/list_due.lua"),
             Self::ListHold => include_str!("scripts/list_hold.lua"),
             Self::ListTake => include_str!("scripts/list_take.lua"),
-            Self::Move => concat!(include_str!("scripts/lib/fold.lua"), include_str!("scripts/move.lua")),
+            Self::Move => concat!(
+                include_str!("scripts/lib/fold.lua"),
+                include_str!("scripts/lib/clock.lua"),
+                include_str!("scripts/move.lua")
+            ),
             Self::Note => include_str!("scripts/note.lua"),
             Self::Once => concat!(
                 include_str!("scripts/lib/namespace.lua"),
@@ -186,14 +196,15 @@ impl Script {
                 include_str!("scripts/lib/score.lua"),
                 include_str!("scripts/schedule.lua")
             ),
-            Self::Skip => include_str!("scripts/skip.lua"),
-            Self::Start => include_str!("scripts/start.lua"),
+            Self::Skip => concat!(include_str!("scripts/lib/clock.lua"), include_str!("scripts/skip.lua")),
+            Self::Start => concat!(include_str!("scripts/lib/clock.lua"), include_str!("scripts/start.lua")),
             Self::Tail => include_str!("scripts/tail.lua"),
             Self::Take => concat!(include_str!("scripts/lib/foreign.lua"), include_str!("scripts/take.lua")),
             Self::Tick => include_str!("scripts/tick.lua"),
             Self::Trim => concat!(
                 include_str!("scripts/lib/namespace.lua"),
                 include_str!("scripts/lib/memory.lua"),
+                include_str!("scripts/lib/clock.lua"),
                 include_str!("scripts/trim.lua")
             ),
             Self::Waits => include_str!("scripts/waits.lua"),
@@ -210,17 +221,17 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "4624270bf163e7f94508de537cfda8d8ea756e88",
-            Self::Claim => "bfbe45017ccd86a7168a632504be24c26e7607f3",
-            Self::Dead => "0ff7e07a400d173139a98d3b0bc62230d6df9a29",
+            Self::Claim => "00bb910cea9c2ef8b51b1a63c6baa196c3834658",
+            Self::Dead => "29e9a91a47d2a96fb3faff631a9fa76e7cf2301d",
             Self::Due => "8332858b041c99d383ea317d851789f8613bc7c3",
-            Self::Ensure => "2f15547fee78266bedad5ef8537e9770fa0663cd",
+            Self::Ensure => "c57229f48a0fa6ad9d9f7851469136b463cae5a0",
             Self::Leave => "f812d03c0da5bc9fb2b8b47ef1ccea4aeed1b4b8",
             Self::ListBack => "09e0b043e55dcffaa1dd311a28fe043e13b9c637",
             Self::ListDelay => "aa10b4ec47d21f466830371a50da5f8c5f670f2d",
             Self::ListDue => "b578c9a29b3f87bd9683cef92dc91b4c320e5843",
             Self::ListHold => "9a3e02202bf41e003ccc954335c3d27084e9eb56",
             Self::ListTake => "7d1ee2f941820e177076388b15afbc766bfee23e",
-            Self::Move => "9387cd5c0300c7fd230c337e07f9b71b7ba63de9",
+            Self::Move => "391f27cc27210f0587a50bce0ad87695650096ee",
             Self::Note => "b0349b3a7d253bbe0fa79ec4706bff63c645fd2b",
             Self::Once => "8d0bb8d361d85539e0b555e8a2bfe58b328dc4e3",
             Self::Put => "cdebfb8d884e1942b217282f45a3f9d7fc2a4095",
@@ -231,12 +242,12 @@ impl Script {
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
             Self::Retry => "e7a6362e20637adbf4898ebf52a9daab3e0ef40b",
             Self::Schedule => "56672be246a1692428ccee97a42e7697dd1ac93e",
-            Self::Skip => "a379d221b34738a382ecb59a5ee736ca6707a491",
-            Self::Start => "02cded2478bd60c4f1b17f1d7d315182c304e7e1",
+            Self::Skip => "7b146faae6c7cff26f0862ca39515e052a1cd9a7",
+            Self::Start => "f95ca19c9fa6370c52eb1cda69332f5a9b4a896b",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
             Self::Take => "1e6ae59bb1eb18b53f969d118228543c5de5d202",
             Self::Tick => "7fed29bc5f04f088e3922fde0b776de497e2c8db",
-            Self::Trim => "80b6d26ecc1d47146a7fd1278025b95c272d85e2",
+            Self::Trim => "5931bbf4f861f89233a4e848840554c7ad051e72",
             Self::Waits => "7eb5a3710af8d4fc31f5419e35e5f0d83a909666",
         }
     }

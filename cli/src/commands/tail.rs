@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use flota_core::driver::Seen;
 use flota_core::op::Start;
+use flota_core::time::Wall;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -45,10 +46,10 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
     loop {
         // A tail outlasts an outage of the whole fleet, which the client reports.
         let is_readable = any_ready(&fleet.client.fleet());
-        let seen = if is_readable { tail.next().await.map_err(why)? } else { Vec::new() };
+        let seen = if is_readable { tail.next_with_times().await.map_err(why)? } else { Vec::new() };
         let coverage = admin.take_coverage();
-        for message in &seen {
-            show(message, args)?;
+        for (stored, message) in &seen {
+            show(message, *stored, args)?;
             shown += 1;
             if args.max.is_some_and(|max| shown >= max) {
                 return Ok(());
@@ -77,12 +78,12 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
     }
 }
 
-fn show(message: &Seen, args: &TailArgs) -> Result<(), Failure> {
+fn show(message: &Seen, stored: Wall, args: &TailArgs) -> Result<(), Failure> {
     if args.json {
         return output::json(&Line::new(message, &args.topic));
     }
     if io::stdout().is_terminal() {
-        let place = format!("{} {} p{}", utc(message.entry.ms), message.broker, message.partition);
+        let place = format!("{} {} p{}", utc(stored.0.unsigned_abs()), message.broker, message.partition);
         let body = one_line(&escape(&message.body));
         return output::styled(&format!("{} {body}\n", Style::for_stream(true).dim(&place)));
     }

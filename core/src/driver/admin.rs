@@ -28,6 +28,7 @@ mod snapshot;
 mod tail;
 #[cfg(all(test, not(loom)))]
 mod tests;
+mod times;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};

@@ -55,6 +55,8 @@ pub(crate) enum Own {
     Info,
     Ping,
     Time,
+    /// `TIME` after the handshake.
+    Clock,
     NameStore,
     Store,
     Identity,

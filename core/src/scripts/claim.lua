@@ -6,7 +6,7 @@ local list = from == '' and redis.call('XPENDING', KEYS[1], g, ARGV[7], '+', pag
   or redis.call('XPENDING', KEYS[1], g, ARGV[7], '+', page, from)
 local cursor = #list == page and '(' .. list[page][1] or ''
 local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] == '1'
-local bytes = 0
+local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
 for i, p in ipairs(list) do
   if bytes > 8388608 then cursor = '(' .. list[i - 1][1]; break end    -- keeps the reply within the client's limits
   local id, n = p[1], p[4]
@@ -27,7 +27,7 @@ for i, p in ipairs(list) do
       d = fold(d)
       for _, v in ipairs({ 'dead-group', g, 'dead-partition', ARGV[3], 'dead-origin', origin, 'dead-reason', 'deliveries', 'dead-attempts', string.format('%.0f', had + before), 'dead-deliveries', tostring(n) }) do d[#d + 1] = v end
       redis.pcall('XDEL', KEYS[2], '0-0')             -- memory pressure refuses only a first write: this one moves
-      if type(redis.pcall('XADD', KEYS[2], '*', unpack(d))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id
+      if type(redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id
       elseif ordered then cursor = id; break end                       -- refused: it stays pending, and nothing may pass it
     elseif had >= tonumber(ARGV[10]) and room == 0 then
       if ordered then cursor = id; break end

@@ -1,6 +1,6 @@
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 redis.call('XDEL', KEYS[2], '0-0')                  -- a write that memory pressure does not refuse: a dead letter moves, it does not add
-local out, a = {}, 6
+local out, a, stamp = {}, 6, stamper(KEYS[2], 'dead-ms')
 for i = 1, tonumber(ARGV[5]) do
   local id, nf = ARGV[a], tonumber(ARGV[a + 4])
   local p = redis.call('XPENDING', KEYS[1], ARGV[1], id, id, 1)[1]
@@ -17,7 +17,7 @@ for i = 1, tonumber(ARGV[5]) do
       end
       d = fold(d)
       for _, v in ipairs({ 'dead-group', ARGV[1], 'dead-partition', ARGV[3], 'dead-origin', origin, 'dead-reason', ARGV[a + 1], 'dead-attempts', ARGV[a + 2], 'dead-deliveries', ARGV[a + 3] }) do d[#d + 1] = v end
-      local r = redis.pcall('XADD', KEYS[2], '*', unpack(d))
+      local r = redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))
       if type(r) == 'table' then return string.find(r.err, 'OOM ') and { 'oom' } or r end
       out[i] = r
       redis.call('XACK', KEYS[1], ARGV[1], id)

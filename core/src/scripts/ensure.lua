@@ -32,7 +32,12 @@ for i = 3, #ARGV - 1, 2 do
     at[g], all[j], all[j + 1] = j, g, new
   end
 end
+local now, ahead, budget = now_ms(), 0, 262144
 for k = 3, #KEYS do
+  if budget > 0 then
+    local ms, bytes = ahead_ms(KEYS[k], now)
+    ahead, budget = math.max(ahead, ms or 0), budget - bytes
+  end
   local known = {}
   if redis.call('EXISTS', KEYS[k]) == 1 then
     for _, g in ipairs(redis.call('XINFO', 'GROUPS', KEYS[k])) do
@@ -45,9 +50,10 @@ for k = 3, #KEYS do
     if state == 'live' and not known[g] then
       -- what comes next may lie before a start that is by another clock, or by this one before it was set back
       if start ~= '0' and #redis.call('XRANGE', KEYS[k], start, '+', 'COUNT', 1) == 0 then start = '$' end
+      local ms = id_ms(start) and id_ms(id_after(start))
+      start = ms and last_before(KEYS[k], ms, now, is_recent(ms, now)) or start
       redis.call('XGROUP', 'CREATE', KEYS[k], g, start, 'MKSTREAM'); made = made + 1
     end
   end
 end
-local t = redis.call('TIME')
-return { have, made, all, version, redis.call('EXISTS', namespace() .. 'streaming:mq:draining'), t[1] * 1000 + math.floor(t[2] / 1000) }
+return { have, made, all, version, redis.call('EXISTS', namespace() .. 'streaming:mq:draining'), now, ahead > 0 and ahead or nil }

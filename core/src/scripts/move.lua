@@ -1,8 +1,7 @@
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[5], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local kind = redis.call('TYPE', KEYS[3]).ok
 if kind ~= 'stream' and kind ~= 'none' then return redis.error_reply('WRONGTYPE ' .. KEYS[3] .. ' is not a stream') end
-local t = redis.call('TIME')
-local now = t[1] * 1000 + math.floor(t[2] / 1000)
+local now, stamp = now_ms(), stamper(KEYS[3], 'stored-ms')
 local due = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', string.format('(%.0f', now + 1), 'LIMIT', 0, tonumber(ARGV[5]))
 local moved, bytes, bare = 0, 0, 0
 redis.call('ZREM', KEYS[1], '')                     -- a write that memory pressure does not refuse: a move frees memory in the end
@@ -14,7 +13,8 @@ for _, item in ipairs(due) do
   else
     bytes = bytes + #b
     if moved > 0 and bytes > tonumber(ARGV[6]) then break end
-    redis.call('XADD', KEYS[3], '*', unpack(fold(fields)))
+    fields = fold(fields)
+    redis.call('XADD', KEYS[3], '*', unpack(ARGV[1] == '' and stamp(fields) or fields))     -- a retry keeps its first time
     moved = moved + 1
   end
   redis.call('HDEL', KEYS[2], item)

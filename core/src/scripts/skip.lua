@@ -1,9 +1,9 @@
 redis.call('XDEL', KEYS[1], '0-0')                  -- a write that memory pressure does not refuse: this one only removes
-local function key(id) local m, s = string.match(id, '^(%d+)%-(%d+)$'); return m and string.rep('0', 20 - #m) .. m .. string.rep('0', 20 - #s) .. s end
-local start, most, dropped = key(ARGV[3]), tonumber(ARGV[6]), 0
+local start, most, dropped, now = id_ms(ARGV[3]), tonumber(ARGV[6]), 0, now_ms()
 local function skipped(fields, id)
-  for k = 1, #fields, 2 do if fields[k] == 'origin' then id = fields[k + 1] end end
-  return (key(id) or start) <= start
+  local ms = stored_ms(KEYS[1], { id, fields }, now)
+  if ms then return ms <= start end
+  return is_recent(start, now)
 end
 local items = redis.call('ZRANGE', KEYS[2], ARGV[4], ARGV[4] + most - 1)
 local kept, bytes, limit = 0, 0, 1048576            -- bytes read per call, from the bucket and from the stream each

@@ -1,5 +1,5 @@
-local t = redis.call('TIME')
-local out = { string.format('%.0f', t[1] * 1000 + math.floor(t[2] / 1000)) }
+local now = now_ms()
+local out = { string.format('%.0f', now) }
 local function name(e)
   for j = 1, e and #e[2] or 0, 2 do if e[2][j] == 'id' then return e[2][j + 1] end end
   return e and '?' or ''
@@ -12,8 +12,10 @@ for i, k in ipairs(KEYS) do
     local r = {}
     for j = 1, #x, 2 do r[x[j]] = x[j + 1] end
     local first, last, n = r['first-entry'], r['last-generated-id'] or '0-0', r.length or 0
+    local ago = ARGV[2 * i - 1] == '' and tonumber(ARGV[2 * i])
+    local before = ago and n > 0 and last_before(k, now - ago, now, is_recent(now - ago, now)) or nil
     out[i + 1] = { last, r['entries-added'] or -1, n, first and first[1] or '',
-      n > 0 and at(k, ARGV[2 * i - 1]) or '', n > 0 and at(k, ARGV[2 * i]) or '', n > 0 and at(k, last) or '' }
+      n > 0 and at(k, ARGV[2 * i - 1]) or '', n > 0 and not ago and at(k, ARGV[2 * i]) or '', n > 0 and at(k, last) or '', before }
   end
 end
 return out

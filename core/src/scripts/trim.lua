@@ -1,5 +1,4 @@
-local t = redis.call('TIME')
-local now = t[1] * 1000 + math.floor(t[2] / 1000)
+local now = now_ms()
 local full = is_full()
 if not full then reset_overdraft() end
 local function rank(r) return { r[1], r[3] < 0 and r[4] < 0 and 1 or 0, 1 - r[2], r[3] < 0 and 2^53 or r[3], r[4] < 0 and 2^53 or r[4] } end
@@ -39,7 +38,8 @@ local reg = redis.call('HGETALL', KEYS[2])
 for i = 1, #reg, 2 do if not have[reg[i]] and not string.find(reg[i + 1], ' gone ') then missing[#missing + 1] = reg[i] end end
 if #missing > 0 then return { 'missing', missing } end
 local L, len, gone, lost = tonumber(ARGV[4]), redis.call('XLEN', KEYS[1]), 0, 0
-local floor = age >= 0 and string.format('%.0f', now - age) .. '-0'
+local older = age >= 0 and last_older(KEYS[1], now - age, now)
+local floor = older and id_after(older) or age >= 0 and string.format('%.0f', now - age) .. '-0'
 local old = floor and len > 0 and first() < key(floor)
 local capped = old or most >= 0 and len > most
 if done and keep and len > 0 then
@@ -49,7 +49,11 @@ if done and keep and len > 0 then
     if max > 0 and used > 0.9 * max then young = 0 end
   end
   local low, oldest = keep, string.format('%.0f', now - young) .. '-0'
-  if young > 0 and not capped and key(oldest) < key(keep) then low = oldest end
+  if young > 0 and not capped and key(oldest) < key(keep) then
+    local last = last_before(KEYS[1], now - young, now, true)
+    oldest = last and id_after(last) or oldest
+    if key(oldest) < key(keep) then low = oldest end
+  end
   gone = redis.call('XTRIM', KEYS[1], 'MINID', '~', low, 'LIMIT', L)
 end
 if capped and gone * 2 < L then                       -- caps come after everything that is done with

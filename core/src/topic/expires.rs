@@ -6,7 +6,8 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::Message;
-use crate::reply::{Entries, StreamId};
+use super::stored::stored_ms;
+use crate::reply::{Entries, Writer};
 use crate::time::Wall;
 
 /// The time at which a message expires.
@@ -43,8 +44,8 @@ impl Message {
 pub(crate) const FIELD: &str = "expires";
 
 impl Expires {
-    /// Encodes the expiry in milliseconds. `1700000000000` is an absolute time. `+5000` counts from the timestamp in
-    /// the id of the message's first entry, so the sender need not know the broker's clock.
+    /// Encodes the expiry in milliseconds. `1700000000000` is an absolute time. `+5000` counts from when the message
+    /// was first stored, so the sender need not know the broker's clock.
     pub(crate) fn to_field(self) -> Bytes {
         match self {
             Self::After(after) => format!("+{}", after.as_millis().min(u128::from(u64::MAX))).into(),
@@ -54,21 +55,18 @@ impl Expires {
 }
 
 /// Whether an entry has expired by its broker's clock. An entry with an invalid field never expires.
-pub(crate) fn has_expired(batch: &Entries, index: usize, retry: bool, server_ms: i64) -> bool {
+pub(crate) fn has_expired(batch: &Entries, index: usize, server_ms: i64) -> bool {
     let Some(field) = batch.field(index, FIELD.as_bytes()) else { return false };
     if batch.is_foreign(index) {
         return false;
     }
     let Some(text) = core::str::from_utf8(field).ok() else { return false };
+    let Ok(now_ms) = u64::try_from(server_ms) else { return false };
     let until = match text.strip_prefix('+') {
-        Some(after) => {
-            let origin = batch.field(index, b"origin").filter(|_| retry).and_then(StreamId::parse);
-            let stored = origin.unwrap_or_else(|| batch.id(index)).ms;
-            after.parse::<u64>().map(|after| stored.saturating_add(after))
-        }
-        None => text.parse(),
+        Some(after) => after.parse().map(|after| stored_ms(batch, index, Writer::Sender, now_ms).saturating_add(after)),
+        None => text.parse::<u64>(),
     };
-    until.is_ok_and(|until| u64::try_from(server_ms).is_ok_and(|now| now >= until))
+    until.is_ok_and(|until| now_ms >= until)
 }
 
 #[cfg(test)]
@@ -76,14 +74,14 @@ mod tests {
     use super::*;
     use crate::reply::ReplyBuilder;
 
-    fn expired(fields: &[(&str, &str)], retry: bool, server_ms: i64) -> bool {
+    fn expired(fields: &[(&str, &str)], server_ms: i64) -> bool {
         let mut reply = ReplyBuilder::new();
         reply.map(1).bulk(b"stream").array(1).array(2).bulk(b"1000-0");
         reply.array(2 + 2 * fields.len() as u32).bulk(b"payload").bulk(b"x");
         for (name, value) in fields {
             reply.bulk(name.as_bytes()).bulk(value.as_bytes());
         }
-        has_expired(&reply.finish().entries().unwrap(), 0, retry, server_ms)
+        has_expired(&reply.finish().entries().unwrap(), 0, server_ms)
     }
 
     #[test]
@@ -91,19 +89,19 @@ mod tests {
         let field = |expires: Expires| alloc::string::String::from_utf8(expires.to_field().to_vec()).unwrap();
         let after = field(Expires::After(Duration::from_millis(500)));
         let at = field(Expires::At(Wall(1_400)));
-        assert!(!expired(&[("expires", &after)], false, 1_499));
-        assert!(expired(&[("expires", &after)], false, 1_500));
-        assert!(expired(&[("expires", &after), ("origin", "100-0")], true, 600));
-        assert!(!expired(&[("expires", &at)], false, 1_399));
-        assert!(expired(&[("expires", &at)], false, 1_400));
+        assert!(!expired(&[("expires", &after)], 1_499));
+        assert!(expired(&[("expires", &after)], 1_500));
+        assert!(expired(&[("expires", &after), ("origin", "100-0")], 600));
+        assert!(!expired(&[("expires", &at)], 1_399));
+        assert!(expired(&[("expires", &at)], 1_400));
     }
 
     #[test]
     fn a_message_with_an_invalid_expiry_does_not_expire() {
         for odd in ["", "soon", "+", "-1", "99999999999999999999", "+18446744073709551615"] {
-            assert!(!expired(&[("expires", odd)], false, i64::MAX), "{odd}");
+            assert!(!expired(&[("expires", odd)], i64::MAX), "{odd}");
         }
-        assert!(!expired(&[], false, i64::MAX));
-        assert!(!expired(&[("expires", "5")], false, -1));
+        assert!(!expired(&[], i64::MAX));
+        assert!(!expired(&[("expires", "5")], -1));
     }
 }

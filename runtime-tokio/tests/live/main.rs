@@ -13,6 +13,7 @@ mod admin;
 mod admin_faults;
 mod broadcast;
 mod calls;
+mod clock;
 mod connect;
 mod cuts;
 mod diagnostics;

@@ -20,7 +20,7 @@ const CHECKS: [(&str, &[&str]); 12] = [
     ("memory", &["memory_unlimited", "memory_nearly_full", "memory_full"]),
     ("connections", &["connections_nearly_full"]),
     ("permissions", &["missing_permission"]),
-    ("clocks", &["clock_skew"]),
+    ("clocks", &["clock_skew", "clock_was_ahead"]),
     ("latency", &["broker_slow"]),
     ("store ids", &["duplicate_store"]),
     ("certificates", &["certificate_expiry"]),

@@ -16,6 +16,7 @@ use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
+use crate::topic::stored;
 
 /// A message that a consumer group rejected or failed to process, stored in the topic's dead-letter stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,7 +150,7 @@ impl DeadLetterPages {
     pub async fn next(&mut self) -> Result<Option<Vec<DeadLetter>>, Error> {
         let Some(page) = self.0.next().await? else { return Ok(None) };
         let Some(broker) = self.0.broker() else { return Ok(None) };
-        let letter = |at: &usize| DeadLetter::read(&page.entries, *at, &broker.info.address);
+        let letter = |at: &usize| DeadLetter::read(&page.entries, *at, &broker.info.address, page.now_ms);
         Ok(Some(page.places.iter().map(letter).collect()))
     }
 
@@ -339,8 +340,7 @@ fn replayed_fields(entries: &Entries) -> Vec<Bytes> {
 }
 
 impl DeadLetter {
-    pub(super) fn read(entries: &Entries, at: usize, broker: &Endpoint) -> Self {
-        let origin = entries.field(at, b"dead-origin").and_then(StreamId::parse);
+    pub(super) fn read(entries: &Entries, at: usize, broker: &Endpoint, now_ms: u64) -> Self {
         Self {
             id: id(entries, at),
             entry: entries.id(at),
@@ -353,8 +353,8 @@ impl DeadLetter {
             reason: text(entries, at, b"dead-reason"),
             deliveries: number(entries, at, b"dead-deliveries"),
             attempts: number(entries, at, b"dead-attempts"),
-            first_ms: origin.map_or(entries.id(at).ms, |id| id.ms),
-            dead_ms: entries.id(at).ms,
+            first_ms: stored::stored_ms(entries, at, Writer::Flota, now_ms),
+            dead_ms: stored::dead_ms(entries.id(at), entries.field(at, b"dead-ms"), now_ms),
         }
     }
 }

@@ -5,6 +5,7 @@
 mod brokers;
 mod certificates;
 mod dead_letters;
+mod entry_ids;
 mod finding;
 mod fleet;
 mod groups;
@@ -81,7 +82,8 @@ impl Doctor {
             let settings = settings::check(snapshot, broker, probe.map(|probe| &probe.settings), &commands);
             let access = probe.and_then(|probe| probe.access.as_ref());
             let permissions = permissions::check(snapshot, broker, access, shared.user.as_deref(), client.namespace());
-            findings.extend(settings.into_iter().chain(permissions).map(|finding| finding.on(broker)));
+            let ahead = probe.and_then(|probe| probe.ahead.as_ref()).map(|ahead| entry_ids::check(ahead, &commands));
+            findings.extend(settings.into_iter().chain(permissions).chain(ahead).map(|finding| finding.on(broker)));
         }
         findings.extend(fleet::check(snapshot, &commands));
         findings.extend(certificates::check(snapshot, &shared.certificates));

@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::dead::{id, partition, text};
+use super::times::Cut;
 use super::{Access, Admin, Broker, PAGE, Scope, check, parse, words};
 use crate::command::Command;
 use crate::config::Endpoint;
@@ -138,6 +139,8 @@ pub(super) struct Search {
 pub(super) struct Page {
     pub(super) entries: Entries,
     pub(super) places: Vec<usize>,
+    /// A time of the broker at which all the entries existed.
+    pub(super) now_ms: u64,
 }
 
 impl Search {
@@ -192,7 +195,8 @@ impl Search {
                 Ok(Some(entries)) => {
                     self.seen += entries.len() as u64;
                     let places = self.meant(&entries);
-                    return Ok(Some(Page { entries, places }));
+                    let now_ms = self.walk.as_ref().map_or(0, |walk| walk.now_ms);
+                    return Ok(Some(Page { entries, places, now_ms }));
                 }
                 Ok(None) => (self.walk, self.current) = (None, self.current + 1),
                 Err(error) => self.skip_broker(error)?,
@@ -251,6 +255,8 @@ struct Walk {
     after: Option<StreamId>,
     /// The last entry id to read, or `None` once the cursor is exhausted.
     until: Option<StreamId>,
+    /// The broker's time when the cursor began.
+    now_ms: u64,
 }
 
 impl Walk {
@@ -259,16 +265,12 @@ impl Walk {
         let newest = words(["XREVRANGE", stream.as_str(), "+", "-", "COUNT", "1"]);
         let newest = broker.read(newest, parse::range).await?;
         let mut until = (!newest.is_empty()).then(|| newest.id(0));
-        let mut after = None;
-        if letters.since.is_some() || letters.before.is_some() {
-            let now_ms = broker.read(Command::Time, parse::time).await?;
-            // An entry id starts with the time at which the message was dead-lettered.
-            let last_before = |moment: Moment| {
-                let ms = moment.on(now_ms);
-                ms.checked_sub(1).map_or(StreamId::MIN, |ms| StreamId { ms, seq: u64::MAX })
-            };
-            after = letters.since.map(last_before);
-            until = until.map(|newest| letters.before.map_or(newest, |moment| last_before(moment).min(newest)));
+        let (mut after, now_ms) = (None, broker.read(Command::Time, parse::time).await?);
+        if let Some(since) = letters.since {
+            after = Some(broker.last_before(&stream, since.on(now_ms), Cut::Filter).await?);
+        }
+        if let Some(before) = letters.before {
+            until = until.min(Some(broker.last_before(&stream, before.on(now_ms), Cut::Filter).await?));
         }
         if let Some(entries) = &letters.entries {
             let ids = entries.get(&broker.info.address);
@@ -276,7 +278,7 @@ impl Walk {
             // `None` is the smaller value, so a broker without selected entries is not read.
             until = until.min(ids.and_then(BTreeSet::last).copied());
         }
-        Ok(Self { stream, after, until })
+        Ok(Self { stream, after, until, now_ms })
     }
 
     async fn next(&mut self, broker: &Broker) -> Result<Option<Entries>, Error> {

@@ -4,8 +4,10 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
+use super::letters::predecessor;
 use super::parse::{self, Group};
 use super::scope::refusal;
+use super::times::Cut;
 use super::{Access, Admin, Broker, PAGE, PAGE_BYTES, check, lua, word, words};
 use crate::command::Command;
 use crate::driver::client::Error;
@@ -13,10 +15,13 @@ use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::op::Retention;
 use crate::position::Position;
-use crate::reply::{ErrorClass, Reply, StreamId};
+use crate::reply::{ErrorClass, Reply, StreamId, Writer};
 use crate::topic::BadName;
 use crate::topic::retention::YOUNG_MS;
+use crate::topic::stored::stored_ms;
 
+const RETRY_ORIGINS: &str =
+    concat!(include_str!("../../scripts/lib/clock.lua"), include_str!("scripts/retry_origins.lua"));
 /// The most entries that one command counts.
 const COUNTED: u64 = 2_000;
 /// The most commands for one count. It covers a million small entries.
@@ -80,7 +85,8 @@ impl Admin {
             return Err(Error::Name(BadName(group.into())));
         }
         let count = |broker: Broker| async move {
-            let until = to.start(broker.read(Command::Time, parse::time).await?);
+            let now_ms = broker.read(Command::Time, parse::time).await?;
+            let until = to.start(now_ms);
             let mut sum = Discarded::default();
             if until == StreamId::MIN {
                 return Ok(sum);
@@ -88,8 +94,10 @@ impl Admin {
             for partition in self.partitions(&broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
                 let mut stream = Stream::open(&broker, key::partition(topic, partition)).await?;
                 stream.groups.retain(|its| its.name == group);
-                let entries = if stream.groups.is_empty() { 0 } else { stream.unprocessed(until).await? };
-                let messages = entries.saturating_add(broker.retries_until(topic, partition, group, until).await?);
+                let last = broker.last_before(&stream.key, until.ms.saturating_add(1), Cut::Position).await?;
+                let entries = if stream.groups.is_empty() { 0 } else { stream.unprocessed(last).await? };
+                let retries = broker.retries_until(topic, partition, group, until.ms, now_ms).await?;
+                let messages = entries.saturating_add(retries);
                 sum = sum.plus(Discarded { messages, unprocessed: messages, is_lower_bound: stream.is_capped });
             }
             Ok(sum)
@@ -120,10 +128,13 @@ impl<'a> Stream<'a> {
 
     /// The oldest entries that `scripts/trim.lua` would delete under `retention`.
     async fn beyond(&mut self, retention: Retention, now_ms: u64) -> Result<Discarded, Error> {
-        let older_than = |age_ms| before(StreamId { ms: now_ms.saturating_sub(age_ms), seq: 0 });
-        let mut until = retention.age_cap_ms().map_or(StreamId::MIN, older_than);
+        let older_than = |age_ms, cut| self.broker.last_before(&self.key, now_ms.saturating_sub(age_ms), cut);
+        let mut until = match retention.age_cap_ms() {
+            Some(age_ms) => older_than(age_ms, Cut::Age).await?,
+            None => StreamId::MIN,
+        };
         if retention.is_acked() {
-            until = until.max(self.processed_until().await?.min(older_than(YOUNG_MS.into())));
+            until = until.max(self.processed_until().await?.min(older_than(YOUNG_MS.into(), Cut::Acked).await?));
         }
         let (mut messages, _) = self.count(StreamId::MIN, until, u64::MAX).await?;
         let excess = retention.cap().map_or(0, |most| self.length.saturating_sub(most));
@@ -139,7 +150,11 @@ impl<'a> Stream<'a> {
     async fn processed_until(&self) -> Result<StreamId, Error> {
         let mut until = self.delivered_until();
         for group in self.groups.iter().filter(|group| group.pending > 0) {
-            until = self.broker.oldest_pending(&self.key, &group.name).await?.map_or(until, |id| until.min(before(id)));
+            until = self
+                .broker
+                .oldest_pending(&self.key, &group.name)
+                .await?
+                .map_or(until, |id| until.min(predecessor(id)));
         }
         Ok(until)
     }
@@ -164,7 +179,7 @@ impl<'a> Stream<'a> {
         }
         let (_, first) = self.count(StreamId::MIN, StreamId::MAX, 1).await?;
         for group in self.groups.iter().filter(|group| group.pending > 0) {
-            let mut after = before(first);
+            let mut after = predecessor(first);
             while after < until {
                 let (from, to, count) = (format!("({after}"), format!("{until}"), format!("{COUNTED}"));
                 let command = words(["XPENDING", self.key.as_str(), &group.name, &from, &to, &count]);
@@ -211,41 +226,40 @@ impl Broker {
         }
     }
 
-    /// The number of a group's unfinished retries whose original entry is not after `until`. See `scripts/skip.lua`.
-    async fn retries_until(&self, topic: &str, partition: u32, group: &str, until: StreamId) -> Result<u64, Error> {
+    /// The number of a group's unfinished retries of messages stored up to `until_ms`. See `scripts/skip.lua`.
+    async fn retries_until(
+        &self,
+        topic: &str,
+        partition: u32,
+        group: &str,
+        until_ms: u64,
+        now_ms: u64,
+    ) -> Result<u64, Error> {
         let bucket = key::retry_bucket(topic, partition, group);
         let waiting = self.read(words(["ZCARD", bucket.items.as_str()]), parse::number).await?;
-        let (keys, mut seen, mut count) = ([bucket.items, bucket.bodies], 0, 0);
+        let stream = key::retry_stream(topic, partition, group);
+        let (keys, mut seen, mut count) = ([bucket.items, bucket.bodies, stream.clone()], 0, 0);
         while seen < waiting {
-            let script =
-                lua(include_str!("scripts/retry_origins.lua"), &keys, [word(seen), word(PAGE), word(PAGE_BYTES)]);
-            let origins = self.read(script, parse::ids).await?;
-            seen = if origins.is_empty() { waiting } else { seen + origins.len() as u64 };
-            count += origins.iter().filter(|origin| **origin <= until).count() as u64;
+            let script = lua(RETRY_ORIGINS, &keys, [word(seen), word(PAGE), word(PAGE_BYTES), word(until_ms)]);
+            let flags = |reply: &Reply| reply.view().items()?.map(parse::unsigned).collect::<Option<Vec<u64>>>();
+            let skipped = self.read(script, flags).await?;
+            seen = if skipped.is_empty() { waiting } else { seen + skipped.len() as u64 };
+            count += skipped.iter().filter(|flag| **flag == 1).count() as u64;
         }
-        let mut due = Stream::open(self, key::retry_stream(topic, partition, group)).await?;
+        let mut due = Stream::open(self, stream).await?;
         let (delivered, pending) = (due.delivered_until(), due.pending(StreamId::MAX).await?);
-        let mut next = (due.length > 0).then(|| pending.first().map_or(delivered, |id| before(*id)));
+        let mut next = (due.length > 0).then(|| pending.first().map_or(delivered, |id| predecessor(*id)));
         while let Some(after) = next {
             let page = self.range(&due.key, after, StreamId::MAX, PAGE).await?;
             let is_skipped = |at: &usize| {
                 let id = page.entries.id(*at);
-                let origin = page.entries.field(*at, b"origin").and_then(StreamId::parse).unwrap_or(id);
-                origin <= until && (id > delivered || pending.contains(&id))
+                stored_ms(&page.entries, *at, Writer::Flota, now_ms) <= until_ms
+                    && (id > delivered || pending.contains(&id))
             };
             count += (0..page.entries.len()).filter(is_skipped).count() as u64;
             next = page.last().filter(|_| page.more);
         }
         Ok(count)
-    }
-}
-
-/// The highest id below `id`, or the lowest id.
-fn before(id: StreamId) -> StreamId {
-    match (id.ms.checked_sub(1), id.seq.checked_sub(1)) {
-        (_, Some(seq)) => StreamId { seq, ..id },
-        (Some(ms), None) => StreamId { ms, seq: u64::MAX },
-        (None, None) => StreamId::MIN,
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::dead::{headers, id};
 use super::scope::{cause, is_outage, join_all};
+use super::times::Cut;
 use super::{Access, Admin, Broker, PAGE, check, parse};
 use crate::command::Command;
 use crate::config::Endpoint;
@@ -16,6 +17,8 @@ use crate::key::{self, Key};
 use crate::op::Start;
 use crate::reply::{Entries, StreamId, Writer};
 use crate::script::Script;
+use crate::time::Wall;
+use crate::topic::stored::stored_ms;
 
 /// The time allowed for discovering a broker. A tail reads a new broker from this far back, to include messages stored
 /// there after the tail began.
@@ -58,7 +61,7 @@ struct Cursor {
     /// The partition that the next read starts with, so that a busy one cannot use up every page.
     first: usize,
     /// Messages read but not yet returned. They survive a cancelled call.
-    seen: Vec<Seen>,
+    seen: Vec<(Wall, Seen)>,
 }
 
 impl Admin {
@@ -120,6 +123,16 @@ impl Tail {
     /// When no broker becomes ready within `timing.send_init`, every broker refuses the read, or the client was closed. The
     /// tail keeps its position after an error.
     pub async fn next(&mut self) -> Result<Vec<Seen>, Error> {
+        Ok(self.next_with_times().await?.into_iter().map(|(_, message)| message).collect())
+    }
+
+    /// Like [`next`](Self::next), with the time at which each message was first stored, by its broker's clock. The entry
+    /// id does not tell that time after the clock was ahead, or if a drain has moved the message.
+    ///
+    /// # Errors
+    ///
+    /// As [`next`](Self::next).
+    pub async fn next_with_times(&mut self) -> Result<Vec<(Wall, Seen)>, Error> {
         let mut scope = self.admin.scope(Access::Read).await?;
         let brokers: BTreeMap<String, Broker> =
             scope.brokers().iter().map(|broker| (broker.info.address.to_string(), broker.clone())).collect();
@@ -141,8 +154,8 @@ impl Tail {
                 Ok(()) => scope.reached(&broker.info),
             }
         }
-        let mut seen: Vec<Seen> = self.cursors.values_mut().flat_map(|cursor| cursor.seen.drain(..)).collect();
-        seen.sort_by_key(|message| message.entry);
+        let mut seen: Vec<_> = self.cursors.values_mut().flat_map(|cursor| cursor.seen.drain(..)).collect();
+        seen.sort_by_key(|(_, message)| message.entry);
         Ok(seen)
     }
 }
@@ -150,22 +163,27 @@ impl Tail {
 impl Cursor {
     async fn read(&mut self, broker: &Broker, topic: &str, start: Start) -> Result<(), Error> {
         let partitions = self.last.len().max(broker.count(topic).await?.used() as usize);
-        let mut from = StreamId::MIN;
         if self.last.is_empty() && start == Start::Now {
-            from.ms = broker.read(Command::Time, parse::time).await?.saturating_sub(MET_WITHIN_MS);
+            let since_ms = broker.read(Command::Time, parse::time).await?.saturating_sub(MET_WITHIN_MS);
+            let streams: Vec<Key> = (0..).take(partitions).map(|i| key::partition(topic, i)).collect();
+            let starts = streams.iter().map(|stream| broker.last_before(stream, since_ms, Cut::Position));
+            self.last = join_all(starts.collect()).await.into_iter().collect::<Result<_, _>>()?;
         }
         // Partitions added by a growth contain only new messages.
-        self.last.resize(partitions, from);
+        self.last.resize(partitions, StreamId::MIN);
         let mut order: Vec<(u32, &mut StreamId)> = (0..).zip(&mut self.last).collect();
         order.rotate_left(self.first);
         let streams: Vec<(Key, StreamId)> = order.iter().map(|(i, last)| (key::partition(topic, *i), **last)).collect();
         let pages = broker.ranges(&streams, StreamId::MAX, PAGE).await?;
+        let is_idle = pages.iter().all(|page| page.entries.is_empty());
+        let now_ms = if is_idle { 0 } else { broker.read(Command::Time, parse::time).await? };
         self.first = (self.first + pages.len()) % partitions;
         for ((partition, last), page) in order.into_iter().zip(pages) {
             *last = page.last().unwrap_or(*last);
-            self.seen.extend(
-                (0..page.entries.len()).map(|at| Seen::read(&page.entries, at, partition, &broker.info.address)),
-            );
+            self.seen.extend((0..page.entries.len()).map(|at| {
+                let stored = Wall(stored_ms(&page.entries, at, Writer::Sender, now_ms).try_into().unwrap_or(i64::MAX));
+                (stored, Seen::read(&page.entries, at, partition, &broker.info.address))
+            }));
         }
         Ok(())
     }

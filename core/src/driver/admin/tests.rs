@@ -109,8 +109,8 @@ fn a_dead_letter_is_read_from_its_entry() {
         first_ms: 70,
         dead_ms: 90,
     };
-    assert_eq!(DeadLetter::read(&page, 0, &broker), expected);
-    let bare = DeadLetter::read(&page, 1, &broker);
+    assert_eq!(DeadLetter::read(&page, 0, &broker, 100), expected);
+    let bare = DeadLetter::read(&page, 1, &broker, 100);
     assert_eq!((bare.id.as_str(), bare.first_ms, bare.deliveries), ("91-0", 91, 0));
     assert_eq!(parse::range(&reply(|build| build.array(0))).unwrap().len(), 0);
 }

@@ -35,6 +35,8 @@ pub(super) struct Found {
     pub(super) at: Option<MessageName>,
     /// The message at the listener's start.
     pub(super) start: Option<MessageName>,
+    /// The last entry added before the listener started, if its id is later because the clock was ahead.
+    pub(super) earlier: Option<StreamId>,
 }
 
 impl Found {
@@ -47,7 +49,8 @@ impl Found {
         let first = StreamId::parse(items.next()?.as_bytes()?);
         let mut name = || MessageName::from_script(items.next()?.as_bytes()?);
         let (at, start, entry) = (name(), name(), name());
-        Some(Self { last: Mark { id: last, entry }, added, len, first, at, start })
+        let earlier = items.next().and_then(View::as_bytes).and_then(StreamId::parse);
+        Some(Self { last: Mark { id: last, entry }, added, len, first, at, start, earlier })
     }
 
     /// The number of entries that have been removed.
@@ -66,11 +69,16 @@ pub(super) struct Clock {
 impl Clock {
     /// The last possible entry id before the listener started.
     fn beginning(self) -> StreamId {
-        let ago_ms = u64::try_from(self.ago.as_millis()).unwrap_or(u64::MAX);
-        let drift_ms = ago_ms / 5_000 + 1;
-        let ms = self.now_ms.saturating_sub(ago_ms.saturating_add(drift_ms).saturating_add(SLACK_MS));
+        let ms = self.now_ms.saturating_sub(lookback_ms(self.ago));
         ms.checked_sub(1).map_or(StreamId::MIN, |ms| StreamId { ms, seq: u64::MAX })
     }
+}
+
+/// How far back a listener of this age reads a broker that joins later.
+pub(super) fn lookback_ms(age: Duration) -> u64 {
+    let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+    let drift_ms = age_ms / 5_000 + 1;
+    age_ms.saturating_add(drift_ms).saturating_add(SLACK_MS)
 }
 
 /// Messages that a listener will not receive.
@@ -109,7 +117,7 @@ impl Cursor {
     /// A cursor at the listener's start by the broker's clock, for a broker that joined later. Some earlier messages
     /// may be delivered, and none is missed unless that clock has jumped.
     pub(super) fn since(found: &Found, clock: Clock) -> (Self, Option<Missed>) {
-        let at = Mark { id: clock.beginning(), entry: None };
+        let at = Mark { id: found.earlier.unwrap_or_else(|| clock.beginning()), entry: None };
         if found.last.id <= at.id {
             return (Self::at_end(found), None);
         }

@@ -231,6 +231,11 @@ impl Listener {
         self.here.get(broker)?.cursor.map(|cursor| cursor.id())
     }
 
+    /// How far back the listener reads a broker that was not ready when it started. `None` if the broker was.
+    pub(super) fn lookback_ms(&self, broker: BrokerId, now: Mono) -> Option<u64> {
+        (!self.awaited.contains(&broker)).then(|| super::cursor::lookback_ms(now.since(self.since)))
+    }
+
     /// Records that an inspection is being sent. Returns the ids of the two entries that it must look up.
     pub(super) fn ask(&mut self, broker: BrokerId, serial: u32) -> Option<[StreamId; 2]> {
         let state = self.here.get_mut(broker)?;

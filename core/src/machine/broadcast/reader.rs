@@ -170,7 +170,10 @@ impl Broadcasts {
                 keys.push(listener.key.clone());
                 match listener.ask(broker, number) {
                     Some(ids) => args.extend(ids.map(Arg::Id)),
-                    None => args.extend([Arg::Word(""), Arg::Word("")]),
+                    None => {
+                        let lookback_ms = listener.lookback_ms(broker, cx.now.mono).and_then(|ms| ms.try_into().ok());
+                        args.extend([Arg::Word(""), lookback_ms.map_or(Arg::Word(""), Arg::Int)]);
+                    }
                 }
             }
             let command = Command::Eval(Eval { script: Script::Start, keys, args }.into(), By::Sha1);

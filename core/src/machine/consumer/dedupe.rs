@@ -110,7 +110,7 @@ impl Dedupe {
         if message.is_none() && before.next().is_none() {
             return false;
         }
-        let origin = text(b"origin").filter(|_| delivery.retry).map(String::from);
+        let origin = text(b"origin").map(String::from);
         let origin = origin.unwrap_or_else(|| format!("{}", delivery.entry()));
         let origin_id = format!("{store} {} {origin}", delivery.partition).into();
         self.sequence += 1;
@@ -337,7 +337,7 @@ impl Consumer {
 
     pub(super) fn expired_meanwhile(&self, delivery: &Delivery, deliveries: &Deliveries, cx: &Cx<'_>) -> bool {
         let reader = deliveries.get(delivery.delivery).and_then(|held| self.readers.get(held.reader));
-        let expired = |server_ms| has_expired(&delivery.batch, delivery.index as usize, delivery.retry, server_ms);
+        let expired = |server_ms| has_expired(&delivery.batch, delivery.index as usize, server_ms);
         reader.is_some_and(|reader| expired(reader.session.server_ms(cx.now.mono)))
             && !cx.mutant(Mutant::ExpiredDelivered)
     }

@@ -42,7 +42,7 @@ impl Consumer {
                 Ownership::Owned if claimed.is_none() && !reader.may_read(stream) => {}
                 Ownership::Owned
                     if self.stop.is_none()
-                        && has_expired(&batch, index, is_retry_stream(stream), server_ms)
+                        && has_expired(&batch, index, server_ms)
                         && !cx.mutant(Mutant::ExpiredDelivered) =>
                 {
                     reader.outbox.ack(stream, entry);

@@ -8,6 +8,7 @@
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 
+use super::clock::{ServerClock, time_ms};
 use super::conn::{Phase, Role, as_replica, read_info, unsupported_mode, unusable_reason};
 use super::{Links, State};
 use crate::command::Command;
@@ -52,6 +53,7 @@ impl Links {
                 }
             }
             Own::Time => self.on_time(id, reply, cx),
+            Own::Clock => self.on_clock(id, reply, cx.now.mono),
             Own::Ping => self.on_pong(id, reply, cx),
             Own::Identity => self.on_identity(id, reply, cx),
             Own::Lineage => self.on_lineage(id, reply, cx),
@@ -156,9 +158,7 @@ impl Links {
 
     fn on_time(&mut self, id: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(conn) = self.conns.get_mut(id) else { return };
-        let mut parts = reply.view().items().into_iter().flatten().filter_map(|part| part.as_int());
-        if let (Some(seconds), Some(micros)) = (parts.next(), parts.next()) {
-            let server_ms = seconds.saturating_mul(1_000).saturating_add(micros / 1_000);
+        if let Some(server_ms) = time_ms(reply) {
             let local_ms = i64::try_from(cx.now.mono.0 / 1_000).unwrap_or(i64::MAX);
             let facts = conn.facts.get_or_insert_default();
             facts.clock_offset_ms = server_ms.saturating_sub(local_ms);
@@ -217,6 +217,7 @@ impl Links {
         if link.facts.run_id != facts.run_id || facts.run_id.is_empty() {
             link.loaded = 0;
         }
+        link.clock = ServerClock::new(facts.clock_offset_ms);
         link.facts = facts;
         link.state = State::Ready;
         link.allows_unblock = None;

@@ -10,6 +10,7 @@
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod backoff;
+mod clock;
 mod conn;
 mod dialling;
 mod handshake;
@@ -78,6 +79,7 @@ struct Link {
     /// Fires for the next dial, the next poll of a refusing server, the end of a hold, or the deadline of an identity check.
     timer: TimerSlot,
     facts: Facts,
+    clock: clock::ServerClock,
     /// The last warning reported for each of the server's [`risks`].
     reported_risks: [Option<String>; 2],
     /// A bit set of the scripts that this server process is assumed to have cached.
@@ -157,6 +159,7 @@ impl Links {
             backoff: Backoff::default(),
             timer: cx.timers.register(Timer::Link(broker)),
             facts: Facts::default(),
+            clock: clock::ServerClock::default(),
             reported_risks: [None, None],
             loaded: 0,
             identity_deadline: None,
@@ -473,6 +476,11 @@ impl Links {
             && self.links.get(conn.broker).is_none_or(|link| link.loaded & eval.script.bit() == 0)
         {
             *by = By::Text;
+        }
+        if let Command::Add(add) = &mut command
+            && let Some(link) = self.links.get_mut(conn.broker)
+        {
+            link.clock.stamp(add, cx.now.mono);
         }
         let first = conn.unanswered() == 0;
         conn.push(&command, route, cx.now.mono);

@@ -11,6 +11,7 @@ use crate::id::{BrokerId, ConnId, SubId};
 use crate::mutant::Mutant;
 use crate::output::UnreadyReason;
 use crate::reply::{ErrorClass, Reply};
+use crate::script::Script;
 
 impl Links {
     /// Returns the reply with its route, unless the connection consumes or discards it.
@@ -62,6 +63,13 @@ impl Links {
         reply: Reply,
         cx: &mut Cx<'_>,
     ) -> Option<Answered> {
+        match (&matched.script, matched.route) {
+            (Some((eval, _)), _) if eval.script == Script::Ensure => {
+                self.note_registration(broker, &reply, cx.now.mono)
+            }
+            (None, Route::Op(_)) => self.note_entry(id, &reply, cx),
+            _ => {}
+        }
         if let Some((eval, by)) = matched.script
             && self.note_script(id, broker, &eval, by, &reply)
         {

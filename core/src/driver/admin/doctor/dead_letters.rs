@@ -12,6 +12,7 @@ use crate::driver::admin::scope::refusal;
 use crate::driver::admin::{Broker, PAGE_BYTES, Snapshot, TopicKind, TopicSnapshot, lua, parse, word, words};
 use crate::key;
 use crate::reply::{ErrorClass, Reply, View};
+use crate::topic::stored;
 
 /// How many of the newest dead letters are examined.
 const SAMPLE: usize = 20;
@@ -30,7 +31,8 @@ pub(super) struct Sample {
 }
 
 /// Reads a broker's newest dead letters. The result is empty if they cannot be read.
-pub(super) async fn probe(broker: &Broker, topic: &str) -> Vec<Sample> {
+pub(super) async fn probe(broker: &Broker, topic: &str, now_ms: u64) -> Vec<Sample> {
+    let samples = |reply: &Reply| samples(reply, now_ms);
     let stream = key::dead_letters(topic);
     let script = include_str!("../scripts/dead_reasons.lua");
     match broker.read(lua(script, core::slice::from_ref(&stream), [word(SAMPLE), word(PAGE_BYTES)]), samples).await {
@@ -42,13 +44,14 @@ pub(super) async fn probe(broker: &Broker, topic: &str) -> Vec<Sample> {
     .unwrap_or_default()
 }
 
-fn samples(reply: &Reply) -> Option<Vec<Sample>> {
+fn samples(reply: &Reply, now_ms: u64) -> Option<Vec<Sample>> {
     let sample = |entry: View<'_>| {
         let mut parts = entry.items()?;
         let (id, fields) = (parse::id(parts.next()?)?, parts.next()?);
         let text =
             |name| String::from_utf8_lossy(fields.value_of(name).and_then(View::as_bytes).unwrap_or_default()).into();
-        Some(Sample { dead_ms: id.ms, group: text(b"dead-group"), reason: text(b"dead-reason") })
+        let dead_ms = stored::dead_ms(id, fields.value_of(b"dead-ms").and_then(View::as_bytes), now_ms);
+        Some(Sample { dead_ms, group: text(b"dead-group"), reason: text(b"dead-reason") })
     };
     reply.view().items()?.map(sample).collect()
 }

@@ -11,6 +11,7 @@ use core::time::Duration;
 
 use super::brokers::answers;
 use super::dead_letters::{self, Sample};
+use super::entry_ids::{self, Ahead};
 use super::finding::PER_CODE;
 use super::groups::RESTART_MS;
 use super::permissions::{self, Access};
@@ -42,6 +43,7 @@ pub(super) struct BrokerProbe {
     taken_ms: u64,
     pub(super) settings: Settings,
     pub(super) access: Option<Access>,
+    pub(super) ahead: Option<Ahead>,
 }
 
 #[derive(Debug)]
@@ -81,7 +83,7 @@ impl Probes {
         let probe = async |(broker, state): &(Broker, &BrokerSnapshot)| {
             let is_due = !self.brokers.contains_key(&state.id) && !settings::is_embedded(state);
             let work = async {
-                let own = if is_due { Some(probe_broker(broker, state, now_ms).await) } else { None };
+                let own = if is_due { Some(probe_broker(broker, state, snapshot).await) } else { None };
                 (own, join_all(topics.iter().map(|topic| probe_topic(broker, state, topic, now_ms)).collect()).await)
             };
             within(admin, TIMEOUT, work).await.unwrap_or_default()
@@ -119,14 +121,15 @@ fn suspects(snapshot: &Snapshot) -> BTreeMap<&str, &TopicSnapshot> {
     largest(|topic| topic.counts.dead).chain(largest(|topic| topic.counts.overdue)).collect()
 }
 
-async fn probe_broker(broker: &Broker, state: &BrokerSnapshot, taken_ms: u64) -> BrokerProbe {
+async fn probe_broker(broker: &Broker, state: &BrokerSnapshot, snapshot: &Snapshot) -> BrokerProbe {
     // Redis 6.2 takes one parameter per call.
     let get = async |name: &&'static str| {
         let value = |reply: &Reply| Some(reply.view().value_of(name.as_bytes())?.as_str()?.to_string());
         Some((*name, broker.read(words(["CONFIG", "GET", name]), value).await.ok()?))
     };
     let settings = join_all(settings::needed(state).iter().map(get).collect()).await.into_iter().flatten().collect();
-    BrokerProbe { taken_ms, settings, access: permissions::probe(broker).await }
+    let (access, ahead) = (permissions::probe(broker).await, entry_ids::probe(broker, snapshot).await);
+    BrokerProbe { taken_ms: snapshot.taken_ms, settings, access, ahead }
 }
 
 /// The newest dead letters of a topic on one broker, and whether a scheduled message there is long overdue.
@@ -138,12 +141,12 @@ async fn probe_topic(
 ) -> (Vec<Sample>, bool) {
     let shard = topic.shards.iter().find(|shard| shard.broker == state.address);
     let counts = shard.map(|shard| shard.counts).unwrap_or_default();
-    let dead = if counts.dead > 0 { dead_letters::probe(broker, &topic.name).await } else { Vec::new() };
+    let now_ms = now_ms.saturating_add_signed(state.clock_offset_ms.unwrap_or(0));
+    let dead = if counts.dead > 0 { dead_letters::probe(broker, &topic.name, now_ms).await } else { Vec::new() };
     if counts.overdue == 0 {
         return (dead, false);
     }
-    let before =
-        now_ms.saturating_add_signed(state.clock_offset_ms.unwrap_or(0)).saturating_sub(RESTART_MS).to_string();
+    let before = now_ms.saturating_sub(RESTART_MS).to_string();
     let due = words(["ZRANGEBYSCORE", key::delay_index(&topic.name).as_str(), "-inf", &before, "LIMIT", "0", "1"]);
     (dead, broker.read(due, |reply| Some(reply.view().items()?.next().is_some())).await.unwrap_or(false))
 }

@@ -16,9 +16,10 @@ use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::is_name;
 use crate::op::OpError;
-use crate::reply::{ErrorClass, Reply, StreamId};
+use crate::reply::{ErrorClass, Reply, StreamId, Writer};
 use crate::topic::MAX_PARTITIONS;
 use crate::topic::retention::VersionedRetention;
+use crate::topic::stored::is_ahead;
 
 /// Partitions or groups of one topic that are read at a time.
 const IN_FLIGHT: usize = 16;
@@ -92,9 +93,22 @@ impl<'a> TopicReader<'a> {
 
     async fn first_entry(self, partition: &PartitionSnapshot) -> Result<Option<(u32, (StreamId, u64))>, Error> {
         let from_start = Group { name: String::new(), consumers: 0, pending: 0, last: StreamId::MIN, lag: None };
-        let lag =
-            self.broker.lag(&key::partition(self.topic, partition.partition), partition.length, &from_start).await?;
-        Ok(lag.first.map(|id| (partition.partition, (id, self.reader.now_ms().saturating_sub(id.ms)))))
+        let (key, now_ms) = (key::partition(self.topic, partition.partition), self.reader.now_ms());
+        let Some(mut first) = self.broker.lag(&key, partition.length, &from_start).await?.first else {
+            return Ok(None);
+        };
+        let age_ms = self.age_ms(&key, first, StreamId::MAX, Writer::Sender).await?;
+        // The id is compared with the start of a group, which is a time.
+        if is_ahead(first.ms, now_ms) {
+            first.ms = now_ms.saturating_sub(age_ms);
+        }
+        Ok(Some((partition.partition, (first, age_ms))))
+    }
+
+    /// The age of the oldest message from `first` to `last`. Only its id remains of an entry that was trimmed.
+    async fn age_ms(self, stream: &Key, first: StreamId, last: StreamId, writer: Writer) -> Result<u64, Error> {
+        let age_ms = if self.counts_only { None } else { self.broker.age_ms(stream, first, last, writer).await? };
+        Ok(age_ms.unwrap_or_else(|| self.reader.now_ms().saturating_sub(first.ms)))
     }
 
     /// The partition count of the Java layout, whose streams may not exist yet, and the retention.
@@ -182,7 +196,7 @@ impl<'a> TopicReader<'a> {
         let owner = keys.owners.get(&partition).cloned();
         let figures = PartitionGroupSnapshot { owner, ..PartitionGroupSnapshot::new(name) };
         let mut reading = Reading { figures, consumers: Vec::new(), position: 0 };
-        self.add_stream(&mut reading, stream, group).await?;
+        self.add_stream(&mut reading, stream, group, Writer::Sender).await?;
         if (self.counts_only && is_name(name)) || keys.partitions_with_retries.contains(&partition) {
             let retries = self.reader.waiting(&key::retry_bucket(topic, partition, name).items).await?;
             (reading.figures.retrying, reading.figures.overdue_retries) = (retries.all, retries.overdue);
@@ -202,19 +216,29 @@ impl<'a> TopicReader<'a> {
         }
         let Some(stream) = self.stream(key).await? else { return Ok(()) };
         match stream.groups.iter().find(|group| group.name == reading.figures.group) {
-            Some(group) => self.add_stream(reading, &stream, group).await?,
+            Some(group) => self.add_stream(reading, &stream, group, Writer::Flota).await?,
             None => reading.figures.lag = reading.figures.lag.saturating_add(stream.length),
         }
         Ok(())
     }
 
     /// Adds the group's figures in a partition or in a retry stream.
-    async fn add_stream(self, reading: &mut Reading, stream: &Stream, group: &Group) -> Result<(), Error> {
+    async fn add_stream(
+        self,
+        reading: &mut Reading,
+        stream: &Stream,
+        group: &Group,
+        writer: Writer,
+    ) -> Result<(), Error> {
         let Lag { entries, capped, first } = self.broker.lag(&stream.key, stream.length, group).await?;
-        let mut oldest = first;
+        let mut oldest = alloc::vec![first.map(|first| (first, StreamId::MAX))];
         if group.pending > 0 {
             let pending = unless_missing(self.broker.oldest_pending(&stream.key, &group.name).await)?.flatten();
-            oldest = oldest.into_iter().chain(pending).min();
+            oldest.push(pending.map(|pending| (pending, pending)));
+        }
+        for (first, last) in oldest.into_iter().flatten() {
+            let age_ms = self.age_ms(&stream.key, first, last, writer).await?;
+            reading.figures.oldest_ms = reading.figures.oldest_ms.max(Some(age_ms));
         }
         if group.consumers > 0 && !self.counts_only {
             for (name, pending, idle_ms) in self.broker.consumers(&stream.key, &group.name).await? {
@@ -225,7 +249,6 @@ impl<'a> TopicReader<'a> {
         figures.lag = figures.lag.saturating_add(entries);
         figures.lag_is_lower_bound |= capped;
         figures.pending = figures.pending.saturating_add(group.pending);
-        figures.oldest_ms = figures.oldest_ms.max(oldest.map(|id| self.reader.now_ms().saturating_sub(id.ms)));
         reading.position = reading.position.wrapping_add(group.last.ms.rotate_left(20) ^ group.last.seq);
         Ok(())
     }

@@ -21,11 +21,20 @@ fn stream(first: u8, last: u8, added: Option<u64>) -> Found {
         first: Some(id(first.into())),
         at: None,
         start: None,
+        earlier: None,
     }
 }
 
 fn nothing() -> Found {
-    Found { last: Mark { id: StreamId::MIN, entry: None }, added: Some(0), len: 0, first: None, at: None, start: None }
+    Found {
+        last: Mark { id: StreamId::MIN, entry: None },
+        added: Some(0),
+        len: 0,
+        first: None,
+        at: None,
+        start: None,
+        earlier: None,
+    }
 }
 
 /// A place at the end of entries 1 to 5, from which it went on to 7.

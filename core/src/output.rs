@@ -40,6 +40,8 @@ pub enum Output {
         command: Command,
     },
     /// Close the connection. The engine expects no further input for it.
+    ///
+    /// Discard data that the broker has not received (`SO_LINGER` 0): the engine may send those commands again.
     Hangup(ConnId),
     /// Send a UDP datagram. Only an announcer produces this output.
     Datagram {

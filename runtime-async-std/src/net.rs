@@ -11,7 +11,7 @@ use async_io::Async;
 use async_std::net::ToSocketAddrs;
 use bytes::BufMut;
 use flota_core::config::Endpoint;
-use flota_core::driver::sockets::{Clock, SockRef, configure_stream};
+use flota_core::driver::sockets::{Clock, SockRef, configure_stream, prepare_clean_close};
 use flota_core::driver::{self, Alarm, first_to_answer, net};
 use flota_core::time::Now;
 
@@ -100,6 +100,10 @@ impl net::Stream for Tcp {
                 result => return Poll::Ready(result),
             }
         }
+    }
+
+    fn prepare_clean_close(&mut self) {
+        prepare_clean_close(SockRef::from(&self.0));
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BufMut;
 use flota_core::config::Endpoint;
-use flota_core::driver::sockets::{Clock, SockRef, configure_stream};
+use flota_core::driver::sockets::{Clock, SockRef, configure_stream, prepare_clean_close};
 use flota_core::driver::{self, Alarm, first_to_answer, net};
 use flota_core::time::Now;
 use tokio::io::{AsyncWrite, ReadBuf};
@@ -82,6 +82,10 @@ impl net::Stream for Tcp {
 
     fn poll_write(&mut self, cx: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, from)
+    }
+
+    fn prepare_clean_close(&mut self) {
+        prepare_clean_close(SockRef::from(&self.0));
     }
 }
 

@@ -56,6 +56,11 @@ pub trait Net {
 }
 
 /// A non-blocking byte stream to one broker.
+///
+/// Dropping a stream must discard the bytes that the peer has not received, unless
+/// [`prepare_clean_close`](Self::prepare_clean_close) was called. The driver sends unanswered commands again on a new
+/// connection, and a late delivery of the old ones would store messages after their successors. For TCP,
+/// [`configure_stream`](super::sockets::configure_stream) arranges this.
 pub trait Stream: Unpin {
     /// Appends received bytes to `into`, at most the length of `into.chunk_mut()`, and returns their number. Zero means
     /// end of stream.
@@ -88,6 +93,10 @@ pub trait Stream: Unpin {
         let _ = cx;
         Poll::Ready(Ok(()))
     }
+
+    /// Called before the stream is dropped if no command was abandoned on it, so that it can close without a reset. For
+    /// TCP, call [`prepare_clean_close`](super::sockets::prepare_clean_close). The default does nothing, which is safe.
+    fn prepare_clean_close(&mut self) {}
 }
 
 /// The UDP socket that sends and receives announcements.

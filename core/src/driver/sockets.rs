@@ -152,8 +152,11 @@ fn inode(_: &Socket) -> Option<u64> {
     None
 }
 
-/// Sets the TCP options for a broker connection: `TCP_NODELAY`, and keepalive that detects a dead peer in about 30
-/// seconds. Pass the runtime's own TCP stream.
+/// Sets the TCP options for a broker connection: `TCP_NODELAY`, keepalive that detects a dead peer in about 30 seconds,
+/// and `SO_LINGER` 0. Pass the runtime's own TCP stream.
+///
+/// Closing the socket then resets the connection and discards unsent data, also if the process is killed. Otherwise the
+/// kernel would go on retransmitting commands that were given up.
 ///
 /// # Errors
 ///
@@ -161,12 +164,19 @@ fn inode(_: &Socket) -> Option<u64> {
 pub fn configure_stream<'s>(stream: impl Into<SockRef<'s>>) -> io::Result<()> {
     let stream = stream.into();
     stream.set_tcp_nodelay(true)?;
+    let _ = stream.set_linger(Some(Duration::ZERO));
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY);
     let _ = stream.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_TRIES));
     // Keepalive is inactive while data is unacknowledged, so apply the same timeout to that case.
     #[cfg(target_os = "linux")]
     let _ = stream.set_tcp_user_timeout(Some(KEEPALIVE_AFTER + KEEPALIVE_EVERY * KEEPALIVE_TRIES));
     Ok(())
+}
+
+/// Makes a stream from [`configure_stream`] close without a reset. Call it only if no command on it is abandoned.
+pub fn prepare_clean_close<'s>(stream: impl Into<SockRef<'s>>) {
+    // If this fails, the peer sees a reset, which loses nothing.
+    let _ = stream.into().set_linger(None);
 }
 
 /// The system's monotonic clock and wall clock.

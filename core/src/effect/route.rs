@@ -52,6 +52,7 @@ pub(crate) enum Own {
     Select,
     ClientId,
     Unblock,
+    Kill,
     Info,
     Ping,
     Time,

@@ -51,6 +51,11 @@ impl Engine {
         });
     }
 
+    #[cfg(feature = "std")]
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.life == Life::Stopped
+    }
+
     pub(super) fn finish_if_idle(&mut self) {
         let no_subscriptions = self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty();
         let is_idle = self.producer.is_idle() && self.caller.is_idle() && no_subscriptions;

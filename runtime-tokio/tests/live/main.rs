@@ -4,6 +4,7 @@
 
 mod support;
 
+mod abandoned;
 #[cfg(feature = "lists")]
 mod abuse;
 #[cfg(feature = "lists")]

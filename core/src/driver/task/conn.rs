@@ -143,6 +143,20 @@ impl<N: Net> Conn<N> {
         }
     }
 
+    /// Closes the connection: cleanly if no command is abandoned, and with a reset otherwise. A blocked read is the
+    /// normal state of a listener or caller, so it does not count once the engine has stopped.
+    pub(super) fn close(mut self, has_stopped: bool) {
+        let output = &self.traffic.output;
+        if output.sizes.len() > usize::from(has_stopped && output.ends_with_blocking) {
+            return;
+        }
+        match &mut self.phase {
+            Phase::Plain(stream) => stream.prepare_clean_close(),
+            Phase::Tls { stream, .. } => stream.prepare_clean_close(),
+            Phase::Dialling(..) => {}
+        }
+    }
+
     /// See [`Traffic::has_progressed`].
     pub(crate) fn has_progressed(&mut self) -> bool {
         self.traffic.has_progressed()
@@ -318,6 +332,8 @@ struct Output {
     batches: bool,
     /// Bytes were written since the last complete flush.
     unflushed: bool,
+    /// The last encoded command blocks.
+    ends_with_blocking: bool,
 }
 
 impl Output {
@@ -372,6 +388,7 @@ impl Output {
             writer.finish();
             let size = self.bytes.len() - before;
             self.sizes.push_back(size);
+            self.ends_with_blocking = command.block_ms().is_some();
             self.unanswered += size;
             self.full = self.unanswered >= WINDOW;
         }

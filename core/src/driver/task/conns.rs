@@ -89,11 +89,12 @@ impl<N: Net> Conns<N> {
         }
     }
 
-    pub(super) fn hang_up(&mut self, conn: ConnId) {
+    pub(super) fn hang_up(&mut self, conn: ConnId, has_stopped: bool) {
         if find(&mut self.slots, conn).is_some()
             && let Some(slot) = self.slots.get_mut(conn.index() as usize)
+            && let Some(connection) = slot.connection.take()
         {
-            slot.connection = None;
+            connection.close(has_stopped);
         }
     }
 

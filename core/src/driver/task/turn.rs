@@ -337,7 +337,7 @@ impl<N: Net> Driver<N> {
                 if let Some(resolver) = &mut self.resolver {
                     resolver.hang_up(conn);
                 }
-                self.conns.hang_up(conn);
+                self.conns.hang_up(conn, self.engine.has_stopped());
             }
             Output::Datagram { to, payload } => {
                 if let Some(udp) = &mut self.udp {

@@ -165,6 +165,10 @@ impl<S: Stream> Stream for TlsStream<S> {
         }
         self.socket.poll_flush(cx)
     }
+
+    fn prepare_clean_close(&mut self) {
+        self.socket.prepare_clean_close();
+    }
 }
 
 /// Without close_notify, a server built with OpenSSL 3 logs an error for each closed connection.

@@ -263,6 +263,7 @@ impl Runner {
                 Command::ReadStore => format!("\"{}\"", fact("store").unwrap_or("store-0")),
                 Command::Time => "[1700000000 000000]".into(),
                 Command::Ping => "+PONG".into(),
+                _ if kills_predecessor(command) => ":0".into(),
                 _ => break,
             };
             let sent = wire.unreported;
@@ -551,7 +552,12 @@ fn is_handshake(command: &Command) -> bool {
             | Command::ReadStore
             | Command::Time
             | Command::Ping
-    )
+    ) || kills_predecessor(command)
+}
+
+/// Whether this is the `CLIENT KILL` that ends a handshake. Consumers send theirs as [`Command::Kill`].
+fn kills_predecessor(command: &Command) -> bool {
+    matches!(command, Command::Raw(words) if words.get(1).is_some_and(|word| word == "KILL"))
 }
 
 fn closed(text: &str) -> Closed {

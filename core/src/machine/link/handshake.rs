@@ -38,6 +38,7 @@ impl Links {
                     self.on_refusal(id, error.class(), error.text().to_string(), cx);
                 }
             }
+            Own::Kill => self.on_killed(id),
             Own::Info => {
                 self.on_info(id, reply, cx);
                 self.on_reader_facts(id, cx);
@@ -223,6 +224,7 @@ impl Links {
         link.allows_unblock = None;
         link.backoff.on_ready(cx.now.mono);
         cx.timers.disarm(link.timer);
+        self.kill_abandoned(id, cx);
         self.start_keepalive(id, broker, cx);
         self.close_stale_readers(broker, cx);
         cx.effect(Effect::Ready(broker));

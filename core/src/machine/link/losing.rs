@@ -122,11 +122,16 @@ impl Links {
             cx.timers.remove(conn.timer);
         }
         let broker = conn.broker;
+        let mut has_abandoned = false;
         for (route, sent) in conn.drain() {
+            has_abandoned |= sent && !matches!(route, Route::Own(_));
             let sent = sent && !cx.mutant(Mutant::OrphansUnsent);
             if !matches!(route, Route::Own(_) | Route::Discard) {
                 cx.effects.push_back(Effect::Orphan { broker, route, sent });
             }
+        }
+        if has_abandoned && let Some(link) = self.links.get_mut(broker) {
+            link.abandon(&conn);
         }
         // A connection without a client id cannot be ended with `CLIENT KILL`. The empty run id matches no process, so
         // its owner waits for the blocked read to time out instead.

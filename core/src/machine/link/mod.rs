@@ -7,6 +7,7 @@
 //! commands. When a connection is lost, its unanswered commands become *orphans*: their owners learn that no reply will
 //! come, and whether the command may have reached the server.
 
+mod abandoned;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
 mod backoff;
@@ -75,6 +76,7 @@ struct Link {
     command: Option<ConnId>,
     state: State,
     readers: Vec<Reader>,
+    abandoned: abandoned::Abandoned,
     backoff: Backoff,
     /// Fires for the next dial, the next poll of a refusing server, the end of a hold, or the deadline of an identity check.
     timer: TimerSlot,
@@ -156,6 +158,7 @@ impl Links {
             command: None,
             state: State::Down,
             readers: Vec::new(),
+            abandoned: abandoned::Abandoned::default(),
             backoff: Backoff::default(),
             timer: cx.timers.register(Timer::Link(broker)),
             facts: Facts::default(),

@@ -129,6 +129,7 @@ impl Links {
             reader.backoff.on_ready(cx.now.mono);
             cx.effect(Effect::ReaderReady { sub, broker, pushes });
         }
+        self.kill_abandoned(id, cx);
         self.start_keepalive(id, broker, cx);
     }
 

@@ -73,7 +73,7 @@ impl<N: Net> Census<N> {
                     dialler.dial(&target, &mut self.conns, &mut self.engine, now);
                 }
                 Output::Send { conn, command } => self.conns.send(conn, command),
-                Output::Hangup(conn) => self.conns.hang_up(conn),
+                Output::Hangup(conn) => self.conns.hang_up(conn, false),
                 Output::Event(_) | Output::Datagram { .. } => {}
                 Output::Wait(_) => break,
             }

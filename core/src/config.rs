@@ -299,7 +299,9 @@ pub struct Timing {
     /// How long an operation waits for a ready broker before it fails with
     /// [`NotSent::NoBroker`](crate::op::NotSent::NoBroker). Default 30 s.
     pub send_init: Duration,
-    /// How long a broker that has left the fleet must be empty before consumers stop reading it. Default 60 s.
+    /// How long a broker that has left the fleet must be empty before a process that reads nothing disconnects from it,
+    /// or an announced broker may take its place under [`Limits::brokers`]. Consumers read it while it is reachable, and
+    /// redial it for this long if it was merely unheard. Default 60 s.
     pub drain: Duration,
     /// How long the engine keeps reconnecting to a broker that has left the fleet and disconnected while it still held
     /// messages. Default 10 min.

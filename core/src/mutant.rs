@@ -102,6 +102,7 @@ mutants! {
     DownIgnored, "down-ignored", [12, 11], "a `down` announcement is ignored";
     DownOfAnyone, "down-of-anyone", [12, 11], "a `down` from any announcer of an address counts, not just from the newest";
     RejoinIgnored, "rejoin-ignored", [12], "a departed broker that is announced again does not rejoin";
+    EmptyForgotten, "empty-forgotten", [12], "a consumer forgets a departed broker that is empty but reachable";
     SecondAddressIgnored, "second-address-ignored", [12], "a known GUID at a new address is ignored";
     OtherFleetHeard, "other-fleet-heard", [13, 12], "announcements with another fleet's name are accepted";
     MalformedProlongs, "malformed-prolongs", [13, 12, 10], "a malformed datagram extends every broker's lifetime by a minute";

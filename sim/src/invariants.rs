@@ -33,7 +33,11 @@ pub const ALL: &[(u8, &str, &str)] = &[
     (9, "eviction, lower bound", "a broker does not expire until its interval plus 5 s after its last announcement"),
     (10, "eviction, upper bound", "a silent broker expires within one engine turn of its deadline"),
     (11, "down is prompt", "no message is routed to a withdrawn broker until it is announced again"),
-    (12, "fleet view", "each service's fleet matches a reference model of the accepted announcements"),
+    (
+        12,
+        "fleet view",
+        "each service's fleet matches a reference model of the announcements; consumers keep a reachable broker",
+    ),
     (13, "bad datagrams", "malformed and rejected datagrams change only counters"),
     (14, "admission", "no connection or credential goes to an address outside the allowed networks"),
     (15, "bounded fleet", "the fleet and its connections stay within their limits under any flood of announcements"),

@@ -87,6 +87,9 @@ impl Engine {
 
     /// The read connection of `sub`, or else the command connection, has made no progress after `since`.
     pub(super) fn connection_failed(&mut self, broker: BrokerId, sub: Option<SubId>, why: &Unready, since: Mono) {
+        if self.brokers.departures.is_idle(broker) {
+            return;
+        }
         let cause = if why.detail.is_empty() { why.reason.to_string() } else { why.detail.clone() };
         let remedy = remedy::for_connection(why);
         if let Some(replicas) = sub.and_then(SubId::replicas) {

@@ -106,8 +106,15 @@ impl Engine {
         let nobody_needs_it = consumed && self.caller.is_drained(broker) && self.servers.is_drained(broker);
         let is_quiet = self.brokers.links.is_quiet(broker) && !self.producer.awaits_replicas(broker);
         let empty = nobody_needs_it && is_quiet && !self.brokers.placement.waits_with_keys(broker);
-        let status = DepartureStatus { connected: self.brokers.links.is_connected(broker), empty };
+        let consumes = !(self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty());
+        let status = DepartureStatus {
+            connected: self.brokers.links.is_connected(broker),
+            empty,
+            is_read: consumes || !self.broadcasts.is_empty(),
+            has_withdrawn: self.brokers.fleet.has_withdrawn(broker),
+        };
         let (departures, mut cx) = self.lend_departures();
-        departures.check(broker, status, &mut cx);
+        let is_spare = departures.check(broker, status, &mut cx);
+        self.brokers.fleet.set_spare(broker, is_spare);
     }
 }

@@ -17,6 +17,7 @@ mod calls;
 mod clock;
 mod connect;
 mod cuts;
+mod departed;
 mod diagnostics;
 mod doctor;
 mod drain;

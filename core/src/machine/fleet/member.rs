@@ -55,6 +55,8 @@ pub(super) struct ColdFields {
     pub(super) shared_guid: Option<Guid>,
     /// The result of the last handshake that found a replica.
     pub(super) replica: Option<Replica>,
+    /// Whether its last departure was by a `down`.
+    pub(super) has_withdrawn: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -38,6 +38,7 @@ mod identity;
 mod index;
 mod member;
 mod names;
+mod spare;
 #[cfg(test)]
 mod tests;
 mod verifier;
@@ -47,6 +48,7 @@ pub(crate) struct Fleet {
     members: Slab<BrokerId, Member>,
     index: Index,
     names: names::Names,
+    spares: spare::Spares,
     sources: Sources,
     reports: Reports,
     /// Present if announcements must be signed.
@@ -62,6 +64,7 @@ impl Fleet {
             members: Slab::new(),
             index: Index::new(key),
             names: names::Names::default(),
+            spares: spare::Spares::default(),
             sources: Sources::new(key, &config.limits),
             reports: Reports::new(),
             verifier: None,
@@ -177,7 +180,7 @@ impl Fleet {
             Some(member) => member.cold.alternatives.len() < limits.alternatives as usize,
             None => self.members.len() < limits.brokers as usize || cx.mutant(Mutant::FullTableGrows),
         };
-        if !room {
+        if !room && (owner.is_some() || !self.spares.any()) {
             return Err(NotAdmitted::FleetFull);
         }
         if owner.is_some() && cx.mutant(Mutant::SecondAddressIgnored) {
@@ -188,8 +191,10 @@ impl Fleet {
         location.guids.push(record);
         if let Some(owner) = owner {
             self.add_alternative(owner, location, cx);
-        } else {
+        } else if room {
             self.join(location, cx);
+        } else {
+            self.spares.make_room(location, cx);
         }
         Ok(())
     }
@@ -331,7 +336,10 @@ impl Fleet {
         }
         cx.timers.remove(member.timer);
         report_change(broker, &member, BrokerChange::Forgotten, cx);
-        if self.members.len() + 1 == cx.config.limits.brokers as usize {
+        self.set_spare(broker, false);
+        if let Some(location) = self.spares.take_newcomer() {
+            self.join(location, cx);
+        } else if self.members.len() + 1 == cx.config.limits.brokers as usize {
             self.split_waiting(cx);
         }
     }
@@ -356,6 +364,11 @@ impl Fleet {
         self.members.get(broker).is_some_and(Member::is_leaving)
     }
 
+    /// Whether a member's last departure was by a `down`.
+    pub(crate) fn has_withdrawn(&self, broker: BrokerId) -> bool {
+        self.members.get(broker).is_some_and(|member| member.cold.has_withdrawn)
+    }
+
     /// Creates a member for an address that no member has yet.
     fn join(&mut self, location: Location, cx: &mut Cx<'_>) -> BrokerId {
         self.sequence += 1;
@@ -370,6 +383,7 @@ impl Fleet {
             run: None,
             shared_guid: None,
             replica: None,
+            has_withdrawn: false,
         };
         let announcements = u64::from(!location.configured);
         let broker = self.members.insert_with(|broker| Member {
@@ -408,12 +422,14 @@ impl Fleet {
             report_change(broker, member, BrokerChange::Ready, cx);
         }
         cx.effect(Effect::Rejoined(broker));
+        self.set_spare(broker, false);
     }
 
     /// Marks a member as departed. Its current address stays indexed, so that an announcement can restore it.
     fn depart(&mut self, broker: BrokerId, change: BrokerChange, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(broker) else { return };
         member.state = State::Leaving;
+        member.cold.has_withdrawn = change == BrokerChange::Withdrawn;
         let alternatives = core::mem::take(&mut member.cold.alternatives);
         let guids =
             member.location.guids.drain(..).chain(alternatives.iter().flat_map(|location| location.guids.clone()));

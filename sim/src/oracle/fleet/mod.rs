@@ -8,6 +8,8 @@ mod model;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use flota_core::config::Endpoint;
 use flota_core::id::BrokerId;
 use flota_core::output::{BrokerChange, NotAdmitted};
@@ -33,6 +35,8 @@ struct Listener {
     model: Option<Model>,
     /// Subscriptions that have not ended.
     subs: u64,
+    /// The members that are ready, or were until the process itself disconnected to forget them.
+    reachable: BTreeSet<BrokerId>,
     /// Connections that are not closed.
     lines: u64,
     /// The reason that the last datagram was rejected, if it was.
@@ -161,11 +165,18 @@ impl Listener {
         scene: &Scene<'_>,
         verdict: &mut Verdict,
     ) {
+        let is_read = self.track_reachability(id, change) && self.subs > 0;
         let Some(model) = &mut self.model else { return };
         let now_us = mono_us(scene.plan, service, seen.at);
         let wrong = match change {
-            BrokerChange::Announced => model.announced(id, address.into()),
+            BrokerChange::Announced => {
+                model.admit_newcomer(now_us, address.into(), rules);
+                model.announced(id, address.into())
+            }
             BrokerChange::Withdrawn => model.withdrawn(id),
+            BrokerChange::Forgotten if is_read && !model.is_dispensable(id, rules) => {
+                model.forgotten(id, rules).and(Err("it is reachable, and the service has a subscription"))
+            }
             BrokerChange::Forgotten => model.forgotten(id, rules),
             BrokerChange::Expired { .. } => match model.expired(id, now_us) {
                 Expiry::Right => {
@@ -212,6 +223,17 @@ impl Listener {
         if members > most {
             verdict.fail(15, seen.at, seen.host, || format!("the fleet has {members} members; its limit is {most}"));
         }
+    }
+
+    /// Applies a fleet event to `reachable`. Returns whether it forgets a reachable member.
+    fn track_reachability(&mut self, id: BrokerId, change: &BrokerChange) -> bool {
+        match change {
+            BrokerChange::Ready => _ = self.reachable.insert(id),
+            BrokerChange::Unready(why) if why.detail != "the broker left the fleet" => _ = self.reachable.remove(&id),
+            BrokerChange::Forgotten => return self.reachable.remove(&id),
+            _ => {}
+        }
+        false
     }
 
     /// Checks a connection attempt (13 and 14).

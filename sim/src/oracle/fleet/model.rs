@@ -36,6 +36,8 @@ const NAME: &str = "imq-broker";
 /// The grace period after the announced interval, and the longest interval that counts, in microseconds.
 const GRACE_US: u64 = 5_001_000;
 const INTERVAL_MAX_US: u64 = 60_000_000;
+/// How long a departed member must be empty before it may give way to a newcomer.
+const SPARE_US: u64 = 60_000_000;
 
 /// The fleet that one process must see.
 #[derive(Default)]
@@ -57,6 +59,8 @@ pub(super) struct Model {
     dials: Vec<Address>,
     /// Members that rejoined without an announcement. That is valid only if they are merged with a present member.
     returned: Vec<u32>,
+    /// Addresses that found the fleet full in this turn while a departed member could give way, with their senders.
+    newcomers: Vec<(Address, IpAddr, Heard)>,
 }
 
 #[derive(Default)]
@@ -252,6 +256,12 @@ impl Model {
             None => self.members.len() < rules.fleet_max,
         };
         if !room {
+            let is_spare = |member: &Member| member.state != State::Present && now_us >= member.last_up_us + SPARE_US;
+            if owner.is_none() && self.members.iter().any(|(_, member)| is_spare(member)) {
+                // Only the engine knows whether that member is empty.
+                self.newcomers.push((address, from, heard));
+                return Ok(Taken::Known);
+            }
             return Err(NotAdmitted::FleetFull);
         }
         self.draw(now_us, from, rules)?;
@@ -477,6 +487,23 @@ impl Member {
 // ---- the engine's events and connections ----
 
 impl Model {
+    /// Admits a newcomer of this turn that the engine reports as announced, if a member has made room for it.
+    pub(super) fn admit_newcomer(&mut self, now_us: u64, address: Address, rules: &Rules) {
+        let newcomer = self.newcomers.iter().find(|newcomer| newcomer.0 == address).copied();
+        if let Some((_, from, heard)) = newcomer.filter(|_| !self.addresses.contains_key(&address)) {
+            // After a refusal, `announced` reports the violation.
+            let _ = self.new_address(now_us, from, address, heard, rules);
+        }
+    }
+
+    /// Whether a member may be forgotten although it is read: it gives way to a newcomer, or another member is the same
+    /// server.
+    pub(super) fn is_dispensable(&self, id: BrokerId, rules: &Rules) -> bool {
+        let server = |member: &Member| place_in_plan(member.in_use?, rules);
+        let own = self.ids.get(&id).and_then(|label| server(self.members.get(*label)?));
+        !self.newcomers.is_empty() || self.members.iter().filter(|(_, member)| server(member) == own).count() > 1
+    }
+
     /// Checks an `Announced` event.
     pub(super) fn announced(&mut self, id: BrokerId, address: Address) -> Result<(), &'static str> {
         let Some(label) = self.addresses.get(&address).copied() else {
@@ -698,6 +725,7 @@ impl Model {
 
     /// Ends a turn and returns an event that the engine failed to report, with its address.
     pub(super) fn unpaid(&mut self) -> Option<(Owed, Address)> {
+        self.newcomers.clear();
         // A merge reports the new owner of an address after the dial, so dials wait for the end of the turn.
         let dials = std::mem::take(&mut self.dials);
         self.apply_dials(dials);

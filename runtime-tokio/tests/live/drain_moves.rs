@@ -128,7 +128,7 @@ async fn keys_keep_their_order_while_a_producer_sends_to_the_target() {
     let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
     let producer = tokio::spawn(async move {
         let mut next = 400;
-        while stopped.try_recv().is_err() {
+        while next < 4_000 && stopped.try_recv().is_err() {
             topic.send(Message::new(next.to_string()).key_str(&format!("k{}", next % 4))).await.unwrap();
             next += 1;
         }
@@ -136,7 +136,7 @@ async fn keys_keep_their_order_while_a_producer_sends_to_the_target() {
     });
     eventually(|| servers[1].count(&["XLEN", &stream("t", 0)]), |length| *length > 300).await;
     empty_first(&servers).await;
-    stop.send(()).unwrap();
+    let _ = stop.send(());
     let sent = within(producer).await.unwrap();
     assert_in_order(&client_of(&servers[1..]).await, "g", 0..sent).await;
 }

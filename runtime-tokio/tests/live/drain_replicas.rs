@@ -11,6 +11,7 @@ fn server() -> Redis {
 async fn replica_of(primary: &Redis) -> Redis {
     let replica = server();
     replica.ask(&["REPLICAOF", "127.0.0.1", &primary.address.port().to_string()]);
+    eventually(|| replica.text(&["INFO", "replication"]), |info| info.contains("master_link_status:up")).await;
     // The primary sends no writes before the replica's first acknowledgement.
     let token = replica.address();
     primary.ask(&["SET", "token", &token]);
@@ -23,7 +24,7 @@ async fn drain_first(servers: &[&Redis], primaries: usize) -> (Client, Drain) {
     let fill = "for i = 1, 250 do redis.call('XADD', KEYS[1], '*', 'payload', i) end return 0";
     servers[0].ask(&["EVAL", fill, "1", &stream("t", 0)]);
     let client = connect(Config::brokers(servers.iter().map(|server| server.address())).unwrap()).await.unwrap();
-    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == primaries)).await.unwrap();
+    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() >= primaries)).await.unwrap();
     let drain = within(client.admin().drain(&servers[0].address.into())).await.unwrap();
     (client, drain)
 }
@@ -81,12 +82,19 @@ async fn a_primary_whose_replica_was_promoted_out_of_sight_gets_no_messages() {
 #[tokio::test]
 async fn an_old_primary_that_still_has_a_replica_gets_no_messages() {
     require_redis!();
-    let (source, old) = (server(), server());
-    let (new, _third) = (replica_of(&old).await, replica_of(&old).await);
-    let (_client, drain) = drain_first(&[&source, &old, &new], 2).await;
-    new.ask(&["REPLICAOF", "NO", "ONE"]);
-    empty(&drain).await;
-    assert_eq!([&old, &new].map(length), [0, 250]);
+    // Before its first client, a broker has no store id, and the two primaries get different ones.
+    for has_store_id in [true, false] {
+        let (source, old) = (server(), server());
+        if has_store_id {
+            old.ask(&["SET", "streaming:mq:store", "00000000-0000-0000-0000-000000000001"]);
+        }
+        let (new, _third) = (replica_of(&old).await, replica_of(&old).await);
+        new.ask(&["REPLICAOF", "NO", "ONE"]);
+        eventually(|| old.info("replication", "connected_slaves"), |replicas| *replicas == 1).await;
+        let (_client, drain) = drain_first(&[&source, &old, &new], 2).await;
+        empty(&drain).await;
+        assert_eq!([&old, &new].map(length), [0, 250]);
+    }
 }
 
 #[tokio::test]

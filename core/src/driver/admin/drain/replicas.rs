@@ -3,12 +3,14 @@
 //! A primary does not know that one of its replicas has been promoted. It accepts writes until it is demoted, and then
 //! discards them. It only knows that a replica has left, so a primary that has lost all its replicas gets no messages.
 
+use alloc::string::{String, ToString};
 use core::time::Duration;
 
 use super::Broker;
 use crate::driver::admin::scope::{is_outage, refusal};
 use crate::driver::admin::{parse, words};
 use crate::driver::client::Error;
+use crate::name::fnv1a;
 use crate::reply::Reply;
 
 /// The time after a promotion by which a client has found the new primary and left the old one.
@@ -27,6 +29,8 @@ pub(super) struct Replicas {
     joins: Option<u64>,
     /// Whether the server has been a primary of replicas, or a replica, within `repl-backlog-ttl`.
     has_backlog: bool,
+    /// Hashes of `master_replid` and `master_replid2`: a promoted replica keeps its primary's first id as its second.
+    ids: [Option<u64>; 2],
 }
 
 impl Replicas {
@@ -37,7 +41,7 @@ impl Replicas {
                 return Ok(known);
             }
             let connected = unless_refused(broker.read(words(["WAIT", "1000", COUNT_MS]), parse::number).await)?;
-            return Ok(Self { connected: connected.unwrap_or(0), joins: None, has_backlog: true });
+            return Ok(Self { connected: connected.unwrap_or(0), joins: None, has_backlog: true, ids: [None; 2] });
         };
         let number = |name| info_number(&info, name).unwrap_or(0);
         let (connected, has_backlog) = (number("connected_slaves:"), number("repl_backlog_active:") == 1);
@@ -47,7 +51,8 @@ impl Replicas {
             let stats = broker.info_text(Some("commandstats")).await?.unwrap_or_default();
             joins = joins.saturating_sub(info_number(&stats, "cmdstat_sync:calls=").unwrap_or(0));
         }
-        Ok(Self { connected, joins: Some(joins), has_backlog })
+        let id = |name| info.lines().find_map(|line| line.strip_prefix(name)).map(|id| fnv1a(id.as_bytes()));
+        Ok(Self { connected, joins: Some(joins), has_backlog, ids: ["master_replid:", "master_replid2:"].map(id) })
     }
 
     /// Whether a replica has left, and so may have been promoted.
@@ -59,9 +64,16 @@ impl Replicas {
         self.connected == 0 && self.has_lost_one()
     }
 
-    /// Whether another server with the same store id can be this one's successor or predecessor, rather than a copied disk.
-    pub(super) fn may_have_failed_over(self) -> bool {
-        self.has_backlog
+    /// Whether `other` may have replaced this server. Store ids differ if no client had used the broker before the promotion.
+    pub(super) fn may_be_replaced_by(self, other: Self, has_same_store: bool) -> bool {
+        let is_named = self.ids[0].is_some() && self.ids[0] == other.ids[1];
+        // Without a backlog, a server with the same store id is a copied disk.
+        (is_named && self.has_lost_one()) || (has_same_store && self.has_backlog)
+    }
+
+    /// Whether counting again needs a timeout, because the server refuses `INFO`.
+    pub(super) fn is_estimate(self) -> bool {
+        self.joins.is_none()
     }
 
     /// Waits until every replica has the client's writes to `broker`. Returns false if one does not confirm them in time.
@@ -69,14 +81,14 @@ impl Replicas {
         if self.connected == 0 {
             return Ok(true);
         }
-        let wait = words(["WAIT", &alloc::format!("{}", self.connected), CONFIRM_MS]);
+        let wait = words(["WAIT", &self.connected.to_string(), CONFIRM_MS]);
         Ok(broker.read(wait, parse::number).await? >= self.connected)
     }
 }
 
 impl Broker {
     /// A section of `INFO`, or the default ones. `None` if the server refuses the command.
-    pub(super) async fn info_text(&self, section: Option<&str>) -> Result<Option<alloc::string::String>, Error> {
+    pub(super) async fn info_text(&self, section: Option<&str>) -> Result<Option<String>, Error> {
         let text = |reply: &Reply| reply.view().as_str().map(Into::into);
         unless_refused(self.read(words(["INFO"].into_iter().chain(section)), text).await)
     }

@@ -124,9 +124,8 @@ impl Targets {
             }
             targets = Self::find(drain, source).await?;
         }
-        let stores: Vec<String> =
-            targets.all.iter().map(|target| target.store.clone()).chain([source.store().await?]).collect();
-        let verdicts = join_all(targets.all.iter().map(|target| target.verify(drain, &stores)).collect()).await;
+        let store = source.store().await?;
+        let verdicts = join_all(targets.all.iter().map(|target| target.verify(drain, &targets, &store)).collect()).await;
         let mut failure = None;
         let mut verdicts = verdicts.into_iter();
         targets
@@ -225,22 +224,27 @@ impl Target {
         let [before, there, after] = times.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
         // The offset changes only if the measurement contradicts it: jitter would reorder messages that are due close together.
         let mut history = drain.history.lock();
+        if replicas.is_estimate() {
+            history.note_replicas(&broker.info.address, replicas);
+        }
         let known = history.targets.get(&seed).map_or(0, |(_, offset_ms)| *offset_ms);
         let offset_ms = known.max((there - after).saturating_sub(1)).min((there - before).saturating_add(1));
         history.targets.insert(seed, (broker.info.address.clone(), offset_ms));
         Ok(Some(Self { broker, offset_ms, seed, store, replicas }))
     }
 
-    /// Fails if the server may have been replaced. `stores` are the store ids of the source and all targets.
-    async fn verify(&self, drain: &Drain, stores: &[String]) -> Result<(), Error> {
+    /// Fails if the server may have been replaced. `source_store` is the store id of the draining broker.
+    async fn verify(&self, drain: &Drain, targets: &Targets, source_store: &str) -> Result<(), Error> {
         if self.replicas.has_lost_all() {
             let remedy =
                 "restore a replica; if it was removed for good, run CONFIG SET repl-backlog-ttl 1 on this server";
             return Err(self.refuse(drain, "it has lost its replicas, and one may have replaced it", remedy));
         }
-        if self.replicas.may_have_failed_over() && stores.iter().filter(|store| **store == self.store).count() > 1 {
+        let others = targets.iter().filter(|other| other.broker.info.id != self.broker.info.id);
+        let mut rivals = others.map(|other| (other.replicas, &*other.store)).chain([(Replicas::default(), source_store)]);
+        if rivals.any(|(replicas, store)| self.replicas.may_be_replaced_by(replicas, store == self.store)) {
             let remedy = "wait until the old primary has become a replica";
-            return Err(self.refuse(drain, "another primary has its store id, and may have replaced it", remedy));
+            return Err(self.refuse(drain, "another primary may have replaced it", remedy));
         }
         // Otherwise every call would leave another unconfirmed page on a target whose replica is stuck.
         self.confirm(drain).await

@@ -91,6 +91,9 @@ impl Entries {
             if self.is_foreign(entry) {
                 fields.iter_mut().for_each(|(name, _)| *name = name.strip_prefix(ESCAPE).unwrap_or(name));
             }
+        } else if !self.is_foreign(entry) {
+            // A drain adds the first entry id to a message that it appends to a partition.
+            fields.retain(|(name, value)| *name != b"origin" || StreamId::parse(value).is_none());
         }
         fields
     }

@@ -329,6 +329,24 @@ async fn a_silent_connection_is_no_list_consumer() {
 }
 
 #[tokio::test]
+async fn a_send_that_is_still_under_way_cannot_arrive_after_the_broker_was_found_empty() {
+    use std::io::{Read, Write};
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    let mut producer = std::net::TcpStream::connect(servers[0].address).unwrap();
+    let start =
+        format!("CLIENT SETNAME flota.shop.1\r\n*3\r\n$5\r\nLPUSH\r\n$5\r\nimq:q\r\n$20001\r\n{}", "x".repeat(20_000));
+    producer.write_all(start.as_bytes()).unwrap();
+    eventually(|| servers[0].text(&["CLIENT", "LIST"]), |list| list.contains("qbuf=20000")).await;
+    servers[0].ask(&["SET", flota_core::key::DRAINING, "1"]);
+    assert!(within(drain_first(&servers).await.look()).await.unwrap().is_empty());
+
+    let _ = producer.write_all(b"x\r\nQUIT\r\n");
+    let _ = producer.read_to_end(&mut Vec::new());
+    assert_eq!(servers[0].count(&["LLEN", "imq:q"]), 0);
+}
+
+#[tokio::test]
 async fn a_mark_from_the_future_does_not_stall_the_drain() {
     require_redis!();
     let servers = Redis::several(2, &[]);

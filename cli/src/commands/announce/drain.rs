@@ -222,7 +222,7 @@ impl<'a> Drainer<'a> {
         }
         for space in self.spaces.values_mut() {
             if hurries {
-                errors.extend(space.disconnect_producers(address).await.err());
+                errors.extend(space.disconnect_producers().await.err());
             }
             errors.extend(space.step(stage, &mut self.moved, &mut round.contents).await.err());
         }
@@ -250,7 +250,7 @@ impl<'a> Drainer<'a> {
         for space in self.server.key_spaces().await.map_err(|error| Obstacle::NoServer(error.to_string()))? {
             if let Entry::Vacant(entry) = self.spaces.entry(space) {
                 let client = connect_quietly(self.peers.fleet(&self.announced).key_space(entry.key())).await;
-                entry.insert(Space::new(client.map_err(|failure| Obstacle::Other(failure.in_one_line()))?));
+                entry.insert(Space::new(&client.map_err(|failure| Obstacle::Other(failure.in_one_line()))?));
             }
         }
         Ok(())

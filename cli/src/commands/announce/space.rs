@@ -3,17 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use flota_core::command::Command;
 use flota_core::driver::{Admin, Drain, Error};
 use flota_tokio::{Client, Diagnostics, Endpoint};
 
-use super::SERVICE;
 use super::contents::Contents;
 use super::drain::Stage;
-use super::server::is_denied;
 
 pub(super) struct Space {
-    client: Client,
     admin: Admin,
     /// `None` until the broker is marked, and after it has lost the mark.
     drain: Option<Drain>,
@@ -25,10 +21,10 @@ pub(super) struct Space {
 }
 
 impl Space {
-    pub(super) fn new(client: Client) -> Self {
+    pub(super) fn new(client: &Client) -> Self {
         drop(tokio::spawn(log_warnings(client.diagnostics())));
         let admin = client.admin();
-        Self { client, admin, drain: None, is_quiet: false, has_copied_settings: false, is_finished: false }
+        Self { admin, drain: None, is_quiet: false, has_copied_settings: false, is_finished: false }
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -46,26 +42,11 @@ impl Space {
         Ok(())
     }
 
-    /// Closes the connections on which services send. On a new connection, a producer reads the mark first. Does nothing if the
-    /// user may not list or close connections.
-    pub(super) async fn disconnect_producers(&mut self, address: &Endpoint) -> Result<(), Error> {
-        if self.is_quiet || self.drain.is_none() {
-            return Ok(());
+    pub(super) async fn disconnect_producers(&self) -> Result<(), Error> {
+        match &self.drain {
+            Some(drain) if !self.is_quiet => drain.disconnect_producers().await.map(drop),
+            _ => Ok(()),
         }
-        let server = self.client.fleet().iter().find(|broker| broker.address == *address).map(|broker| broker.id);
-        let server = server.ok_or_else(|| Error::NoSuchBroker(address.clone()))?;
-        let ask = |words: &[&str]| {
-            self.client.command(server, Command::Raw(words.iter().map(|word| word.to_string().into()).collect()))
-        };
-        let closed = async {
-            let connections = ask(&["CLIENT", "LIST"]).await?;
-            for id in connections.view().as_str().unwrap_or_default().lines().filter_map(producer_id) {
-                ask(&["CLIENT", "KILL", "ID", id]).await?;
-            }
-            Ok(true)
-        };
-        self.is_quiet = closed.await.or_else(|error| if is_denied(&error) { Ok(false) } else { Err(error) })?;
-        Ok(())
     }
 
     /// Moves once, and adds the remaining messages to `contents`. Without any target, it fails but still counts.
@@ -85,7 +66,7 @@ impl Space {
             now => now?,
         };
         contents.add(&now, &self.admin.take_coverage(), drain.unrecognized_keys());
-        self.is_quiet |= now.unheard.is_zero();
+        self.is_quiet = now.unheard.is_zero();
         result?;
         // Messages come first, so the first copy waits until only consumers have work left. The second has their last records.
         let is_empty = self.is_quiet && now.left.is_empty();
@@ -95,15 +76,6 @@ impl Space {
         }
         Ok(())
     }
-}
-
-/// The client id in a line of `CLIENT LIST`, if a service can send on that connection: see `docs/wire.md`, section 4.
-fn producer_id(line: &str) -> Option<&str> {
-    let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
-    let name = field("name=")?.strip_prefix("flota.")?;
-    let sends = name.split_once(':').is_none_or(|(_, purpose)| purpose.starts_with("replicas-"));
-    let is_announcer = name.rsplit_once('.').is_some_and(|(service, _)| service == SERVICE);
-    field("id=").filter(|_| sends && !is_announcer)
 }
 
 /// Logs the brokers that refuse messages or do not answer. A move fails only if it could move nothing at all.

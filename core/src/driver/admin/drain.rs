@@ -16,6 +16,7 @@ mod item;
 mod moving;
 mod order;
 mod preview;
+mod producers;
 mod queues;
 mod records;
 mod replicas;
@@ -26,6 +27,7 @@ mod targets;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 
 use self::inventory::{Inventory, Topic};
@@ -45,8 +47,8 @@ use crate::reply::{Reply, View};
 use crate::sync::Mutex;
 
 /// The time after which every producer has seen the mark and its earlier sends have arrived. Producers renew a
-/// registration at least every 12 s and wait 5 s for a reply. Only a very large message or a very slow link takes
-/// longer.
+/// registration at least every 12 s and wait 5 s for a reply. The connections of producers that take longer are
+/// closed.
 const HEARD: Duration = Duration::from_secs(20);
 /// A consumer that has been idle for this long is assumed to be dead.
 const SILENT_MS: u32 = 30_000;
@@ -85,6 +87,8 @@ pub struct Drain {
     is_for_shutdown: bool,
     /// The store id and the mark of the broker, by which its promoted replica is recognized.
     identity: Mutex<Option<(String, u64)>>,
+    /// Whether every producer that could still send has been disconnected.
+    has_disconnected: AtomicBool,
     history: Mutex<History>,
     unordered: Mutex<Unordered>,
     unrecognized: Mutex<Vec<String>>,
@@ -223,6 +227,7 @@ impl Drain {
             prefixes: [PREFIX.into()].into(),
             is_for_shutdown: false,
             identity: Mutex::new(None),
+            has_disconnected: AtomicBool::new(false),
             history: Mutex::new(History::default()),
             unordered: Mutex::new(Unordered::default()),
             unrecognized: Mutex::new(Vec::new()),
@@ -265,8 +270,12 @@ impl Drain {
     /// unavailable.
     pub async fn look(&self) -> Result<Drained, Error> {
         let now = self.look_once().await?;
+        if !now.is_empty() {
+            return Ok(now);
+        }
+        self.disconnect_stragglers().await?;
         // Keys are examined one after the other, so one pass can miss a message that a consumer moves between two of them.
-        if now.is_empty() { self.look_once().await } else { Ok(now) }
+        self.look_once().await
     }
 
     /// Gives the other brokers everything besides messages that would be lost with this one: the groups, pauses, partition count
@@ -298,6 +307,7 @@ impl Drain {
     async fn look_once(&self) -> Result<Drained, Error> {
         let broker = self.source().await?;
         let Some(since) = broker.marked_at_ms().await? else {
+            self.has_disconnected.store(false, Ordering::Relaxed);
             return Err(Error::NotDraining(self.address.clone()));
         };
         let now_ms = broker.now_ms().await?;
@@ -306,7 +316,12 @@ impl Drain {
             let mark = lua(include_str!("scripts/mark_again.lua"), &[key::DRAINING.into()], [word(now_ms)]);
             broker.read(mark, parse::any).await?;
         }
-        let unheard = HEARD.saturating_sub(Duration::from_millis(now_ms.saturating_sub(since)));
+        let known_for = Duration::from_millis(now_ms.saturating_sub(since));
+        let unheard = if self.has_disconnected.load(Ordering::Relaxed) {
+            Duration::ZERO
+        } else {
+            HEARD.saturating_sub(known_for)
+        };
         let (inventory, settings) = self.merged_inventory(&broker, now_ms).await?;
         Ok(Drained { unheard, ..self.contents(&broker, inventory, &settings, now_ms).await? })
     }

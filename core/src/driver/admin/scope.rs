@@ -37,6 +37,7 @@ pub(in crate::driver) struct Shared {
     /// The ACL user, if it is the same for all brokers.
     pub(super) user: Option<String>,
     pub(super) certificates: Arc<Certificates>,
+    pub(super) service: Option<String>,
     pub(super) mutant: Option<Mutant>,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
@@ -50,7 +51,8 @@ impl Shared {
         let (user, certificates) = (super::doctor::configured_user(options), Arc::new(Certificates::new()));
         let reported = Mutex::new(BTreeSet::new());
         let mutant = Mutant::ALL.iter().copied().find(|mutant| config.is_mutant(*mutant));
-        Self { send_init, connect, placement: config.placement, namespace, user, certificates, mutant, reported }
+        let (placement, service) = (config.placement, config.service.clone());
+        Self { send_init, connect, placement, service, namespace, user, certificates, mutant, reported }
     }
 
     pub(in crate::driver) fn certificates(&self) -> Arc<Certificates> {
@@ -231,6 +233,14 @@ pub(super) fn is_outage(error: &Error) -> bool {
 /// The class of the server's error reply, if the error is one.
 pub(super) fn refusal(error: &Error) -> Option<ErrorClass> {
     if let Error::Op(OpError::Refused(refused)) = error { Some(refused.error.class()) } else { None }
+}
+
+/// Turns the refusal of an optional command into `None`.
+pub(super) fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if refusal(&error).is_some() && !is_outage(&error) => Ok(None),
+        other => other.map(Some),
+    }
 }
 
 pub(super) fn cause(error: &Error) -> String {

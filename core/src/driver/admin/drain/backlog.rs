@@ -67,14 +67,16 @@ impl<'a> Backlog<'a> {
 }
 
 fn parse_page(reply: &Reply) -> Option<(Option<StreamId>, Vec<Taken>)> {
+    let mut parts = reply.view().items()?;
+    let (last, entries) = (parse::id(parts.next()?), parts.next()?.items()?);
+    let now_ms = parts.next().and_then(parse::unsigned).unwrap_or(0);
     let taken = |view: View<'_>| {
         let mut parts = view.items()?;
         let (id, fields) = (parse::id(parts.next()?)?, parts.next()?.items()?.filter_map(View::slice).collect());
         let need =
             |(group, deliveries): (View<'_>, View<'_>)| Some((group.as_str()?.into(), parse::unsigned(deliveries)?));
         let needs = parts.next()?.pairs()?.map(need).collect::<Option<_>>()?;
-        Some(Taken { item: Item::new(word(id), Vec::new(), fields).with_times_of(id), needs })
+        Some(Taken { item: Item::new(word(id), Vec::new(), fields).with_times_of(id, now_ms), needs })
     };
-    let mut parts = reply.view().items()?;
-    Some((parse::id(parts.next()?), parts.next()?.items()?.map(taken).collect::<Option<_>>()?))
+    Some((last, entries.map(taken).collect::<Option<_>>()?))
 }

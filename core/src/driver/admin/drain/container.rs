@@ -101,24 +101,15 @@ impl Container<'_> {
 
     /// Reads the oldest messages after the skipped ones. The entries of groups are [taken](super::backlog) instead.
     pub(super) async fn read(self, source: &Broker, skipped: &Skipped) -> Result<Vec<Item>, Error> {
-        let range = async |stream: Key| {
-            let after = skipped.last.unwrap_or(StreamId::MIN);
-            source.range(&stream, after, StreamId::MAX, PAGE).await.map(|range| entries(&range.entries))
-        };
+        let after = skipped.last.unwrap_or(StreamId::MIN);
         let page = |key, margin| {
             let args = [skipped.count, PAGE, PAGE_BYTES].map(word).into_iter().chain([margin]);
             source.read(lua(include_str!("../scripts/queue_page.lua"), from_ref(key), args), elements)
         };
         match self {
             Self::Backlog { .. } => Ok(Vec::new()),
-            Self::Shared { partition, .. } => {
-                let entries = range(partition.stream()).await?.into_iter();
-                Ok(entries.map(|(id, fields)| Item::of_partition(id, fields)).collect())
-            }
-            Self::Dead(topic) => {
-                let entries = range(key::dead_letters(topic)).await?.into_iter();
-                Ok(entries.map(|(id, fields)| dead_letter(id, fields)).collect())
-            }
+            Self::Shared { partition, .. } => read_stream(source, &partition.stream(), after, Item::of_partition).await,
+            Self::Dead(topic) => read_stream(source, &key::dead_letters(topic), after, Item::of_dead_letter).await,
             Self::Bucket { partition, group, has_consumer, store } => {
                 let from = if has_consumer { word(MARGIN_MS) } else { word("-") };
                 let args = [from, word(PAGE), word(PAGE_BYTES), word(skipped.count)].map(Arg::Bytes);
@@ -189,6 +180,16 @@ impl Container<'_> {
     }
 }
 
+async fn read_stream(
+    source: &Broker,
+    stream: &Key,
+    after: StreamId,
+    item: fn(StreamId, Vec<Bytes>, u64) -> Item,
+) -> Result<Vec<Item>, Error> {
+    let (page, now_ms) = (source.range(stream, after, StreamId::MAX, PAGE).await?, source.now_ms().await?);
+    Ok(entries(&page.entries).into_iter().map(|(id, fields)| item(id, fields, now_ms)).collect())
+}
+
 async fn append(target: &Broker, stream: &Key, group: &str, items: &[Item]) -> Result<Vec<StreamId>, Error> {
     if let [item] = items
         && item.is_oversized()
@@ -212,13 +213,6 @@ fn counted(items: &[Item]) -> impl Iterator<Item = Bytes> {
 pub(super) fn entries(page: &Entries) -> Vec<(StreamId, Vec<Bytes>)> {
     let fields = |at| page.fields(at).flat_map(|(name, value)| [name, value]).map(Bytes::copy_from_slice).collect();
     (0..page.len()).map(|at| (page.id(at), fields(at))).collect()
-}
-
-/// Records when the message was dead-lettered, because the copy gets another entry id.
-fn dead_letter(id: StreamId, fields: Vec<Bytes>) -> Item {
-    let mut item = Item::new(word(id), Vec::new(), fields);
-    item.set("dead-ms", word(item.number("dead-ms").unwrap_or(id.ms)));
-    item
 }
 
 /// Parses `{item, ms left, fields, due time}` for each message of a bucket.

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::driver::admin::{PAGE_BYTES, SCRIPT_VALUES, word};
 use crate::name::fnv1a;
-use crate::reply::StreamId;
+use crate::reply::{StreamId, Writer};
+use crate::topic::stored::{self, Times};
 
 #[derive(Clone)]
 pub(super) struct Item {
@@ -30,15 +31,27 @@ impl Item {
     }
 
     /// An entry of a partition, as it is stored.
-    pub(super) fn of_partition(id: StreamId, fields: Vec<Bytes>) -> Self {
+    pub(super) fn of_partition(id: StreamId, fields: Vec<Bytes>, now_ms: u64) -> Self {
         let item = Self::new(word(id), Vec::new(), fields);
-        if item.is_foreign() { Self { is_opaque: true, ..item } } else { item.with_times_of(id) }
+        if item.is_foreign() { Self { is_opaque: true, ..item } } else { item.with_times_of(id, now_ms) }
+    }
+
+    /// A dead letter, with the time at which it was dead-lettered, because a copy gets another entry id.
+    pub(super) fn of_dead_letter(id: StreamId, fields: Vec<Bytes>, now_ms: u64) -> Self {
+        let mut item = Self::new(word(id), Vec::new(), fields);
+        item.set("dead-ms", word(stored::dead_ms(id, item.field("dead-ms").map(|ms| &ms[..]), now_ms)));
+        item
     }
 
     /// Makes the age and the expiry independent of the entry id `id`, because a copy gets another one.
-    pub(super) fn with_times_of(mut self, id: StreamId) -> Self {
-        let origin = self.origin().unwrap_or(id);
-        self.set("origin", word(origin));
+    pub(super) fn with_times_of(mut self, id: StreamId, now_ms: u64) -> Self {
+        let field = |name: &[u8]| self.field(core::str::from_utf8(name).ok()?).map(|value| &value[..]);
+        let ms = Times::of(field, id, Writer::Flota).stored_ms(now_ms).unwrap_or(now_ms);
+        let origin = StreamId { ms, ..self.origin().unwrap_or(id) };
+        // Another program may use the name for its own data.
+        if self.field("origin").is_none() || self.origin().is_some() {
+            self.set("origin", word(origin));
+        }
         if let Some(after_ms) = self.field("expires").and_then(|text| number(text.strip_prefix(b"+")?)) {
             self.set("expires", word(origin.ms.saturating_add(after_ms)));
         }
@@ -66,7 +79,7 @@ impl Item {
                 copy.set(name, word(StreamId { ms: id.ms.saturating_add_signed(offset_ms), ..id }));
             }
         }
-        for name in ["expires", "dead-ms"] {
+        for name in ["expires", "dead-ms"].into_iter().chain((!self.is_foreign()).then_some(stored::FIELD)) {
             if let Some(ms) = self.field(name).and_then(|text| number(text)) {
                 copy.set(name, word(ms.saturating_add_signed(offset_ms)));
             }

@@ -21,7 +21,11 @@ use crate::key::Key;
 use crate::mutant::Mutant;
 use crate::reply::StreamId;
 
-const REQUEUE: &str = concat!(include_str!("../../../scripts/lib/fold.lua"), include_str!("../scripts/requeue.lua"));
+const REQUEUE: &str = concat!(
+    include_str!("../../../scripts/lib/clock.lua"),
+    include_str!("../../../scripts/lib/fold.lua"),
+    include_str!("../scripts/requeue.lua")
+);
 
 /// The streams whose order has yet to be restored, by topic, the seed of the target, and key.
 #[derive(Debug, Default)]
@@ -84,9 +88,10 @@ impl Appended {
                 return Ok(());
             }
             let page = target.range(stream, after, next.unwrap_or(StreamId::MAX), PAGE).await?;
+            let now_ms = target.now_ms().await?;
             let is_last = next.is_none() && !page.more;
             let entries = entries(&page.entries).into_iter().filter(|(id, _)| Some(*id) != next);
-            let items = entries.map(|(id, fields)| Item::of_partition(id, fields));
+            let items = entries.map(|(id, fields)| Item::of_partition(id, fields, now_ms));
             let newer: Vec<Bytes> = items.filter(|item| self.is_newer(item)).map(|item| item.id().clone()).collect();
             after = if page.more { page.last() } else { next.or(page.last()) }.unwrap_or(after);
             if !newer.is_empty() {

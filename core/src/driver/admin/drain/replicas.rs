@@ -7,7 +7,7 @@ use alloc::string::{String, ToString};
 use core::time::Duration;
 
 use super::Broker;
-use crate::driver::admin::scope::{is_outage, refusal};
+use crate::driver::admin::scope::unless_refused;
 use crate::driver::admin::{parse, words};
 use crate::driver::client::Error;
 use crate::name::fnv1a;
@@ -97,11 +97,4 @@ impl Broker {
 /// The number after `name` at the start of a line of `INFO`.
 pub(super) fn info_number(info: &str, name: &str) -> Option<u64> {
     info.lines().find_map(|line| line.strip_prefix(name)?.split(',').next()?.parse().ok())
-}
-
-fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(error) if refusal(&error).is_some() && !is_outage(&error) => Ok(None),
-        other => other.map(Some),
-    }
 }

@@ -125,7 +125,8 @@ impl Targets {
             targets = Self::find(drain, source).await?;
         }
         let store = source.store().await?;
-        let verdicts = join_all(targets.all.iter().map(|target| target.verify(drain, &targets, &store)).collect()).await;
+        let verdicts =
+            join_all(targets.all.iter().map(|target| target.verify(drain, &targets, &store)).collect()).await;
         let mut failure = None;
         let mut verdicts = verdicts.into_iter();
         targets
@@ -241,7 +242,8 @@ impl Target {
             return Err(self.refuse(drain, "it has lost its replicas, and one may have replaced it", remedy));
         }
         let others = targets.iter().filter(|other| other.broker.info.id != self.broker.info.id);
-        let mut rivals = others.map(|other| (other.replicas, &*other.store)).chain([(Replicas::default(), source_store)]);
+        let mut rivals =
+            others.map(|other| (other.replicas, &*other.store)).chain([(Replicas::default(), source_store)]);
         if rivals.any(|(replicas, store)| self.replicas.may_be_replaced_by(replicas, store == self.store)) {
             let remedy = "wait until the old primary has become a replica";
             return Err(self.refuse(drain, "another primary may have replaced it", remedy));

@@ -1,7 +1,7 @@
--- Moves entries to the end of their stream, unless every group has read them. Needs lib/fold.lua.
+-- Moves entries to the end of their stream, unless every group has read them. Needs lib/clock.lua and lib/fold.lua.
 -- KEYS: a stream. ARGV: an id after which every entry with a key follows them, or '', then the ids.
 -- Reply: the ids of the copies.
-local stream = KEYS[1]
+local stream, now = KEYS[1], now_ms()
 
 local function padded(id)
   local ms, seq = string.match(id, '^(%d+)%-(%d+)$')
@@ -24,10 +24,11 @@ local function requeue(entry)
   if not (at.payload and at.key) then return end
   -- The copy gets a new id, so the age and the expiry must not depend on it.
   if not at.origin then
+    local ms = stored_ms(stream, entry, now) or now
     local after_ms = at.expires and string.match(fields[at.expires], '^%+(%d+)$')
-    if after_ms then fields[at.expires] = string.format('%.0f', string.match(entry[1], '^%d+') + after_ms) end
+    if after_ms then fields[at.expires] = string.format('%.0f', ms + after_ms) end
     fields[#fields + 1] = 'origin'
-    fields[#fields + 1] = entry[1]
+    fields[#fields + 1] = string.format('%.0f', ms) .. string.match(entry[1], '%-%d+$')
   end
   redis.call('XDEL', stream, '0-0') -- a full server accepts this write, and then the others: the stream does not grow
   copies[#copies + 1] = redis.call('XADD', stream, '*', unpack(fold(fields)))

@@ -1,8 +1,8 @@
 -- Takes the next page of unfinished entries for a drain, without counting a delivery. Needs lib/foreign.lua.
 -- KEYS: a partition or a retry stream.
--- ARGV: the drain's consumer name, the last id of the previous page, entries, bytes, the idle time in milliseconds after
--- which a pending entry is taken from its consumer, then the groups.
--- Reply: {the last id of this page or '' at the end, {{id, fields, {group, deliveries, ...}}, ...}}.
+-- ARGV: the drain's consumer name, the last id of the previous page, entries, bytes, the idle time in milliseconds
+-- after which a pending entry is taken from its consumer, then the groups.
+-- Reply: {the last id of this page or '' at the end, {{id, fields, {group, deliveries, ...}}, ...}, the time in ms}.
 local stream, me, after = KEYS[1], ARGV[1], ARGV[2]
 if redis.call('TYPE', stream).ok ~= 'stream' then return { '', {} } end
 
@@ -13,14 +13,14 @@ end
 
 local wanted, groups, first = {}, {}, nil
 for i = 6, #ARGV do wanted[ARGV[i]] = true end
-for _, pairs_ in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
+for _, words in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
   local group = {}
-  for k = 1, #pairs_, 2 do group[pairs_[k]] = pairs_[k + 1] end
+  for k = 1, #words, 2 do group[words[k]] = words[k + 1] end
   if wanted[group.name] then
     groups[#groups + 1] = group
-    local next_ = redis.call('XPENDING', stream, group.name, '(' .. after, '+', 1)[1]
+    local oldest = redis.call('XPENDING', stream, group.name, '(' .. after, '+', 1)[1]
       or redis.call('XRANGE', stream, '(' .. group['last-delivered-id'], '+', 'COUNT', 1)[1]
-    if next_ and (not first or padded(next_[1]) < padded(first)) then first = next_[1] end
+    if oldest and (not first or padded(oldest[1]) < padded(first)) then first = oldest[1] end
   end
 end
 if not first then return { '', {} } end
@@ -77,4 +77,5 @@ local taken = {}
 for _, entry in ipairs(page) do
   if #entry[3] > 0 then taken[#taken + 1] = entry end
 end
-return { last, taken }
+local time = redis.call('TIME')
+return { last, taken, time[1] * 1000 + math.floor(time[2] / 1000) }

@@ -171,6 +171,10 @@ pub(crate) enum Timer {
     Backlog,
     /// A `WAIT` that reported too few replicas is repeated.
     Replication,
+    /// The producer reads a broker's replication offsets, or stops waiting for its successor.
+    Journal(BrokerId),
+    /// The producer reports repeated and possibly lost sends.
+    SendReports,
     /// A topic subscription renews its in-flight messages.
     Renew(SubId),
     /// A topic subscription looks for the messages of dead consumers.

@@ -552,9 +552,15 @@ impl Engine {
                 | Timer::Broadcast(_),
             ) => WaitReason::Consumer,
             Some(Timer::Announce) => WaitReason::Announcement,
-            Some(Timer::Departure(_) | Timer::Draining(_) | Timer::Duplicates | Timer::Stalls | Timer::Shutdown) => {
-                WaitReason::Housekeeping
-            }
+            Some(
+                Timer::Journal(_)
+                | Timer::SendReports
+                | Timer::Departure(_)
+                | Timer::Draining(_)
+                | Timer::Duplicates
+                | Timer::Stalls
+                | Timer::Shutdown,
+            ) => WaitReason::Housekeeping,
         }
     }
 

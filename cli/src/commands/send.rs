@@ -81,6 +81,13 @@ impl<'a> Sending<'a> {
             let messages = bodies.map(move |(place, body)| (place, message(body))).boxed();
             ended = Ok(count_results(send(messages), &mut signals, &mut tally, &mut self.ids).await);
         }
+        if matches!(ended, Ok(End::Done)) && !tally.is_blocked() {
+            tokio::select! {
+                _ = signals.next() => ended = Ok(End::Interrupted),
+                verified = fleet.client.verify_sends() => drop(verified?),
+            }
+        }
+        tally.set_report(fleet.client.send_report().await?);
         let has_ids = self.ids.is_some();
         let ids_printed = self.ids.take().map_or(Ok(()), Ids::finish);
         let unsent = self.bodies.finish();

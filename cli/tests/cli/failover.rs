@@ -3,6 +3,8 @@
 mod announcers;
 mod delayed_link;
 mod lost_disk;
+mod promotion;
+mod sentinel;
 mod services;
 
 use std::net::SocketAddr;

@@ -51,6 +51,10 @@ pub(crate) enum Message {
     Prefetch { sub: SubId, prefetch: Prefetch },
     /// Answered with `Unconfirmed`.
     Unconfirmed(Ticket),
+    /// Answered with `Verified`. `begin` starts a check of the sends that are confirmed so far.
+    VerifySends { begin: bool, ticket: Ticket },
+    /// Answered with `Verified`, whether or not a check is under way.
+    SendReport(Ticket),
     /// Releases the queued deliveries. Answered with `Unsubscribed` once no delivery is in flight.
     Unsubscribe { queue: Arc<Queue>, grace: Duration, ticket: Option<Ticket> },
     /// Answered with `Subscribed` once new messages are certain to be received, or with `Rejected`. Messages go to the
@@ -142,6 +146,8 @@ pub(crate) enum Completion {
     Unsubscribed,
     /// Settlements that ended subscriptions left unconfirmed.
     Unconfirmed(u64),
+    /// `None` while the check is under way.
+    Verified(Option<super::SendReport>),
     /// The timer with this deadline has fired.
     Timer(Mono),
     /// A snapshot of the fleet and the counters.

@@ -51,6 +51,7 @@ pub use client::job::{Job, Receipt};
 pub use client::json::{AnsweringJson, CallJsonError, Typed};
 #[cfg(feature = "lists")]
 pub use client::list::{List, Mail, Mails};
+pub use client::resends::SendReport;
 pub use client::run::{Batch, Batches, Each, InvalidRate, Run, Spawned, Stopper};
 pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
@@ -75,8 +76,8 @@ pub mod app {
         Coverage, DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents,
         Group, GroupChange, GroupReport, GroupState, GroupStatus, Grown, HandlerResult, InUse, Inspection, IntoAnswer,
         IntoVerdict, Job, Left, LeftKind, Letters, Listener, Moment, NewestDeadLetters, Overflow, PartitionReport,
-        Position, Published, Receipt, Reject, Request, Retained, Run, Seen, Sends, Service, SocketInfo, Spawned,
-        Stopped, Stopper, Subscription, Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
+        Position, Published, Receipt, Reject, Request, Retained, Run, Seen, SendReport, Sends, Service, SocketInfo,
+        Spawned, Stopped, Stopper, Subscription, Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
     };
     #[cfg(feature = "serde")]
     pub use super::{AnsweringJson, CallJsonError, Typed};

@@ -1,6 +1,8 @@
 //! A server's place in its replication history, as `INFO` reports it.
 
+use alloc::format;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 /// The replication ids of a server. Redis takes a new id whenever its data may start to differ from another server's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -10,7 +12,12 @@ pub(crate) struct Lineage {
     /// `master_replid2`, and the last offset of that history which the server has.
     previous: Option<(Arc<str>, u64)>,
     was_replica: bool,
+    is_replica: bool,
     has_backlog: bool,
+    /// `master_repl_offset`.
+    offset: u64,
+    /// The address of each synchronised replica, and the offset that it has acknowledged.
+    replicas: Vec<(Arc<str>, u64)>,
 }
 
 impl Lineage {
@@ -28,6 +35,9 @@ impl Lineage {
             previous: field("master_replid2").zip(fork).map(|(id, fork)| (id.into(), fork.saturating_sub(1))),
             was_replica,
             has_backlog: number("repl_backlog_active") == Some(1),
+            is_replica: field("role") == Some("slave"),
+            offset: number("master_repl_offset").unwrap_or(0),
+            replicas: info.lines().filter_map(online_replica).collect(),
         }
     }
 
@@ -44,12 +54,35 @@ impl Lineage {
     pub(crate) fn has_backlog(&self) -> bool {
         self.has_backlog
     }
+
+    /// The last offset of the history `id` that this server has, if it continues that history.
+    pub(crate) fn fork_from(&self, id: &str) -> Option<u64> {
+        self.previous.as_ref().filter(|(previous, _)| **previous == *id).map(|(_, offset)| *offset)
+    }
+
+    pub(crate) fn is_replica(&self) -> bool {
+        self.is_replica
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    pub(crate) fn replicas(&self) -> &[(Arc<str>, u64)] {
+        &self.replicas
+    }
+}
+
+/// Parses a line such as `slave0:ip=10.0.0.6,port=6379,state=online,offset=14,lag=0`.
+fn online_replica(line: &str) -> Option<(Arc<str>, u64)> {
+    let (_, fields) = line.strip_prefix("slave")?.split_once(':')?;
+    let field = |name: &str| fields.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
+    let offset = field("offset").filter(|_| field("state") == Some("online"))?.parse().ok()?;
+    Some((format!("{}:{}", field("ip")?, field("port")?).into(), offset))
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-
     use super::*;
 
     fn promoted_from(second: i64, first: u64, stats: &str) -> Option<Arc<str>> {

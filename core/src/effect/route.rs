@@ -25,6 +25,8 @@ pub(crate) enum Route {
     Trim(TopicId, u32),
     /// A step of the producer's trimming pass on a full broker.
     Reclaim,
+    /// The producer's query for the replication offsets.
+    Journal,
     /// A check of the draining mark.
     Draining,
     /// A comparison of brokers with equal store ids.

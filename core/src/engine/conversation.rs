@@ -15,6 +15,7 @@
 //! | `at 1.5s` | Sets the clock and calls `handle_timeout`. |
 //! | `clock 1.5s` | Sets the clock without calling `handle_timeout`. |
 //! | `wait` | Advances the clock to the engine's next deadline and calls `handle_timeout`. |
+//! | `warnings` | Shows the warnings and errors since the last such line, other than events and stalls. |
 //! | `times 256 LINE` | Repeats the input `LINE` 256 times. |
 //! | `datagram FROM up A ADDRESS SECONDS` | Delivers an announcement. `A` stands for a GUID that consists of As. |
 //! | `destinations ADDRESS…` | Replaces the destinations of an engine configured with `announce=ADDRESS`. |
@@ -233,7 +234,12 @@ conversations! {
     pipeline_full
     poison
     read_deadline
+    promotion
+    promotion_at_start
+    promotion_chain
+    promotion_without_info
     readonly
+    resend_bounded
     idle_consumers_removed
     recovery_refused
     refused_after_ambiguous_send

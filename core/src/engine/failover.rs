@@ -15,12 +15,39 @@ impl Engine {
         broker.unready.is_some_and(|why| why.reason == UnreadyReason::Replica) && self.has_ready_primary(broker.id)
     }
 
+    /// Starts checking that no failover has overtaken the sends that are confirmed so far.
+    #[cfg(feature = "std")]
+    pub(crate) fn verify_sends(&mut self, now: crate::time::Now) {
+        self.with(now, |engine, _| {
+            let (producer, mut cx) = engine.lend_producer();
+            producer.verify_sends(&mut cx);
+        });
+    }
+
+    #[cfg(feature = "std")]
+    pub(crate) fn is_verifying_sends(&self, now: crate::time::Mono) -> bool {
+        self.producer.is_verifying(now)
+    }
+
+    /// The numbers of repeated and of possibly lost sends since the start.
+    #[cfg(feature = "std")]
+    pub(crate) fn doubtful_sends(&self) -> (u64, u64) {
+        self.producer.doubtful_sends()
+    }
+
     /// Whether a broker is unready for a reason that needs no operator. An announcer waits beside a replica by design.
     pub(super) fn is_standing_by(&self, broker: BrokerId, why: &Unready) -> bool {
         why.reason == UnreadyReason::Replica && (self.announcer.is_some() || self.has_ready_primary(broker))
     }
 
     pub(super) fn on_replica(&mut self, broker: BrokerId, replica: Replica) {
+        let primary = self.ready_primary(&replica).and_then(|primary| self.brokers.links.facts(primary));
+        let primary = primary.map(|facts| (facts.store.clone(), facts.lineage.clone()));
+        let (producer, mut cx) = self.lend_producer();
+        producer.on_replica(broker, &replica, &mut cx);
+        if let Some((store, lineage)) = primary {
+            producer.follow_successor(&store, &lineage, None, &mut cx);
+        }
         self.brokers.fleet.on_replica(broker, replica);
         // A demoted primary discards its own writes, so it is no longer a clone.
         let (duplicates, mut cx) = self.lend_duplicates();
@@ -36,12 +63,16 @@ impl Engine {
     }
 
     fn has_ready_primary(&self, broker: BrokerId) -> bool {
-        let Some(replica) = self.brokers.fleet.replica(broker) else { return false };
+        self.brokers.fleet.replica(broker).is_some_and(|replica| self.ready_primary(replica).is_some())
+    }
+
+    fn ready_primary(&self, replica: &Replica) -> Option<BrokerId> {
         let links = &self.brokers.links;
         self.brokers
             .fleet
             .iter()
             .filter(|(id, _)| links.is_ready(*id))
-            .any(|(id, member)| links.facts(id).is_some_and(|facts| replica.follows(member.address(), &facts.store)))
+            .find(|(id, member)| links.facts(*id).is_some_and(|facts| replica.follows(member.address(), &facts.store)))
+            .map(|(id, _)| id)
     }
 }

@@ -193,6 +193,11 @@ impl Engine {
 
     fn on_forget(&mut self, broker: BrokerId) {
         self.report_successor(broker);
+        // Closing the connections of a live broker is no sign of a failover.
+        if self.brokers.links.is_connected(broker) {
+            let (producer, mut cx) = self.lend_producer();
+            producer.remove_primary(broker, &mut cx);
+        }
         let (links, mut cx) = self.lend_links();
         links.close(broker, &mut cx);
         let (departures, mut cx) = self.lend_departures();
@@ -248,6 +253,7 @@ impl Engine {
         self.tell_why_no_sends(broker);
         let (producer, mut cx) = self.lend_producer();
         producer.on_ready(broker, at.clone(), &mut cx);
+        producer.on_primary(broker, &identity, &facts.lineage, &mut cx);
         self.caller.on_broker_ready(broker, at);
         let (broadcasts, mut cx) = self.lend_broadcasts();
         broadcasts.on_broker_ready(broker, identity.clone(), &mut cx);
@@ -302,8 +308,12 @@ impl Engine {
             let (placement, mut cx) = self.lend_placement();
             placement.on_unready(broker, &mut cx);
         }
+        let is_connected = self.brokers.links.is_connected(broker);
         let (producer, mut cx) = self.lend_producer();
         producer.unpark(broker, &mut cx);
+        if !is_connected {
+            producer.on_disconnected(broker, &mut cx);
+        }
         self.consumers.on_broker_unready(broker, self.now.mono);
         self.lists.on_broker_unready(broker, self.now.mono);
         self.servers.on_broker_unready(broker, self.now.mono);
@@ -348,6 +358,10 @@ impl Engine {
             Route::Reclaim => {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_reclaim_reply(broker, Some(&reply), &mut cx);
+            }
+            Route::Journal => {
+                let (producer, mut cx) = self.lend_producer();
+                producer.on_mark(broker, &reply, &mut cx);
             }
             Route::Memory if matches!(&reply, Reply::Error(error) if error.class() == ErrorClass::Oom) => {
                 let (producer, mut cx) = self.lend_producer();
@@ -446,6 +460,7 @@ impl Engine {
             // These need no retry: the announcer notices the missing reply, the producer trims again after another
             // thousand messages, and timers repeat the queries.
             Route::Trim(..)
+            | Route::Journal
             | Route::Draining
             | Route::Duplicate(_)
             | Route::Announcer

@@ -51,6 +51,15 @@ impl Engine {
                 producer.on_deadline(&mut cx);
             }
             Timer::Replication => self.producer.on_replication_timer(),
+            Timer::Journal(broker) => {
+                let has_others = !self.brokers.placement.available().is_empty();
+                let (producer, mut cx) = self.lend_producer();
+                producer.on_journal_timer(broker, has_others, &mut cx);
+            }
+            Timer::SendReports => {
+                let (producer, mut cx) = self.lend_producer();
+                producer.report_sends(&mut cx);
+            }
             Timer::Renew(sub) => {
                 let (consumers, mut cx) = self.lend_consumers();
                 consumers.on_renew_timer(sub, &mut cx);
@@ -104,7 +113,9 @@ impl Engine {
         let consumed =
             self.consumers.is_drained(broker) && self.broadcasts.is_drained(broker) && self.lists.is_drained(broker);
         let nobody_needs_it = consumed && self.caller.is_drained(broker) && self.servers.is_drained(broker);
-        let is_quiet = self.brokers.links.is_quiet(broker) && !self.producer.awaits_replicas(broker);
+        let is_quiet = self.brokers.links.is_quiet(broker)
+            && !self.producer.awaits_replicas(broker)
+            && !self.producer.awaits_successor(broker);
         let empty = nobody_needs_it && is_quiet && !self.brokers.placement.waits_with_keys(broker);
         let consumes = !(self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty());
         let status = DepartureStatus {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use flota_core::id::BrokerId;
 use flota_core::op::{NotSent, OpError, Reject, Stored};
 use flota_core::reply::ErrorClass;
-use flota_tokio::Error;
+use flota_tokio::{Error, SendReport};
 use serde::Serialize;
 
 use super::bodies::Place;
@@ -40,6 +40,7 @@ pub(super) struct Tally {
     ambiguous: bool,
     /// Messages that were ambiguous or left unconfirmed.
     maybe_stored: u64,
+    report: SendReport,
 }
 
 impl Tally {
@@ -60,6 +61,7 @@ impl Tally {
             out_of_memory: false,
             ambiguous: false,
             maybe_stored: 0,
+            report: SendReport::default(),
         }
     }
 
@@ -120,6 +122,11 @@ impl Tally {
         self.no_broker.is_some() || self.out_of_memory
     }
 
+    /// Records how many of the confirmed messages may be stored twice or not at all.
+    pub(super) fn set_report(&mut self, report: SendReport) {
+        self.report = report;
+    }
+
     pub(super) fn sent(&self) -> u64 {
         self.sent
     }
@@ -144,7 +151,10 @@ impl Tally {
     /// Explains the failed messages, if there are any.
     pub(super) async fn failure(&self, fleet: &Fleet, to: &str) -> Result<Option<Failure>, Failure> {
         if self.failed == 0 {
-            return Ok(None);
+            let lost = output::count(self.report.possibly_lost(), "confirmed message");
+            let failure = Failure::new("sends_possibly_lost", format!("a failover may have lost up to {lost} to {to}"));
+            let hint = "send the input again; consumers may then receive messages twice";
+            return Ok((self.report.possibly_lost() > 0).then(|| failure.hint(hint)));
         }
         let sum =
             format!("failed to send {} of {} to {to}", self.failed, output::count(self.failed + self.sent, "message"));
@@ -187,10 +197,16 @@ impl Tally {
             by_broker: &'a BTreeMap<String, u64>,
             #[serde(skip_serializing_if = "Option::is_none")]
             stopped_at_line: Option<u64>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            resent: Option<u64>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            possibly_lost: Option<u64>,
         }
         let Self { sent, failed, ref by_broker, .. } = *self;
         if json {
-            return output::json(&Summary { sent, failed, by_broker, stopped_at_line: self.stopped_at_line() });
+            let [resent, possibly_lost] = self.doubts();
+            let stopped_at_line = self.stopped_at_line();
+            return output::json(&Summary { sent, failed, by_broker, stopped_at_line, resent, possibly_lost });
         }
         output::line(&self.summary_text())
     }
@@ -206,7 +222,15 @@ impl Tally {
         let places: Vec<String> =
             self.by_broker.iter().map(|(address, count)| format!("{count} to {address}")).collect();
         let colon = if places.is_empty() { "" } else { ": " };
-        format!("sent {}{colon}{}", output::count(self.sent, "message"), places.join(", "))
+        let [resent, lost] = self.doubts();
+        let resent = resent.map(|count| format!("; {count} sent again and possibly stored twice")).unwrap_or_default();
+        let lost = lost.map(|count| format!("; up to {count} possibly lost in a failover")).unwrap_or_default();
+        format!("sent {}{colon}{}{resent}{lost}", output::count(self.sent, "message"), places.join(", "))
+    }
+
+    /// The numbers of repeated and of possibly lost messages, unless they are zero.
+    fn doubts(&self) -> [Option<u64>; 2] {
+        [self.report.repeated(), self.report.possibly_lost()].map(|count| (count > 0).then_some(count))
     }
 
     /// Every line before this one is stored or skipped.

@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use flota_core::config::{Config, Discovery};
+use flota_core::op::Policy;
 use flota_tokio::Options;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::delayed_link::DelayedLink;
+use super::sentinel::Sentinel;
 use super::{Network, STORE_ID, replica_of, server};
 use crate::support::wait::within;
 use crate::support::{Folder, Redis, Running, eventually, require_redis, run, stream_of};
@@ -23,18 +25,24 @@ const REPLICATION_DELAY: Duration = Duration::from_millis(100);
 #[test]
 fn replicated_sends_survive_the_loss_of_the_primary_and_its_disk() {
     require_redis!();
-    let lost = confirmed_but_lost(1);
+    let lost = confirmed_but_lost(1, Policy::AtMostOnce);
     assert!(lost.is_empty(), "{} confirmed messages are lost, including {}", lost.len(), lost[0]);
 }
 
 #[test]
-fn plain_sends_are_lost_with_the_primary_if_replication_lags() {
+fn plain_sends_are_lost_with_the_primary_if_they_may_not_be_sent_again() {
     require_redis!();
-    assert!(!confirmed_but_lost(0).is_empty());
+    assert!(!confirmed_but_lost(0, Policy::AtMostOnce).is_empty());
+}
+
+#[test]
+fn a_running_producer_sends_again_what_the_promoted_replica_lacks() {
+    require_redis!();
+    assert_eq!(confirmed_but_lost(0, Policy::AtLeastOnce), [""; 0]);
 }
 
 /// Runs the failover, and returns the confirmed messages that a consumer does not receive afterwards.
-fn confirmed_but_lost(replicas: u32) -> Vec<String> {
+fn confirmed_but_lost(replicas: u32, policy: Policy) -> Vec<String> {
     let (network, disk) = (Network::new(), Folder::new());
     let primary = server(&["--appendonly", "yes", "--dir", disk.path().to_str().unwrap()]);
     let link = DelayedLink::to(primary.address, REPLICATION_DELAY);
@@ -42,7 +50,7 @@ fn confirmed_but_lost(replicas: u32) -> Vec<String> {
     let sentinel = Sentinel::monitor(&primary);
     let _announcers = [network.announce(&primary, &[]), network.announce_replica(&replica, &[])];
 
-    let load = Load::start(&network, replicas);
+    let load = Load::start(&network, replicas, policy);
     load.wait_for_more(10 * TASKS);
     eventually(|| length(&replica), |length| *length > 0);
     let store_id = primary.text(&["GET", STORE_ID]);
@@ -82,31 +90,6 @@ fn consume_all(network: &Network) -> BTreeSet<String> {
     consumer.lines().iter().map(body).collect()
 }
 
-struct Sentinel(Redis);
-
-impl Sentinel {
-    /// Starts with long timeouts, so that a busy machine cannot cause a failover, and so that Sentinel does not point
-    /// the replica past the proxy.
-    fn monitor(primary: &Redis) -> Self {
-        let port = primary.address.port();
-        let settings = format!("sentinel monitor m 127.0.0.1 {port} 1\nsentinel down-after-milliseconds m 600000\n");
-        let sentinel = Redis::sentinel(&settings);
-        // Sentinel suspends failovers for 30 s if it gets no processor time for 2 s. Redis 6.2 lacks this command.
-        sentinel.text(&["SENTINEL", "DEBUG", "tilt-trigger", "600000"]);
-        eventually(|| sentinel.text(&["SENTINEL", "REPLICAS", "m"]), |state| state.contains("master-link-status ok"));
-        Self(sentinel)
-    }
-
-    fn detect_failure(&self) {
-        let set = |name, value| assert_eq!(self.0.text(&["SENTINEL", "SET", "m", name, value]), "OK");
-        set("down-after-milliseconds", "2000");
-        let has_noticed = |state: &String| state.contains("s_down") || !state.contains("config-epoch 0");
-        eventually(|| self.0.text(&["SENTINEL", "MASTER", "m"]), has_noticed);
-        // An attempt that finds the replica unresponsive is repeated after twice this time.
-        set("failover-timeout", "2000");
-    }
-}
-
 /// One client whose tasks send numbered messages, each task one at a time.
 struct Load {
     confirmed: Arc<Mutex<Vec<String>>>,
@@ -116,14 +99,14 @@ struct Load {
 }
 
 impl Load {
-    fn start(network: &Network, replicas: u32) -> Self {
+    fn start(network: &Network, replicas: u32, policy: Policy) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let discovery = Discovery { listen: network.to.parse().unwrap(), ..Discovery::default() };
         let options = Options::new(Config { discovery: Some(discovery), ..Config::default() });
         let client = runtime.block_on(flota_tokio::connect_with(options)).unwrap();
         let mut load = Self { confirmed: Arc::default(), is_stopped: Arc::default(), tasks: JoinSet::new(), runtime };
         for task in 0..TASKS {
-            let topic = client.topic(TOPIC).replicas(replicas);
+            let topic = client.topic(TOPIC).replicas(replicas).policy(policy);
             let (confirmed, is_stopped) = (load.confirmed.clone(), load.is_stopped.clone());
             let send = async move {
                 for number in (0..u64::MAX).take_while(|_| !is_stopped.load(Ordering::SeqCst)) {

@@ -8,6 +8,7 @@ pub(super) mod job;
 pub(super) mod json;
 #[cfg(feature = "lists")]
 pub(crate) mod list;
+pub(super) mod resends;
 pub(super) mod run;
 pub(super) mod sends;
 pub(super) mod service;
@@ -131,7 +132,7 @@ impl Client {
 
     /// Returns a snapshot of the brokers, taken when the fleet last changed.
     ///
-    /// A replica is left out while its primary is ready, because the two are one broker. [`inspect`](Self::inspect)
+    /// A replica or a replaced primary is left out while its primary is ready, because the two are one broker. [`inspect`](Self::inspect)
     /// lists both.
     #[must_use]
     pub fn fleet(&self) -> Arc<Vec<BrokerInfo>> {
@@ -207,7 +208,8 @@ impl Client {
     /// 1. Consumers stop fetching and release prefetched messages. Running handlers have `grace` to finish, and can
     ///    still send, push, publish and call.
     /// 2. Services stop after the handlers of topics and lists, which may call them.
-    /// 3. New operations are refused. Those in progress have the rest of `grace` plus 3 s.
+    /// 3. Sends that a failover may have lost are [sent again](Self::verify_sends).
+    /// 4. New operations are refused. Those in progress have the rest of `grace` plus 3 s.
     ///
     /// Keep polling each [`Run`](super::Run) meanwhile, because its handlers run inside it. It then resolves with
     /// [`Error::Stopped`]; use its [`Stopper`](super::Stopper) first to get `Ok`.
@@ -428,7 +430,7 @@ pub struct SocketInfo {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CloseReport {
     /// Work that did not finish after closing began: operations that failed or were refused, messages still being handled
-    /// when the grace period ended, and settlements that their broker did not confirm.
+    /// when the grace period ended, settlements that their broker did not confirm, and sends that a failover may have lost.
     pub failed: u64,
 }
 

@@ -169,6 +169,8 @@ impl Front {
             Message::Unconfirmed(ticket) => {
                 self.completions.push(ticket, Completion::Unconfirmed(engine.unconfirmed()))
             }
+            Message::VerifySends { begin, ticket } => self.verify_sends(engine, now, begin, ticket),
+            Message::SendReport(ticket) => self.report_sends(engine, ticket),
             Message::Unsubscribe { queue, grace, ticket } => self.unsubscribe(engine, now, &queue, grace, ticket),
             Message::Listen { listen, heard, ticket } => self.listen(engine, now, listen, heard, ticket),
             Message::Unlisten(heard) => {

@@ -121,8 +121,16 @@ impl Runner {
             }
             "wait" => {
                 let watched = self.watched();
+                let is_report = watched.engine.timers.next_what() == Some(crate::effect::Timer::SendReports);
                 watched.now.mono = watched.wait.expect("the engine waits for a time");
-                watched.timeout()
+                let outputs = watched.timeout();
+                if is_report && outputs.is_empty() { self.input(verb, rest, lines) } else { outputs }
+            }
+            "warnings" => {
+                let all = core::iter::from_fn(|| self.watched().engine.poll_diagnostic());
+                let warnings = all.filter(|it| it.level() > crate::diagnostic::Level::Info);
+                lines.extend(warnings.map(|it| format!("{} {it}", it.code())));
+                Vec::new()
             }
             "datagram" => {
                 let from = format!("{first}:63000").parse().expect("an address");
@@ -231,6 +239,7 @@ impl Runner {
                 }
                 "pipeline" => config.limits.pipeline = value.parse().expect("a number"),
                 "backlog" => config.limits.backlog_ops = value.parse().expect("a number"),
+                "backlog_bytes" => config.limits.backlog_bytes = value.parse().expect("a number"),
                 "body" => config.limits.body_bytes = value.parse().expect("a number"),
                 "block" => timing.block = duration(value),
                 "response" => timing.response = duration(value),

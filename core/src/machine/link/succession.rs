@@ -143,7 +143,10 @@ impl Links {
 
     /// Whether a promotion may happen at this address, so that it must be dialled often whatever its last error was.
     pub(super) fn may_be_promoted(&self, broker: BrokerId) -> bool {
-        self.links.get(broker).is_some_and(|link| link.succession.is_replicated.unwrap_or(self.has_replicas))
+        // A primary may have got its first replica after the handshake.
+        let is_alone =
+            |link: &Link| link.succession.is_replicated == Some(false) && self.others_of_store(broker).count() == 0;
+        self.has_replicas && !self.links.get(broker).is_none_or(is_alone)
     }
 
     /// Ends the hold of a server if possible.

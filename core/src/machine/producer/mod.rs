@@ -16,6 +16,7 @@ mod pushed;
 mod reclaim;
 mod registration;
 mod replicated;
+mod resend;
 mod rotations;
 mod topics;
 mod trim;
@@ -35,6 +36,7 @@ use self::reclaim::Reclaim;
 use self::registration::{PARKED, PartitionStatus, Registration};
 use self::replicated::Replication;
 pub(crate) use self::replicated::SessionId;
+use self::resend::Resends;
 use self::rotations::Rotations;
 use crate::command::{Add, Arg, By, Command, Eval, Extra};
 use crate::config::{Endpoint, Limits};
@@ -84,6 +86,7 @@ pub(crate) struct Producer {
     brokers: Table<BrokerId, BrokerState>,
     rotations: Rotations,
     replication: Replication,
+    resends: Resends,
     registry: Registry,
     ids: Rng,
     stopping: bool,
@@ -146,6 +149,8 @@ struct Sending {
     ambiguous: Option<Box<Endpoint>>,
     /// The last `OOM` or other transient refusal, reported if the send times out.
     refused: Option<Box<Refused>>,
+    /// The primary that confirmed the message before a failover. The application does not wait for this send.
+    resent_from: Option<Box<Endpoint>>,
     queued: bool,
 }
 
@@ -189,6 +194,7 @@ impl Producer {
             brokers: Table::default(),
             rotations: Rotations::new(),
             replication: Replication::new(client_name.into()),
+            resends: Resends::default(),
             registry: Registry::default(),
             ids: Rng::new(seed, Purpose::MessageIds),
             stopping: false,
@@ -236,6 +242,7 @@ impl Producer {
             expires,
             ambiguous: None,
             refused: None,
+            resent_from: None,
             queued: true,
         };
         Ok(self.accept(sending, cx))
@@ -468,6 +475,7 @@ impl Producer {
         for op in open {
             self.fail(op, NotSent::Stopping, cx);
         }
+        self.abandon_journals(cx);
     }
 
     // ---- internals ----
@@ -496,8 +504,12 @@ impl Producer {
         if body > limits.body_bytes as usize {
             return Err(Reject::BodyTooLarge(limits.body_bytes));
         }
-        let bytes = self.waiting_bytes + len as u64;
-        if self.waiting >= limits.backlog_ops as usize || (bytes > limits.backlog_bytes && self.waiting > 0) {
+        let is_full = |(resends, resend_bytes): (usize, u64)| {
+            let (waiting, bytes) =
+                (self.waiting.saturating_sub(resends), self.waiting_bytes.saturating_sub(resend_bytes));
+            waiting >= limits.backlog_ops as usize || (bytes + len as u64 > limits.backlog_bytes && waiting > 0)
+        };
+        if is_full((0, 0)) && is_full(self.resends.open()) {
             return Err(Reject::BacklogFull);
         }
         Ok(())

@@ -197,6 +197,16 @@ impl Producer {
                 self.waiting_bytes = self.waiting_bytes.saturating_sub(freed);
                 self.deadlines.remove(&(sending.deadline, op));
             }
+            let is_resend = sending.resent_from.is_some();
+            if is_resend {
+                self.on_resent(&sending, result.is_ok(), cx);
+            }
+            if let Ok(Outcome::Stored(stored)) = &result {
+                self.on_stored(stored.broker, sending, cx);
+            }
+            if is_resend {
+                return;
+            }
         }
         cx.event(Event::Done { op, result });
     }

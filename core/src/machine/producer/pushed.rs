@@ -40,6 +40,7 @@ impl Producer {
             expires: Mono::NEVER,
             ambiguous: None,
             refused: None,
+            resent_from: None,
             queued: true,
         };
         Ok(self.accept(sending, cx))

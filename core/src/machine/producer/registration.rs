@@ -96,6 +96,7 @@ impl Producer {
     pub(crate) fn forget(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.unpark(broker, cx);
         self.forget_replicated(broker);
+        self.forget_primary(broker, cx);
         self.brokers.remove(broker);
     }
 

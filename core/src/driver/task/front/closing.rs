@@ -6,17 +6,21 @@ use core::time::Duration;
 use super::{Front, release};
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::CloseReport;
+use crate::driver::client::resends::SendReport;
 use crate::driver::inbox::Ticket;
 use crate::driver::message::Completion;
 use crate::engine::Engine;
 use crate::time::{Mono, Now};
+
+/// How often the check of the sends is looked at, because it can end without any input.
+const RECHECK: Duration = Duration::from_millis(100);
 
 pub(super) struct Closing {
     grace: Duration,
     stage: Stage,
     tickets: Vec<Ticket>,
     failed: u64,
-    /// The engine's count of unconfirmed settlements when closing began.
+    /// The engine's count of unconfirmed settlements and possibly lost sends when closing began.
     unconfirmed_before: u64,
 }
 
@@ -28,6 +32,11 @@ enum Stage {
     Consumers(Mono),
     /// Handlers of services.
     Services(Mono),
+    /// The check that no failover has overtaken the confirmed sends, which is repeated at `next`.
+    Sends {
+        until: Mono,
+        next: Mono,
+    },
     /// Operations under way. New ones are refused.
     Engine,
 }
@@ -37,16 +46,32 @@ impl Closing {
         self.stage != Stage::Start
     }
 
-    /// The end of the grace period, while handlers run.
+    /// When the stage must be looked at again without any input.
     pub(super) fn deadline(&self) -> Option<Mono> {
         match self.stage {
             Stage::Consumers(until) | Stage::Services(until) => Some(until),
+            Stage::Sends { next, .. } => Some(next),
             Stage::Start | Stage::Engine => None,
         }
     }
 }
 
 impl Front {
+    pub(super) fn verify_sends(&mut self, engine: &mut Engine, now: Now, begin: bool, ticket: Ticket) {
+        if begin {
+            engine.verify_sends(now);
+        }
+        if engine.is_verifying_sends(now.mono) {
+            self.completions.push(ticket, Completion::Verified(None));
+        } else {
+            self.report_sends(engine, ticket);
+        }
+    }
+
+    pub(super) fn report_sends(&mut self, engine: &Engine, ticket: Ticket) {
+        self.completions.push(ticket, Completion::Verified(Some(SendReport::new(engine.doubtful_sends()))));
+    }
+
     /// Requests closing. The first request sets the grace period.
     pub(super) fn close(&mut self, grace: Duration, ticket: Option<Ticket>) {
         let new = Closing { grace, stage: Stage::Start, tickets: Vec::new(), failed: 0, unconfirmed_before: 0 };
@@ -61,7 +86,7 @@ impl Front {
         let before = closing.stage;
         let mut stage = before;
         if stage == Stage::Start {
-            closing.unconfirmed_before = engine.unconfirmed();
+            closing.unconfirmed_before = unconfirmed(engine);
             let until = now.mono + closing.grace;
             self.end_subscriptions(engine, now, until, false);
             stage = Stage::Consumers(until);
@@ -77,8 +102,16 @@ impl Front {
         {
             self.note_interrupted(engine.messages_in_flight() + engine.requests_in_flight());
             self.listeners.iter_mut().for_each(|(_, state)| state.queue.end());
-            engine.shutdown_by(now, until);
-            stage = Stage::Engine;
+            engine.verify_sends(now);
+            stage = Stage::Sends { until, next: now.mono };
+        }
+        if let Stage::Sends { until, next } = stage {
+            if until <= now.mono || !engine.is_verifying_sends(now.mono) {
+                engine.shutdown_by(now, until);
+                stage = Stage::Engine;
+            } else if next <= now.mono {
+                stage = Stage::Sends { until, next: until.min(now.mono + RECHECK) };
+            }
         }
         self.closing.iter_mut().for_each(|closing| closing.stage = stage);
         stage != before
@@ -115,7 +148,12 @@ impl Front {
     pub(super) fn finish_closing(&mut self, engine: &Engine) {
         let Some(closing) = self.closing.take() else { return };
         self.summarise_failures();
-        let report = CloseReport { failed: closing.failed + engine.unconfirmed() - closing.unconfirmed_before };
+        let report = CloseReport { failed: closing.failed + unconfirmed(engine) - closing.unconfirmed_before };
         closing.tickets.into_iter().for_each(|ticket| self.completions.push(ticket, Completion::Closed(report)));
     }
+}
+
+fn unconfirmed(engine: &Engine) -> u64 {
+    let (_, possibly_lost) = engine.doubtful_sends();
+    engine.unconfirmed() + possibly_lost
 }

@@ -1,0 +1,69 @@
+//! What became of confirmed sends in timeouts and failovers.
+
+use core::time::Duration;
+
+use super::{Client, Stopped};
+use crate::driver::message::{Completion, Message};
+
+/// How often [`Client::verify_sends`] asks the driver whether the check is over.
+const POLL: Duration = Duration::from_millis(5);
+
+/// The confirmed sends of a client that may not be stored exactly once. Returned by [`Client::verify_sends`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SendReport {
+    repeated: u64,
+    possibly_lost: u64,
+}
+
+impl SendReport {
+    pub(crate) fn new((repeated, possibly_lost): (u64, u64)) -> Self {
+        Self { repeated, possibly_lost }
+    }
+
+    /// The messages that were sent again after a lost confirmation or a failover, and may be stored twice.
+    #[must_use]
+    pub fn repeated(&self) -> u64 {
+        self.repeated
+    }
+
+    /// The confirmed messages that a failover may have lost, and that were not stored again.
+    #[must_use]
+    pub fn possibly_lost(&self) -> u64 {
+        self.possibly_lost
+    }
+}
+
+impl Client {
+    /// Waits until the messages confirmed so far are not threatened by a failover in progress, and returns the totals
+    /// since the client started. [`close`](Self::close) waits in the same way, within its grace period.
+    ///
+    /// This takes one round trip to each broker with replicas. If a primary or one of its replicas has just disconnected,
+    /// the client waits up to 15 s for its return or a failover, and then for the messages that it must send again.
+    ///
+    /// # Errors
+    ///
+    /// [`Stopped`] if the client is closed.
+    pub async fn verify_sends(&self) -> Result<SendReport, Stopped> {
+        let mut begin = true;
+        loop {
+            match self.inbox().push_with_ticket(|ticket| Message::VerifySends { begin, ticket }).await {
+                Ok(Completion::Verified(Some(report))) => return Ok(report),
+                Ok(Completion::Verified(None)) => begin = false,
+                _ => return Err(Stopped),
+            }
+            let _ = self.inbox().push_with_ticket(|ticket| Message::WakeAt { after: POLL, ticket }).await;
+        }
+    }
+
+    /// Returns the totals of [`verify_sends`](Self::verify_sends) without waiting.
+    ///
+    /// # Errors
+    ///
+    /// [`Stopped`] if the client is closed.
+    pub async fn send_report(&self) -> Result<SendReport, Stopped> {
+        match self.inbox().push_with_ticket(Message::SendReport).await {
+            Ok(Completion::Verified(Some(report))) => Ok(report),
+            _ => Err(Stopped),
+        }
+    }
+}

@@ -77,6 +77,8 @@ pub(crate) enum Effect {
     Forget(BrokerId),
     /// Another process answers at a member's address.
     Restarted(BrokerId),
+    /// A broker that has completed its handshake and is held may become ready or be refused now.
+    Review(BrokerId),
     /// A broker became ready.
     Ready(BrokerId),
     /// A broker became unready.

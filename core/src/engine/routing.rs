@@ -87,6 +87,10 @@ impl Engine {
                 let (links, mut cx) = self.lend_links();
                 links.restart(broker, &mut cx);
             }
+            Effect::Review(broker) => {
+                let (links, mut cx) = self.lend_links();
+                links.review(broker, &mut cx);
+            }
             Effect::Forget(broker) => self.on_forget(broker),
             Effect::Ready(broker) => self.on_ready(broker),
             Effect::Unready(broker, why) => self.on_unready(broker, why),

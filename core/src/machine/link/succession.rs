@@ -150,7 +150,7 @@ impl Links {
     }
 
     /// Ends the hold of a server if possible.
-    pub(super) fn review(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+    pub(crate) fn review(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         let Some(link) = self.links.get(broker) else { return };
         let (Some(until), Some(id)) = (link.succession.held_until, link.command) else { return };
         if let Some(successor) = self.successor(broker, cx) {
@@ -226,13 +226,9 @@ impl Links {
         self.links.iter().any(|(_, link)| link.succession.seen == Seen::Untried)
     }
 
-    /// Has the held servers reviewed through their timers, because a review may close connections.
+    /// Has the held servers reviewed through effects, because a review may close connections.
     fn wake_held(&mut self, cx: &mut Cx<'_>) {
-        for broker in core::mem::take(&mut self.held) {
-            if let Some(link) = self.links.get(broker).filter(|link| link.succession.held_until.is_some()) {
-                cx.timers.arm(link.timer, cx.now.mono);
-            }
-        }
+        self.held.drain(..).for_each(|broker| cx.effect(Effect::Review(broker)));
     }
 
     /// Reads the store id and the lineage of a connected server again.

@@ -121,7 +121,8 @@ impl Resends {
 impl Primary {
     fn wake(&mut self, broker: BrokerId, at: Mono, cx: &mut Cx<'_>) {
         let timer = *self.timer.get_or_insert_with(|| cx.timers.register(Timer::Journal(broker)));
-        cx.timers.arm_no_later(timer, at.max(cx.now.mono));
+        // The engine's next deadline must be in the future.
+        cx.timers.arm_no_later(timer, at.max(cx.now.mono + Duration::from_micros(1)));
     }
 
     /// Arms the timer for the next `INFO`, if one is needed.

@@ -111,6 +111,25 @@ async fn a_backup_is_not_a_lost_replica() {
 }
 
 #[tokio::test]
+async fn a_key_waits_for_its_new_broker_to_fail_over() {
+    require_redis!();
+    let (source, mut target, other) = (server(), server(), server());
+    let replica = replica_of(&target).await;
+    let keyed = "for i = 1, 50 do redis.call('XADD', KEYS[1], '*', 'payload', i, 'key', i) end return 0";
+    source.ask(&["EVAL", keyed, "1", &stream("keyed", 0)]);
+    let (client, drain) = drain_first(&[&source, &target, &replica, &other], 3).await;
+    eventually(|| replica.count(&["EXISTS", "streaming:mq:store"]), |has_store_id| *has_store_id == 1).await;
+    target.kill();
+    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == 2)).await.unwrap();
+    assert!(within(drain.move_idle()).await.unwrap() < 300);
+
+    replica.ask(&["REPLICAOF", "NO", "ONE"]);
+    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == 3)).await.unwrap();
+    empty(&drain).await;
+    assert!(replica.count(&["XLEN", &stream("keyed", 0)]) > 0);
+}
+
+#[tokio::test]
 async fn a_drain_continues_on_the_replica_that_replaces_its_source() {
     require_redis!();
     let (mut source, target) = (server(), server());

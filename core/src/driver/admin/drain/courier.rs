@@ -192,6 +192,9 @@ impl<'a> Courier<'a> {
             Ok(()) if self.drain.is_for_shutdown => self.check_mark(index).await,
             confirmed => confirmed,
         };
+        if result.is_ok() {
+            self.drain.history.lock().end_outage(self.targets.at(index));
+        }
         result.map_err(|error| self.failed.insert(index, error)).is_ok()
     }
 
@@ -214,7 +217,7 @@ impl<'a> Courier<'a> {
     }
 
     fn pick(&self, key: Option<u64>, failed: &Failures) -> Result<usize, Error> {
-        self.targets.pick(self.current.name, key, &self.drain.history.lock(), failed)
+        self.targets.pick(self.current.name, key, &mut self.drain.history.lock(), failed)
     }
 
     async fn register(&mut self, container: Container<'_>, index: usize) -> Result<(), Error> {

@@ -48,8 +48,8 @@ impl Drain {
     /// # Errors
     ///
     /// When nothing could be moved because a broker is unavailable, full or refuses a message. A server that has lost its
-    /// replicas, or whose replicas do not confirm a copy, counts as unavailable. A key that is partly moved waits for its target,
-    /// except in a drain for shutdown; a new [`Drain`] sends the rest elsewhere.
+    /// replicas, or whose replicas do not confirm a copy, counts as unavailable. A key waits 15 s for an unavailable target. If
+    /// it is partly moved it waits without a limit, except in a drain for shutdown; a new [`Drain`] sends the rest elsewhere.
     /// No message is lost, but the last page may be duplicated.
     pub async fn move_idle(&self) -> Result<u64, Error> {
         self.move_selected(Selection::Idle).await
@@ -79,7 +79,10 @@ impl Drain {
 
     async fn move_selected(&self, selection: Selection) -> Result<u64, Error> {
         let source = &self.source().await?;
-        let Some(targets) = Targets::find_writable(self, source).await? else { return Ok(0) };
+        let Some(mut targets) = Targets::find_writable(self, source).await? else { return Ok(0) };
+        if selection == Selection::All {
+            targets.hurry();
+        }
         let (store, now_ms) = (&source.store().await?, source.now_ms().await?);
         let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
         let courier = Courier::new(self, source, settings, targets);

@@ -1,7 +1,8 @@
 //! Choosing the broker that receives a moved message.
 //!
 //! A message with a key goes to the key's new home, by the rendezvous hash that producers use, so a restarted drain makes the
-//! same choice. If that broker is full or unavailable the next one is used, unless part of the key has been moved already.
+//! same choice. If that broker is full, or unavailable for longer than a failover, the next one is used, unless part of the
+//! key has been moved already.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -22,6 +23,8 @@ use crate::reply::{ErrorClass, Reply};
 
 /// Messages that are copied once for each group may fill a target's memory up to this share.
 const CROWDED_PERCENT: u64 = 80;
+/// How long a key waits for its unavailable target.
+const FAILOVER_MS: u64 = 15_000;
 
 /// The choices that a drain has made so far. Targets are identified by their seeds, which survive a change of address.
 #[derive(Debug, Default)]
@@ -30,6 +33,8 @@ pub(super) struct History {
     homes: BTreeMap<String, BTreeMap<u64, Home>>,
     /// The address and clock offset of each target.
     targets: BTreeMap<u64, (Endpoint, i64)>,
+    /// Since when each target has been unavailable, by the source's clock.
+    outages: BTreeMap<u64, u64>,
     /// The replicas that each server had when the drain last checked it.
     replicas: Vec<(Endpoint, Replicas)>,
 }
@@ -52,6 +57,17 @@ impl History {
 
     pub(super) fn is_shared(&self, topic: &str, key: u64) -> bool {
         self.homes.get(topic).and_then(|homes| homes.get(&key)).is_some_and(|home| home.is_shared)
+    }
+
+    pub(super) fn end_outage(&mut self, target: &Target) {
+        self.outages.remove(&target.seed);
+    }
+
+    /// The seed and address of a key's target, and whether part of the key has been moved there.
+    fn home_of(&self, topic: &str, key: u64) -> Option<(u64, Endpoint, bool)> {
+        let pinned = self.homes.get(topic).and_then(|homes| self.targets.get_key_value(&homes.get(&key)?.seed));
+        let (seed, (address, _)) = pinned.or_else(|| self.targets.iter().max_by_key(|(seed, _)| weigh(**seed, key)))?;
+        Some((*seed, address.clone(), pinned.is_some()))
     }
 
     fn replicas(&self, address: &Endpoint) -> Option<Replicas> {
@@ -80,7 +96,11 @@ pub(super) struct Target {
 pub(super) struct Targets {
     all: Vec<Target>,
     turn: usize,
-    /// Whether a key that is partly moved waits for its target.
+    /// The source's time when the targets were found.
+    now_ms: u64,
+    /// How long a key waits for its unavailable target.
+    patience_ms: u64,
+    /// Whether a key that is partly moved waits for its target without a limit.
     keeps_keys_together: bool,
 }
 
@@ -102,10 +122,10 @@ impl Targets {
             }
         }
         if all.is_empty() {
-            Err(failure)
-        } else {
-            Ok(Self { all, turn: 0, keeps_keys_together: !drain.is_for_shutdown })
+            return Err(failure);
         }
+        let (now_ms, keeps_keys_together) = (source.now_ms().await?, !drain.is_for_shutdown);
+        Ok(Self { all, turn: 0, now_ms, patience_ms: FAILOVER_MS, keeps_keys_together })
     }
 
     /// Like [`find`](Self::find), without the servers that a promoted replica may have replaced. Returns `None` if a drain for
@@ -144,6 +164,11 @@ impl Targets {
         })
     }
 
+    /// Makes keys go to the next target at once, because the source is about to stop.
+    pub(super) fn hurry(&mut self) {
+        self.patience_ms = 0;
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Target> {
         self.all.iter()
     }
@@ -163,17 +188,21 @@ impl Targets {
         &self,
         topic: &str,
         key: Option<u64>,
-        history: &History,
+        history: &mut History,
         failed: &Failures,
     ) -> Result<usize, Error> {
-        if let Some(home) = key.and_then(|key| history.homes.get(topic)?.get(&key))
-            && let Some((address, _)) = history.targets.get(&home.seed)
-        {
-            let index = self.all.iter().rposition(|target| target.seed == home.seed);
-            let index = index.ok_or_else(|| Error::NoSuchBroker(address.clone()));
-            let picked = index.and_then(|index| failed.get(&index).cloned().map_or(Ok(index), Err));
-            if picked.is_ok() || self.keeps_keys_together {
-                return picked;
+        if let Some((seed, address, is_pinned)) = key.and_then(|key| history.home_of(topic, key)) {
+            let index = self.all.iter().rposition(|target| target.seed == seed);
+            let error = match index.map(|index| (index, failed.get(&index))) {
+                Some((index, None)) => return Ok(index),
+                Some((_, Some(error))) => error.clone(),
+                None => Error::NoSuchBroker(address),
+            };
+            // Producers keep the key on a broker that fails over, so its older messages must get there too.
+            let may_return = !(is_full(&error) || matches!(error, Error::NoRoom(_)))
+                && self.now_ms.abs_diff(*history.outages.entry(seed).or_insert(self.now_ms)) < self.patience_ms;
+            if may_return || (is_pinned && self.keeps_keys_together) {
+                return Err(error);
             }
         }
         let usable = (0..self.all.len()).filter(|index| !failed.contains_key(index));

@@ -2,8 +2,10 @@
 
 mod announcers;
 mod delayed_link;
+mod feed;
 mod lost_disk;
 mod promotion;
+mod scale_in;
 mod sentinel;
 mod services;
 

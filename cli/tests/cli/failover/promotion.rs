@@ -1,9 +1,9 @@
 //! Two primaries: a replica is promoted while its primary still accepts writes.
 
-use std::io::{PipeWriter, Write};
 use std::time::Duration;
 
 use super::delayed_link::DelayedLink;
+use super::feed::{Feed, assert_consumed};
 use super::sentinel::Sentinel;
 use super::{Network, STORE_ID, follow, promote, replica_of, replicate, server, wait_for_info};
 use crate::support::{Folder, Redis, Running, Said, eventually, flota, repeating, require_redis, run, stream_of};
@@ -207,32 +207,6 @@ fn sends_that_are_repeated_after_a_timeout_are_reported() {
     assert!(said.json()[0]["resent"] == 1 && said.err.contains("sends_repeated"), "{said:?}");
 }
 
-/// A command that sends the numbers from 0 as lines.
-struct Feed {
-    command: Running,
-    input: PipeWriter,
-    lines: u64,
-}
-
-impl Feed {
-    fn start(args: &[&str]) -> Self {
-        let (reader, input) = std::io::pipe().unwrap();
-        Self { command: Running::reading(flota(&[args, &["--json"]].concat()), reader), input, lines: 0 }
-    }
-
-    fn write(&mut self, lines: u64) {
-        for _ in 0..lines {
-            writeln!(self.input, "{}", self.lines).unwrap();
-            self.lines += 1;
-        }
-    }
-
-    fn end(self) -> (u64, Said) {
-        drop(self.input);
-        (self.lines, self.command.ended_after(Duration::from_secs(25)))
-    }
-}
-
 fn list(servers: &[&Redis]) -> String {
     servers.iter().map(|server| server.address()).collect::<Vec<_>>().join(",")
 }
@@ -243,16 +217,6 @@ fn length(server: &Redis, topic: &str) -> u64 {
 
 fn assert_quiet(said: &Said) {
     assert!(!["duplicate_store", "keys_moved", "possibly_lost"].iter().any(|code| said.err.contains(code)), "{said:?}");
-}
-
-/// Waits until the command has printed every number below `lines`.
-fn assert_consumed(args: &[&str], lines: u64) {
-    let consumer = Running::start(args);
-    let missing = || {
-        let printed = consumer.lines();
-        (0..lines).filter(|n| !printed.contains(&n.to_string())).collect::<Vec<_>>()
-    };
-    eventually(missing, Vec::is_empty);
 }
 
 /// Checks that no number was skipped, and that the stream ends with the last. A resend may go back.

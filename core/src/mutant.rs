@@ -71,8 +71,8 @@ mutants! {
     WaitSkipped, "wait-skipped", [72], "a replicated send is confirmed by the primary's reply alone";
     WaitCountIgnored, "wait-count-ignored", [72], "a WAIT that timed out confirms its messages";
     WaitOutlivesConnection, "wait-outlives-connection", [72], "a WAIT on a new connection confirms the messages of the lost one";
-    PromotionIgnored, "promotion-ignored", [1], "a primary stays in use after its replica has been promoted";
-    ResendDropped, "resend-dropped", [1], "sends that a promoted replica lacks are neither sent again nor reported";
+    PromotionIgnored, "promotion-ignored", [74], "a primary stays in use after its replica has been promoted";
+    ResendDropped, "resend-dropped", [74], "sends that a promoted replica lacks are neither sent again nor reported";
     WaitTimeoutRewrites, "wait-timeout-rewrites", [72], "after a WAIT timeout, messages are written to the same broker again";
     DeadlineUnarmed, "deadline-unarmed", [7], "no timer is set for the deadline of a waiting operation";
     DeadlineEarly, "deadline-early", [7], "a waiting operation fails one second before its deadline";
@@ -200,10 +200,10 @@ mutants! {
     SilentWhileStopping, "silent-while-stopping", [65], "a stopping server sends no heartbeats although it has requests in flight";
     // ---- operators ----
     TakenIsGone, "taken-is-gone", [62], "a drain acknowledges a message before it is stored on another broker";
-    DrainSkipsWait, "drain-skips-wait", [62], "a drain writes to a primary that may have been replaced, and does not wait for replicas";
-    DrainTrustsSource, "drain-trusts-source", [62], "a drain ignores the groups that only other brokers know";
-    DrainForgetsAttempt, "drain-forgets-attempt", [62], "a moved message loses its delivery count";
-    DrainSkipsReorder, "drain-skips-reorder", [62], "a drain leaves a key's newer messages before the moved ones";
+    DrainSkipsWait, "drain-skips-wait", [74], "a drain writes to a primary that may have been replaced, and does not wait for replicas";
+    DrainTrustsSource, "drain-trusts-source", [74], "a drain ignores the groups that only other brokers know";
+    DrainForgetsAttempt, "drain-forgets-attempt", [75], "a moved message loses its delivery count";
+    DrainSkipsReorder, "drain-skips-reorder", [75], "a drain leaves a key's newer messages before the moved ones";
     MarkIgnored, "mark-ignored", [63], "producers ignore that a broker is draining";
     PausedReads, "paused-reads", [64], "a paused group keeps reading";
     // ---- resources and shutdown ----

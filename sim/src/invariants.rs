@@ -159,6 +159,12 @@ pub const ALL: &[(u8, &str, &str)] = &[
         "a failover loses no confirmed message, and no connection stores a replicated message twice",
     ),
     (73, "short delays", "without faults, a scheduled message is moved at most 1.5 s late, also on a quiet topic"),
+    (
+        74,
+        "retired disks",
+        "a drained broker confirms no further send, and deleting its disks loses no confirmed message",
+    ),
+    (75, "invisible moves", "a moved message keeps its attempt number, due time, expiry, deduplication and key order"),
 ];
 
 /// Returns an invariant's short name, or `unnamed` for an unknown number.

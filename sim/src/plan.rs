@@ -10,6 +10,7 @@
 mod extended;
 mod fault;
 mod liveness;
+mod planned;
 mod service;
 mod unequal;
 
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 pub use extended::{ExtendedPlan, Extensions, PermanentFault, PermanentKind, ReplicaFreeze, Replication};
 pub use fault::{Fault, FloodKind, Trouble, Way};
 pub use liveness::CALM_MS;
+pub(crate) use planned::{Failover, Pair, Planned};
 pub use service::{Calls, Chore, Consume, Errand, Exclusive, Listens, Order, Serves, ServicePlan, Takes};
 pub use unequal::{Slowdown, SlowdownKind, Unequal};
 

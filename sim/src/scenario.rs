@@ -13,6 +13,7 @@ mod large_keyspace;
 mod lists;
 mod operator;
 mod permanent;
+mod planned;
 mod replicated;
 mod scale_in;
 mod short_delays;

@@ -43,6 +43,7 @@ pub fn shrink(plan: Plan, mut fails: impl FnMut(&Plan) -> Option<u8>) -> Plan {
 pub fn shrink_extended(mut best: ExtendedPlan, mut fails: impl FnMut(&ExtendedPlan) -> Option<u8>) -> ExtendedPlan {
     let Some(target) = fails(&best) else { return best };
     let faults = best.extensions.permanent_faults.clone();
+    let failovers = best.extensions.planned.as_ref().map(|planned| planned.failovers.clone()).unwrap_or_default();
     let mut attempt = |change: &dyn Fn(&mut ExtendedPlan)| {
         let mut candidate = best.clone();
         change(&mut candidate);
@@ -55,8 +56,18 @@ pub fn shrink_extended(mut best: ExtendedPlan, mut fails: impl FnMut(&ExtendedPl
     for fault in &faults {
         attempt(&|plan| plan.extensions.permanent_faults.retain(|other| other != fault));
     }
+    for failover in &failovers {
+        attempt(&|plan| {
+            plan.extensions.planned.iter_mut().for_each(|of| of.failovers.retain(|other| other != failover))
+        });
+    }
     let ExtendedPlan { plan, extensions } = best;
-    let plan = shrink(plan, |plan| fails(&ExtendedPlan { plan: plan.clone(), extensions: extensions.clone() }));
+    // Planned operations name their servers by index, and need their write logs and the time before the faults heal.
+    let shape = |plan: &Plan| extensions.planned.is_some().then(|| (plan.brokers.clone(), plan.heal_at_ms));
+    let kept = shape(&plan);
+    let plan = shrink(plan, |plan| {
+        (shape(plan) == kept).then(|| fails(&ExtendedPlan { plan: plan.clone(), extensions: extensions.clone() }))?
+    });
     ExtendedPlan { plan, extensions }
 }
 

@@ -83,12 +83,28 @@ pub struct Condition {
     pub no_replicas: bool,
 }
 
+/// What `INFO` reports about replication. The model does not replicate; its caller does.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReplicationInfo {
+    /// `master_replid`.
+    pub(crate) id: u64,
+    /// `master_replid2` and `second_repl_offset`.
+    pub(crate) predecessor: Option<(u64, u64)>,
+    pub(crate) offset: u64,
+    pub(crate) has_backlog: bool,
+    /// The acknowledged offset of each connected replica.
+    pub(crate) replicas: [Option<u64>; 2],
+    /// `sync_full`.
+    pub(crate) syncs: u64,
+}
+
 /// One modelled server: its data, connections and script cache.
 #[derive(Clone, Debug)]
 pub struct Broker {
     db: Db,
     profile: Profile,
     condition: Condition,
+    replication: Option<ReplicationInfo>,
     /// `run_id`: one per process.
     run_id: String,
     /// When the process started: at the first thing it is told.
@@ -142,6 +158,7 @@ impl Broker {
             db: Db::default(),
             profile,
             condition: Condition::default(),
+            replication: None,
             run_id: run_id.to_string(),
             started: None,
             clients: BTreeMap::new(),
@@ -275,6 +292,16 @@ impl Broker {
             self.pending.push(Out::Close(client));
             self.disconnect(ServerTime::default(), client);
         }
+    }
+
+    pub(crate) fn set_replication(&mut self, info: ReplicationInfo) {
+        self.replication = Some(info);
+    }
+
+    /// Deletes all data without recording or logging it. Call it only while no client is connected.
+    pub(crate) fn discard_data(&mut self) {
+        self.db.items.clear();
+        self.db.dirty += 1;
     }
 
     /// Evicts a key, as a server does under memory pressure, and returns whether it existed. The eviction is logged as

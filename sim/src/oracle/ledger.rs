@@ -13,7 +13,7 @@ use super::ears::channel_of;
 use super::hands::Spot;
 use super::{Ears, Hands, Owners, Queues};
 use crate::broker::{Change, Why, msgpack};
-use crate::plan::{PermanentFault, PermanentKind, Plan};
+use crate::plan::{PermanentFault, PermanentKind, Plan, Planned};
 use crate::seen::{Host, Item, Line, Phase, Place, Seen, What, Word};
 use crate::world;
 
@@ -45,6 +45,9 @@ pub struct Ledger {
     operated: BTreeSet<Line>,
     permanent_faults: Vec<PermanentFault>,
     has_replicas: bool,
+    planned: Option<Planned>,
+    /// When each broker last started or changed its role.
+    started: BTreeMap<u32, u64>,
 }
 
 /// The state of a message of the plan.
@@ -173,6 +176,8 @@ impl Ledger {
             operated: BTreeSet::new(),
             permanent_faults: Vec::new(),
             has_replicas: false,
+            planned: None,
+            started: BTreeMap::new(),
         }
     }
 
@@ -182,6 +187,33 @@ impl Ledger {
 
     pub(super) fn expect_replication(&mut self) {
         self.has_replicas = true;
+    }
+
+    pub(super) fn expect_planned(&mut self, planned: &Planned) {
+        self.planned = Some(planned.clone());
+    }
+
+    pub(super) fn planned(&self) -> Option<&Planned> {
+        self.planned.as_ref()
+    }
+
+    /// Whether a message was stored on a broker with replicas that has failed over or restarted since. The broker then has
+    /// a new replication id, so the producer may send the message again.
+    pub(super) fn may_be_resent(&self, item: Item) -> bool {
+        let (Some(planned), Some(state)) = (&self.planned, self.items.get(item.0 as usize)) else { return false };
+        let Some((server, _, stored)) = state.stores.first() else { return false };
+        // A replaced primary stores messages after the promotion too.
+        let is_since = |server| self.started.get(&server).is_some_and(|at| at > stored);
+        planned.pair_of(*server).is_some_and(|pair| {
+            let mut failovers = planned.failovers.iter().filter(|failover| failover.broker == pair.broker);
+            is_since(pair.broker) || is_since(pair.replica) || failovers.any(|of| planned.at_risk(of).contains(stored))
+        })
+    }
+
+    /// The messages that are stored as dead letters.
+    pub(super) fn dead_letters(&self) -> BTreeSet<Item> {
+        let streams = self.streams.values().filter(|stream| stream.partition.is_none());
+        streams.flat_map(|stream| stream.entries.values().filter_map(|entry| entry.item)).collect()
     }
 
     pub(super) fn has_replicas(&self) -> bool {
@@ -340,6 +372,7 @@ impl Ledger {
                 }
             }
             What::Up(_) => {
+                self.started.insert(broker, at);
                 if let Some(recovering) = self.recovering.get_mut(broker as usize) {
                     *recovering = false;
                 }

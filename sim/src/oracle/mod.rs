@@ -33,6 +33,7 @@ mod order;
 mod outcomes;
 mod owners;
 mod permanent;
+mod planned;
 mod producer;
 mod progress;
 mod queues;
@@ -65,7 +66,7 @@ use signatures::Signatures;
 use track::Lines;
 
 use crate::invariants::CHECK;
-use crate::plan::{Fidelity, PermanentFault, Plan, Unequal};
+use crate::plan::{Fidelity, PermanentFault, Plan, Planned, Unequal};
 use crate::seen::{Host, Seen, What};
 
 /// A violation of an invariant.
@@ -89,6 +90,11 @@ pub(crate) trait Oracle {
     /// Called in place of `see` for a datagram that the service must refuse because of its signature.
     fn see_refused(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         self.see(seen, scene, verdict);
+    }
+
+    /// Notes a diagnostic of a service.
+    fn on_diagnostic(&mut self, service: u32, diagnostic: &Diagnostic, scene: &Scene<'_>) {
+        let _ = (service, diagnostic, scene);
     }
 
     /// Runs the final checks at the end of the run.
@@ -279,6 +285,12 @@ impl Judge {
         self.oracles = oracles(plan, true);
     }
 
+    /// Turns on the oracles for planned operations. Call it after [`expect_replication`](Self::expect_replication).
+    pub(crate) fn expect_planned(&mut self, planned: &Planned) {
+        self.ledger.expect_planned(planned);
+        self.oracles.extend(planned::oracles(planned));
+    }
+
     pub(crate) fn on_signed(&mut self, signed: &Signed) {
         self.signatures.iter_mut().for_each(|signatures| signatures.on_signed(signed));
     }
@@ -289,6 +301,7 @@ impl Judge {
             signatures.on_diagnostic(at, service, diagnostic, &mut self.verdict);
         }
         let scene = Scene { at, plan, ledger: &self.ledger, lines: &self.lines };
+        self.oracles.iter_mut().for_each(|oracle| oracle.on_diagnostic(service, diagnostic, &scene));
         if let Some(permanent) = &mut self.permanent {
             permanent.on_diagnostic(service, diagnostic, &scene, &mut self.verdict);
         }

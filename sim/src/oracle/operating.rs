@@ -55,7 +55,9 @@ impl Oracle for Operating {
                 let hand = scene.ledger.hands.hand(service, *hand);
                 self.handled.extend(hand.and_then(|hand| Some((hand.item?, hand.group))));
             }
-            (Host::Broker(broker), What::Forgot(_)) => drop(self.emptied.remove(&broker)),
+            (Host::Broker(broker), What::Forgot(_)) if scene.ledger.planned().is_none() => {
+                self.emptied.remove(&broker);
+            }
             (Host::Broker(broker), What::Changed(change)) if !super::consumer::is_recovering(scene.ledger, broker) => {
                 self.judge_emptied(broker, change, seen, verdict);
                 self.count(broker, change, seen, scene, verdict);
@@ -66,9 +68,10 @@ impl Oracle for Operating {
 
     fn late(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
         let errands = scene.plan.services.iter().flat_map(|service| &service.errands);
+        let broker_of = |server| scene.ledger.planned().map_or(server, |planned| planned.broker_of(server));
         for errand in errands {
             if let Chore::Empty { broker } = errand.what
-                && !self.emptied.contains(&broker)
+                && !self.emptied.iter().any(|server| broker_of(*server) == broker)
             {
                 verdict.fail(63, scene.at, Host::Broker(broker), || {
                     "the drain has not finished long after all faults healed".to_string()
@@ -78,13 +81,11 @@ impl Oracle for Operating {
     }
 
     fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
-        let dead: BTreeSet<Item> = scene
-            .ledger
-            .streams
-            .values()
-            .filter(|stream| stream.partition.is_none())
-            .flat_map(|stream| stream.entries.values().filter_map(|entry| entry.item))
-            .collect();
+        if scene.ledger.planned().is_some() {
+            // Invariant 74 is stricter, and knows which groups a message is for.
+            return;
+        }
+        let dead = scene.ledger.dead_letters();
         for (state, item) in scene.ledger.items.iter().zip((0u32..).map(Item)) {
             let is_stored = matches!(state.done, Some((_, Ok(_)))) && !state.forgotten;
             if !is_stored || dead.contains(&item) {

@@ -176,7 +176,7 @@ impl Producer {
             return;
         }
         let once = scene.plan.work.get(item.0 as usize).is_some_and(|work| work.at_most_once);
-        let doubt = self.item(item).is_some_and(|sent| sent.doubt);
+        let doubt = self.item(item).is_some_and(|sent| sent.doubt) || scene.ledger.may_be_resent(item);
         if once || !doubt {
             let why = if once { "its policy is at-most-once" } else { "no connection that carried it was lost" };
             verdict.fail(6, at, host, || {
@@ -493,7 +493,7 @@ impl Producer {
                         });
                     }
                 } else if !scene.ledger.runs_for_operator(broker) {
-                    // A drain deletes entries that it has copied. Invariant 62 follows the copies.
+                    // A drain deletes entries that it has copied. Invariants 62 and 74 follow the copies.
                     removed(broker, at, key, *id, item, scene, verdict);
                 }
             }

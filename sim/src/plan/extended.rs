@@ -5,7 +5,7 @@ use std::sync::Arc;
 use flota_core::topic::TopicSpec;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, Unequal, Work};
+use super::{Plan, Planned, Unequal, Work};
 
 /// A plan with its extensions. Both share one JSON object, so every saved [`Plan`] loads as this type too.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -71,6 +71,9 @@ pub struct Extensions {
     /// topic needs a consumer that runs from before its first message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lateness_ms: Option<u64>,
+    /// If set, invariants 74 and 75 apply, and these replicas replace those of `replication`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) planned: Option<Planned>,
 }
 
 /// The replicas of a run. If the machine of a broker with [`Persistence::EverySecond`](super::Persistence::EverySecond)
@@ -143,6 +146,16 @@ impl Extensions {
     /// The topic or channel of a message, with its replica count.
     pub(crate) fn replicate(&self, spec: Arc<TopicSpec>, work: &Work) -> Arc<TopicSpec> {
         if self.replication.is_some() && Replication::covers(work) { spec.replicated(1) } else { spec }
+    }
+
+    /// Whether a topic's groups deduplicate, and the keys of its messages are idempotency keys.
+    pub(crate) fn deduplicates(&self, topic: u8) -> bool {
+        self.planned.is_some() && topic == Planned::DEDUPLICATED
+    }
+
+    /// The time limit of a broker's drain, if the drain is for shutdown.
+    pub(crate) fn drain_limit_ms(&self, broker: u32) -> Option<u64> {
+        self.shutdown_drain_ms.filter(|_| self.planned.as_ref().is_none_or(|of| !of.by_hand.contains(&broker)))
     }
 
     /// Whether consumers set `in_flight`. A loop that spawns its handlers has no other limit.

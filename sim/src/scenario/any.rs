@@ -1,7 +1,8 @@
 //! The extensible list of scenarios. [`Scenario`] is a closed enum and cannot gain variants.
 
 use super::{
-    Scenario, Seldom, large_keyspace, permanent, replicated, scale_in, short_delays, signed, sometimes, unequal,
+    Scenario, Seldom, large_keyspace, permanent, planned, replicated, scale_in, short_delays, signed, sometimes,
+    unequal,
 };
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
@@ -76,6 +77,11 @@ pub enum AnyScenario {
     /// A few messages with delays of 0.2 to 2.5 s on quiet topics, with the default settings and without faults.
     /// Invariant 73 applies in addition to the usual ones.
     ShortDelays,
+    /// Drains by hand and for shutdown overlap with failovers of sources and targets, group changes and restarts. The
+    /// disks of a broker are deleted when its drain succeeds. Always runs in full fidelity.
+    ///
+    /// Invariants 74 and 75 apply in addition to those of [`Scenario::Operator`].
+    Planned,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -95,6 +101,7 @@ impl AnyScenario {
             Self::Replicated,
             Self::LargeKeyspace,
             Self::ShortDelays,
+            Self::Planned,
         ])
     }
 
@@ -116,6 +123,7 @@ impl AnyScenario {
             Self::Replicated => replicated::NAME,
             Self::LargeKeyspace => large_keyspace::NAME,
             Self::ShortDelays => short_delays::NAME,
+            Self::Planned => planned::NAME,
         }
     }
 
@@ -131,6 +139,7 @@ impl AnyScenario {
             Self::Replicated => "replicated sends while replicas freeze and primaries fail over",
             Self::LargeKeyspace => "list consumers crash on brokers with a million unrelated keys",
             Self::ShortDelays => "messages with short delays on quiet topics",
+            Self::Planned => "drains, failovers, group changes and restarts overlap",
         }
     }
 
@@ -146,6 +155,7 @@ impl AnyScenario {
             Self::Replicated => 30_000,
             Self::LargeKeyspace => Scenario::Lists.usual_ms(),
             Self::ShortDelays => 15_000,
+            Self::Planned => 50_000,
         }
     }
 
@@ -161,6 +171,7 @@ impl AnyScenario {
             Self::Replicated => replicated::draw(seed, for_ms),
             Self::LargeKeyspace => large_keyspace::draw(seed, for_ms),
             Self::ShortDelays => short_delays::draw(seed, for_ms),
+            Self::Planned => planned::draw(seed, for_ms),
         }
     }
 
@@ -176,6 +187,7 @@ impl AnyScenario {
             Self::Replicated => sometimes::seldom(replicated::COVERAGE, runs, marks),
             Self::LargeKeyspace => sometimes::seldom(large_keyspace::COVERAGE, runs, marks),
             Self::ShortDelays => sometimes::seldom(short_delays::COVERAGE, runs, marks),
+            Self::Planned => sometimes::seldom(planned::COVERAGE, runs, marks),
         }
     }
 }

@@ -9,6 +9,7 @@ use flota_core::mutant::Mutant;
 use flota_core::script::Script;
 
 use super::app;
+use super::failover::Peer;
 use super::kernel::{Event, Kernel, Letter};
 use super::net::{Cargo, Stream, Toward, broker_address};
 use super::replica::{self, Replica};
@@ -43,8 +44,9 @@ pub(crate) struct BrokerHost {
     pub(crate) offset_us: i64,
     pub(crate) announcer: Announcer,
     /// The write log, with the true time of each write. A crash can lose its tail.
-    disk: Vec<(u64, Logged)>,
-    replica: Replica,
+    pub(super) disk: Vec<(u64, Logged)>,
+    pub(super) replica: Replica,
+    pub(super) peer: Peer,
     /// Connections with commands to execute, in order of arrival.
     waiting: VecDeque<Line>,
     stepping: bool,
@@ -87,6 +89,7 @@ impl BrokerHost {
             announcer: Announcer { silent: false, twice: false, interval_ms: plan.interval_ms, moved: false, voice: 0 },
             disk: Vec::new(),
             replica: Replica::default(),
+            peer: Peer::default(),
             waiting: VecDeque::new(),
             stepping: false,
             ticking_at: None,
@@ -224,8 +227,12 @@ impl BrokerHost {
         self.replace(k, rebuilt, forgotten as u64);
     }
 
-    /// Replaces the store. Observers see the old streams and hashes deleted, then the new contents created.
     pub(super) fn replace(&mut self, k: &mut Kernel, by: Broker, forgotten: u64) {
+        self.change_data(k, forgotten, |model| *model = by);
+    }
+
+    /// Changes the store. Observers see the old streams and hashes deleted, then the new contents created.
+    pub(super) fn change_data(&mut self, k: &mut Kernel, forgotten: u64, change: impl FnOnce(&mut Broker)) {
         let host = Host::Broker(self.index);
         k.see(host, What::Forgot(forgotten));
         for (key, item) in self.model.db().items() {
@@ -236,7 +243,7 @@ impl BrokerHost {
             };
             k.see(host, What::Changed(Box::new(gone)));
         }
-        self.model = by;
+        change(&mut self.model);
         for change in self.model.retell() {
             k.see(host, What::Changed(Box::new(change)));
         }
@@ -422,8 +429,15 @@ impl BrokerHost {
             out.extend([Out::Reply(client, Value::error(TOO_MANY_CLIENTS)), Out::Close(client)]);
         } else if line != Line::OPERATOR && super::managed::is_denied(&k.extensions, words) {
             out.push(Out::Reply(client, Value::error("NOPERM this user has no permissions to run the command")));
-        } else if let Some(plan) = &k.extensions.replication {
-            match self.replica.wait(plan, self.index, line, words, k.at) {
+        } else if k.extensions.replication.is_some() || k.extensions.planned.is_some() {
+            if let Some(planned) = k.extensions.planned.as_ref().filter(|of| of.pair_of(self.index).is_some()) {
+                self.model.set_replication(self.peer.info(&self.disk, planned.lag_us, k.at));
+            }
+            let arrivals = |written: Option<u64>| match (&k.extensions.planned, &k.extensions.replication) {
+                (Some(planned), _) => self.peer.arrivals(written.unwrap_or(0), planned.lag_us, k.at),
+                (None, plan) => plan.iter().flat_map(|plan| replica::arrivals(plan, self.index, written)).collect(),
+            };
+            match self.replica.wait(line, words, k.at, arrivals) {
                 Some((blocks_us, count)) => self.model.wait_for_replicas(at, client, blocks_us, count, &mut out),
                 None => {
                     let before = self.model.write_count();

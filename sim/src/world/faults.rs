@@ -149,7 +149,7 @@ impl World {
     }
 
     /// Makes a broker close all its connections.
-    fn kill_clients(&mut self, broker: u32) {
+    pub(super) fn kill_clients(&mut self, broker: u32) {
         for line in lines_between(&self.k, None, broker) {
             self.with_broker(broker, |host, k| host.learn_closed(k, line));
             self.k.part(line, Toward::Service, false);

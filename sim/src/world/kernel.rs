@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use flota_core::diagnostic::Diagnostic;
 
 use super::app::{self, Application};
+use super::failover::{Roles, Step};
 use super::net::Net;
 use super::signing::Signing;
 use flota_core::id::ListenerId;
@@ -59,6 +60,8 @@ pub(crate) enum Event {
     FaultEnds(u32),
     /// A permanent fault begins.
     PermanentFault(u32),
+    /// A server is promoted, demoted or retired.
+    Planned(Step),
     /// Brokers close the connections that have outlasted their idle timeout.
     CloseIdle,
     /// Hosts outside the fleet send a burst of datagrams.
@@ -115,6 +118,8 @@ pub(crate) struct Kernel {
     pub(crate) signing: Option<Signing>,
     /// Diagnostics that the oracles have not read yet, each with its service.
     pub(crate) diagnostics: Vec<(u32, Diagnostic)>,
+    /// In a run with planned operations: the roles of each broker's servers.
+    pub(crate) roles: BTreeMap<u32, Roles>,
     pub(crate) net: Net,
     pub(crate) seen: Vec<Seen>,
     /// A user-supplied application, which replaces the plan's bodies and fates.
@@ -172,6 +177,7 @@ impl Kernel {
             extensions: Extensions::default(),
             signing: None,
             diagnostics: Vec::new(),
+            roles: BTreeMap::new(),
             net: Net::default(),
             seen: Vec::new(),
             application: None,
@@ -207,7 +213,8 @@ impl Kernel {
 
     /// Whether an oracle reads the services' diagnostics.
     pub(crate) fn judges_diagnostics(&self) -> bool {
-        self.has_permanent_faults() || self.signing.is_some() || self.extensions.replication.is_some()
+        let Extensions { replication, planned, .. } = &self.extensions;
+        self.has_permanent_faults() || self.signing.is_some() || replication.is_some() || planned.is_some()
     }
 
     /// Whether callers still start new calls.

@@ -5,6 +5,7 @@
 pub(crate) mod app;
 mod broker;
 mod config;
+mod failover;
 mod fast;
 mod faults;
 mod flood;
@@ -199,12 +200,16 @@ impl World {
             Event::Wake { service, life, at } => self.with_service(service, |host, k| host.wake(k, life, at)),
             Event::EndTurn { service, life } => self.with_service(service, |host, k| host.end_turn(k, life)),
             Event::BrokerStart(broker) => self.with_broker(broker, BrokerHost::start),
-            Event::BrokerStep { broker, life } => self.with_broker(broker, |host, k| host.step(k, life)),
+            Event::BrokerStep { broker, life } => {
+                self.follow(broker);
+                self.with_broker(broker, |host, k| host.step(k, life));
+            }
             Event::BrokerTick { broker, life } => self.with_broker(broker, |host, k| host.tick(k, life)),
             Event::Announce { broker, voice } => self.with_broker(broker, |host, k| host.announce(k, voice)),
             Event::FaultBegins(fault) => self.fault_begins(fault),
             Event::FaultEnds(fault) => self.fault_ends(fault),
             Event::PermanentFault(fault) => self.permanent_fault_begins(fault),
+            Event::Planned(step) => self.planned_step(step),
             Event::CloseIdle => self.close_idle(),
             Event::Flood(fault) => self.flood(fault),
             Event::Attack => self.attack(),
@@ -233,6 +238,7 @@ impl World {
             | Event::FaultBegins(_)
             | Event::FaultEnds(_)
             | Event::PermanentFault(_)
+            | Event::Planned(_)
             | Event::CloseIdle
             | Event::Flood(_)
             | Event::Attack
@@ -355,7 +361,7 @@ impl World {
                 self.enter(Phase::Liveness);
                 self.heal();
                 self.bound = self.k.at + self.k.plan.liveness_ms() * 1000;
-                self.k.after(LOOK_US, Event::Look);
+                self.k.after(if self.k.extensions.planned.is_some() { SUBSCRIBE_US } else { LOOK_US }, Event::Look);
             }
             Phase::Liveness => {
                 let nobody_calls = !(self.k.is_calling() && self.k.plan.has_calls_at(self.k.at));
@@ -419,6 +425,7 @@ impl World {
                 watcher(one);
             }
             self.judge.see(one, &self.k.plan);
+            self.supervise(one);
             if let (Host::Service(service), Some(_)) = (one.host, self.k.extensions.window()) {
                 self.with_service(service, |host, k| host.refill_window(k, &one.what));
             }
@@ -437,5 +444,7 @@ impl World {
 
 /// The interval between checks whether the run has settled or stopped, in microseconds.
 const LOOK_US: u64 = 100_000;
+/// The time in which a service that starts when the faults heal creates its groups, in microseconds.
+const SUBSCRIBE_US: u64 = 3_000_000;
 /// The grace period of the final shutdown, in microseconds.
 const GRACE_US: u64 = 5_000_000;

@@ -37,6 +37,10 @@ impl World {
         if extensions.replication.is_some() {
             self.judge.expect_replication(&self.k.plan);
         }
+        if let Some(planned) = &extensions.planned {
+            self.judge.expect_planned(planned);
+            self.begin_planned(planned);
+        }
         if self.k.plan.faults.is_empty() && extensions.permanent_faults.is_empty() {
             if let Some(unequal) = &extensions.unequal {
                 self.judge.expect_unequal(unequal, &self.k.plan);

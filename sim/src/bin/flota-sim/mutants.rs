@@ -121,7 +121,11 @@ fn hunt(mutant: Mutant, hint: Option<(AnyScenario, u64)>, seeds: u64, stop: &Ato
         }
         // A drain reports a broker as empty only after every producer must have learned of it, which needs a longer
         // run.
-        let for_ms = if scenario == Scenario::Operator.into() { 3 * FOR_MS } else { FOR_MS };
+        let for_ms = match scenario {
+            AnyScenario::Basic(Scenario::Operator) => 3 * FOR_MS,
+            AnyScenario::Planned => scenario.usual_ms(),
+            _ => FOR_MS,
+        };
         let mut plan = plans::draw(scenario, seed, Some(for_ms), Some(mutant));
         if mutant.is_in_driver() {
             plan.plan.fidelity = Fidelity::Full;
@@ -198,6 +202,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
         Some(70 | 71) => vec![AnyScenario::Unequal],
         Some(72) => vec![AnyScenario::Replicated],
         Some(73) => vec![AnyScenario::ShortDelays],
+        Some(74 | 75) => vec![AnyScenario::Planned],
         _ => basic_scenarios(mutant).into_iter().map(AnyScenario::from).collect(),
     }
 }

@@ -153,12 +153,32 @@ fn stats(broker: &mut Broker, _: &Ask<'_>, text: &mut String) -> std::fmt::Resul
         "total_connections_received:{}\r\ntotal_commands_processed:{}\r\nexpired_keys:{}\r\nevicted_keys:0\r\n\
          pubsub_channels:{channels}\r\n",
         broker.connections_received, broker.commands_processed, broker.db.expired,
-    )
+    )?;
+    broker.replication.map_or(Ok(()), |info| write!(text, "sync_full:{}\r\nsync_partial_ok:0\r\n", info.syncs))
 }
 
 fn replication(broker: &mut Broker, _: &Ask<'_>, text: &mut String) -> std::fmt::Result {
     let role = if broker.condition.read_only { "slave" } else { "master" };
-    write!(text, "role:{role}\r\nconnected_slaves:0\r\n")
+    let replicas = broker.replication.unwrap_or_default().replicas.into_iter().flatten();
+    write!(text, "role:{role}\r\nconnected_slaves:{}\r\n", replicas.clone().count())?;
+    for (n, offset) in replicas.enumerate() {
+        write!(text, "slave{n}:ip=10.3.0.{n},port=6379,state=online,offset={offset},lag=0\r\n")?;
+    }
+    let Some(info) = broker.replication else { return Ok(()) };
+    let (id2, offset2) = info.predecessor.map_or((0, -1), |(id, offset)| (id, i128::from(offset)));
+    write!(
+        text,
+        "master_replid:{}\r\nmaster_replid2:{}\r\nmaster_repl_offset:{}\r\nsecond_repl_offset:{offset2}\r\n\
+         repl_backlog_active:{}\r\n",
+        replication_id(info.id),
+        replication_id(id2),
+        info.offset,
+        u8::from(info.has_backlog),
+    )
+}
+
+fn replication_id(id: u64) -> String {
+    format!("{id:016x}{id:016x}{:08x}", id >> 32)
 }
 
 fn keyspace(broker: &mut Broker, ask: &Ask<'_>, text: &mut String) -> std::fmt::Result {

@@ -33,7 +33,8 @@ impl App {
         let topic = self.outside.state().k.extensions.replicate(topic, &work);
         let mut message = Message::new(app::body(item, &work));
         if let Some(key) = work.key {
-            message = message.key(format!("key-{key}"));
+            let (key, is_id) = (format!("key-{key}"), self.outside.state().k.extensions.deduplicates(work.topic));
+            message = if is_id { message.unique(key) } else { message.key(key) };
         }
         if let Some(ms) = work.delay_ms {
             message = message.delay(Duration::from_millis(ms));
@@ -87,7 +88,8 @@ impl App {
     /// Runs a consumer, which repeatedly unsubscribes and resubscribes if the plan has a subscribe loop.
     pub(super) async fn consume(self, sub: u32, consume: Consume) {
         let period_us = self.outside.state().plan.subscribe_loop_ms * 1000;
-        let knobs = self.outside.state().k.plan.knobs.clone();
+        let mut knobs = self.outside.state().k.plan.knobs.clone();
+        knobs.dedupe |= self.outside.state().k.extensions.deduplicates(consume.topic);
         let partitions = self.outside.state().k.plan.partitions;
         let group = group(&self.client, partitions, &knobs, &consume);
         let sets_in_flight = self.outside.state().k.extensions.sets_in_flight();

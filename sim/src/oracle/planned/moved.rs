@@ -1,0 +1,212 @@
+//! Invariant 75: a moved message keeps its attempt number, due time, expiry, deduplication record and place in its key's
+//! order.
+//!
+//! Order is judged for ordered groups that received nothing during the drains. It is not judged if a drain or a producer
+//! restarted or a server was down or full during the drains, or for a key that its producer moved away from a broker that was
+//! not draining. Attempts and deduplication are not judged for a delivery that a failover or a fault may have left unrecorded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::copies::SLACK_US;
+use super::super::hands::group_number;
+use super::super::{HandState, Oracle, Scene, Verdict, Who};
+use super::{RECOVERY_US, drains, first_drain, has_fault, work};
+use crate::broker::Change;
+use crate::plan::{Order, Planned, Trouble};
+use crate::seen::{Given, Hand, Host, Item, Operated, Seen, What, Word};
+
+#[derive(Default)]
+pub(super) struct Moved {
+    planned: Planned,
+    /// When the drain of each broker succeeded.
+    drained: BTreeMap<u32, u64>,
+    /// How often the consumers of each group have read, claimed or received each message.
+    taken: BTreeMap<(Item, u8), u32>,
+    /// The last delivery of each message to each group.
+    last: BTreeMap<(Item, u8), (u32, Hand)>,
+    /// The processes that began a clean shutdown, which releases messages without counting the attempt.
+    stopping: BTreeSet<(u32, u32)>,
+    /// The groups that received a message during the drains, by topic and group.
+    ran: BTreeSet<(u8, u8)>,
+    /// The newest message that a group has received and its broker, by topic, group and key.
+    newest: BTreeMap<(u8, u8, u8), (Item, u32)>,
+    /// When a message with each idempotency key was first handled.
+    handled: BTreeMap<u8, u64>,
+}
+
+impl Oracle for Moved {
+    fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+        let hands = &scene.ledger.hands;
+        let broken = match (seen.host, &seen.what) {
+            (_, What::Operated(Operated::Emptied(server))) => {
+                self.drained.insert(self.planned.broker_of(*server), seen.at);
+                None
+            }
+            (Host::Service(service), What::Stopping { .. }) => {
+                self.stopping.extend(scene.ledger.services[service as usize].life.map(|life| (service, life)));
+                None
+            }
+            (Host::Service(service), What::Delivered(delivered)) => {
+                let (Some(hand), Some(item)) = (hands.hand(service, delivered.hand), delivered.item) else { return };
+                let consume = &scene.plan.services[service as usize].consumes[delivered.sub as usize];
+                let is_ordered = consume.exclusive.is_some_and(|exclusive| exclusive.order != Order::None);
+                let before = self.last.insert((item, hand.group), (service, delivered.hand));
+                let before = before.and_then(|(service, hand)| hands.hand(service, hand));
+                if self.is_draining(scene) {
+                    self.ran.insert((consume.topic, consume.group));
+                }
+                let broken = self
+                    .attempt(item, hand, before, scene, verdict)
+                    .or_else(|| timing(item, hand.attempt, scene))
+                    .or_else(|| self.duplicate(item, scene))
+                    .or_else(|| (is_ordered && before.is_none()).then(|| self.order(item, hand, scene, verdict))?);
+                broken.map(|text| format!("g{} received {item} {text}", hand.group))
+            }
+            (_, What::Mail(mail)) => {
+                mail.item.and_then(|item| Some(format!("{item} was delivered {}", timing(item, 1, scene)?)))
+            }
+            (Host::Service(service), What::Settled { hand, verdict: Given::Done, .. }) => {
+                let work = hands.hand(service, *hand).and_then(|hand| work(hand.item?, scene));
+                if let Some(key) = work.and_then(Planned::idempotency_key) {
+                    self.handled.entry(key).or_insert(seen.at);
+                }
+                None
+            }
+            (Host::Broker(server), What::Changed(change)) => self.changed(server, change, scene, verdict),
+            _ => None,
+        };
+        if let Some(text) = broken {
+            verdict.fail(75, seen.at, seen.host, || text);
+        }
+    }
+}
+
+impl Moved {
+    pub(super) fn new(planned: &Planned) -> Self {
+        Self { planned: planned.clone(), ..Self::default() }
+    }
+
+    /// Counts reads and claims, and checks the acknowledgement of a message that no handler has received.
+    fn changed(&mut self, server: u32, change: &Change, scene: &Scene<'_>, verdict: &mut Verdict) -> Option<String> {
+        let (Change::Pending { key, group, id, .. } | Change::Acked { key, group, id, .. }) = change else {
+            return None;
+        };
+        let item = scene.ledger.streams.get(&(server, key.clone()))?.entries.get(id)?.item?;
+        let (group, work) = (group_number(group)?, work(item, scene)?);
+        if let Change::Pending { consumer, .. } = change {
+            *self.taken.entry((item, group)).or_default() += u32::from(Who::named(consumer).is_some());
+            return None;
+        }
+        let is_ack = matches!(scene.ledger.hands.running(server), Some(Word::Ack(_)));
+        if !is_ack || scene.ledger.runs_for_operator(server) || self.last.contains_key(&(item, group)) {
+            return None;
+        }
+        if Planned::idempotency_key(work).is_some() && !self.drained.is_empty() {
+            verdict.mark("a duplicate was skipped after a drain");
+        }
+        let (sent, _) = scene.ledger.items[item.0 as usize].accepted?;
+        let early_us = (sent + work.expires_ms? * 1_000).saturating_sub(scene.at);
+        verdict.mark("a message expired");
+        (early_us > SLACK_US).then(|| format!("g{group} skipped {item} {} ms before it expired", early_us / 1_000))
+    }
+
+    fn attempt(
+        &mut self,
+        item: Item,
+        hand: &HandState,
+        before: Option<&HandState>,
+        scene: &Scene<'_>,
+        verdict: &mut Verdict,
+    ) -> Option<String> {
+        let (taken, attempt) = (self.taken.entry((item, hand.group)).or_default(), hand.attempt);
+        if attempt > *taken {
+            return Some(format!("as attempt {attempt}, but its consumers had taken it only {taken} times"));
+        }
+        *taken += 1;
+        // During the drains, an interrupted move may leave two copies that count separately.
+        let before = before.filter(|before| (before.at..scene.at).contains(&first_drain(scene)))?;
+        let is_released = before.answered.is_none() && self.stopping.contains(&(before.who.service, before.who.life));
+        if is_released || self.is_near_failover(before.at) || scene.ledger.items[item.0 as usize].stores.len() > 1 {
+            return None;
+        }
+        if self.planned.broker_of(before.spot.broker) != self.planned.broker_of(hand.spot.broker) {
+            verdict.mark("a moved message kept its attempt number");
+        }
+        (attempt <= before.attempt).then(|| format!("as attempt {attempt}, after attempt {}", before.attempt))
+    }
+
+    fn duplicate(&self, item: Item, scene: &Scene<'_>) -> Option<String> {
+        let handled = *self.handled.get(&Planned::idempotency_key(work(item, scene)?)?)?;
+        let is_recorded = |at| !self.is_near_failover(at) && !has_fault(at, at, scene, |_| true);
+        // Consumers still record ids on a broker whose drain has succeeded, and no drain copies those records.
+        let lingers = |at: &u64| (at - SLACK_US..=at + self.planned.linger_ms * 1_000).contains(&handled);
+        let is_too_late = self.drained.len() > 1 && self.drained.values().any(lingers);
+        (!is_too_late && is_recorded(handled) && is_recorded(scene.at) && handled + SLACK_US < scene.at)
+            .then(|| format!("although it had handled a message with that id at {handled} us"))
+    }
+
+    fn order(&mut self, item: Item, hand: &HandState, scene: &Scene<'_>, verdict: &mut Verdict) -> Option<String> {
+        let (work, group, broker) = (work(item, scene)?, hand.group, self.planned.broker_of(hand.spot.broker));
+        let (first, last) = (first_drain(scene), *self.drained.values().max()?);
+        let is_outage = |what: &Trouble| match *what {
+            Trouble::ServiceCrash { service, .. } | Trouble::ServiceStop { service, .. } => {
+                scene.plan.services[service as usize].consumes.is_empty()
+            }
+            Trouble::KillClients { .. } => false,
+            _ => true,
+        };
+        if self.ran.contains(&(work.topic, group))
+            || has_fault(first, last, scene, is_outage)
+            || self.has_strayed(item, scene)
+        {
+            return None;
+        }
+        let newest = self.newest.entry((work.topic, group, work.key?)).or_insert((item, broker));
+        let ((other, home), items) = (*newest, &scene.ledger.items);
+        *newest = (item, broker).max(*newest);
+        // A drain does not wait for a key's new home while that broker fails over. It uses the next one.
+        if home != broker && self.planned.failovers.iter().any(|failover| failover.broker == home) {
+            return None;
+        }
+        verdict.mark("a key's order was checked after a drain");
+        let (Some((confirmed, Ok(_))), Some((sent, _))) =
+            (&items[item.0 as usize].done, items[other.0 as usize].accepted)
+        else {
+            return None;
+        };
+        (*confirmed < sent).then(|| format!("after {other}, a later message of its key"))
+    }
+
+    /// Whether the producer moved the key of `item` away from a broker that was not draining.
+    fn has_strayed(&self, item: Item, scene: &Scene<'_>) -> bool {
+        let key = work(item, scene).map(|work| (work.topic, work.key));
+        let all =
+            scene.plan.work.iter().zip(&scene.ledger.items).filter(|(work, _)| key == Some((work.topic, work.key)));
+        let stores = all.flat_map(|(_, state)| &state.stores);
+        let mut stores: Vec<_> = stores.map(|(server, _, at)| (*at, self.planned.broker_of(*server))).collect();
+        stores.sort_unstable();
+        let drains = |broker, at| drains(scene).any(|(source, from)| source == broker && from <= at);
+        stores.windows(2).any(|pair| pair[0].1 != pair[1].1 && !drains(pair[0].1, pair[1].0))
+    }
+
+    /// Whether a drain has begun and not all have succeeded.
+    fn is_draining(&self, scene: &Scene<'_>) -> bool {
+        first_drain(scene) <= scene.at && drains(scene).any(|(broker, _)| !self.drained.contains_key(&broker))
+    }
+
+    fn is_near_failover(&self, at: u64) -> bool {
+        let mut risks = self.planned.failovers.iter().map(|failover| self.planned.at_risk(failover));
+        risks.any(|risk| *risk.start() <= at + SLACK_US && at <= risk.end() + RECOVERY_US)
+    }
+}
+
+/// Checks a delivery against the message's due time and expiry.
+fn timing(item: Item, attempt: u32, scene: &Scene<'_>) -> Option<String> {
+    let (work, state) = (work(item, scene)?, &scene.ledger.items[item.0 as usize]);
+    let ((sent, _), &(.., stored)) = (state.accepted?, state.stores.last()?);
+    if work.delay_ms.is_some_and(|ms| scene.at + SLACK_US < sent + ms * 1_000) {
+        return Some("before it was due".to_string());
+    }
+    let late_us = scene.at.saturating_sub(stored + work.expires_ms? * 1_000);
+    (attempt == 1 && late_us > SLACK_US).then(|| format!("{} ms after it expired", late_us / 1_000))
+}

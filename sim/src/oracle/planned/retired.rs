@@ -1,0 +1,174 @@
+//! Invariant 74: although the disks of drained brokers are deleted, every group gets every confirmed message.
+//!
+//! A drained broker confirms no further send, and a replaced primary none after 3 s.
+//!
+//! A group is owed all messages, unless it was created after the first drain began and its topic has other groups: a drain
+//! does not move what those have handled. Such a group is owed the messages that were sent after its creation.
+//!
+//! A failover may lose a send that `WAIT` did not confirm on every replica, but only if its producer reports that, or ends
+//! before it can send the message again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use flota_core::diagnostic::Diagnostic;
+
+use super::super::copies::SLACK_US;
+use super::super::hands::group_number;
+use super::super::{ItemState, Oracle, Scene, Verdict};
+use super::{first_drain, has_fault, work};
+use crate::broker::Change;
+use crate::plan::{Plan, Planned, Trouble, Work};
+use crate::seen::{Given, Host, Item, Operated, Seen, What};
+
+/// How long after a demotion a producer may still be sending messages again, in microseconds.
+const RESEND_US: u64 = 3_000_000;
+/// The time in which a promoted replica is announced and services leave the old primary, in microseconds.
+const LEAVE_US: u64 = 3_000_000;
+/// A topic keeps acknowledged messages for longer than this, in microseconds.
+const RETAINED_US: u64 = 50_000_000;
+/// Stands in for the group of a list queue's consumers.
+const LIST: u8 = u8::MAX;
+
+#[derive(Default)]
+pub(super) struct Retired {
+    planned: Planned,
+    /// When the drain of each broker succeeded.
+    drained: BTreeMap<u32, u64>,
+    /// The last promoted server of each broker, and the time of its promotion.
+    promoted: BTreeMap<u32, (u32, u64)>,
+    /// When each group first existed on a server, by topic name and group.
+    created: BTreeMap<(String, u8), u64>,
+    handled: BTreeSet<(Item, u8)>,
+    /// The times at which services ended or reported `sends_possibly_lost`.
+    excuses: BTreeSet<(u32, u64)>,
+}
+
+impl Oracle for Retired {
+    fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+        match (seen.host, &seen.what) {
+            (_, What::Operated(Operated::Emptied(server))) => {
+                self.drained.entry(self.planned.broker_of(*server)).or_insert(seen.at);
+            }
+            (_, What::Done { item, result: Ok(place) }) => {
+                let mut stores = scene.ledger.items[item.0 as usize].stores.iter();
+                if let Some(&(server, _, at)) = stores.rfind(|(server, ..)| place.broker == Some(*server))
+                    && let Some(cause) = self.retirement(server, at, scene)
+                {
+                    verdict.fail(74, seen.at, seen.host, || format!("broker {server} confirmed {item} {cause}"));
+                }
+            }
+            (Host::Service(service), What::Settled { hand, verdict: Given::Done, .. }) => {
+                let hand = scene.ledger.hands.hand(service, *hand);
+                self.handled.extend(hand.and_then(|hand| Some((hand.item?, hand.group))));
+            }
+            (_, What::Parted { verdict: Given::Done, .. }) => {
+                self.handled.extend(scene.ledger.queues.parted().map(|mail| (mail.item, LIST)));
+            }
+            (Host::Service(service), What::Died(_) | What::Stopping { .. }) => {
+                self.excuses.insert((service, seen.at));
+            }
+            (Host::Broker(server), What::Forgot(0)) => {
+                verdict.mark("a replica was promoted");
+                self.promoted.insert(self.planned.broker_of(server), (server, seen.at));
+            }
+            (Host::Broker(broker), What::Changed(change)) => {
+                if let Change::Group { key, group, at: Some(_) } = &**change
+                    && let Some((topic, _)) = scene.ledger.streams[&(broker, key.clone())].partition.clone()
+                    && let Some(group) = group_number(group)
+                {
+                    self.created.entry((topic, group)).or_insert(seen.at);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_diagnostic(&mut self, service: u32, diagnostic: &Diagnostic, scene: &Scene<'_>) {
+        if diagnostic.code() == "sends_possibly_lost" {
+            self.excuses.insert((service, scene.at));
+        }
+    }
+
+    fn end(&mut self, scene: &Scene<'_>, verdict: &mut Verdict) {
+        let dead = scene.ledger.dead_letters();
+        for (state, item) in scene.ledger.items.iter().zip((0u32..).map(Item)) {
+            let (Some((sent, _)), Some((_, Ok(_))), Some(work)) = (state.accepted, &state.done, work(item, scene))
+            else {
+                continue;
+            };
+            // Invariant 75 checks that no message is skipped before it expires.
+            let has_expired = work.expires_ms.is_some_and(|ms| sent + ms * 1_000 < scene.at + SLACK_US);
+            if has_expired || dead.contains(&item) {
+                continue;
+            }
+            let missed = self.owed(work, sent, scene).into_iter().find(|group| !self.has(item, *group, scene));
+            match missed {
+                Some(_) if self.is_excused(item, state, scene) => verdict.mark("a failover lost a plain send"),
+                Some(group) => verdict.fail(74, scene.at, Host::World, || {
+                    let reader =
+                        if group == LIST { "its queue".into() } else { format!("g{group} of t{}", work.topic) };
+                    format!("{item} was confirmed, but never handled by {reader}; stored: {:?}", state.stores)
+                }),
+                None if state.stores.iter().any(|(server, ..)| self.is_deleted(*server)) => {
+                    verdict.mark("a message outlived its broker's disk");
+                }
+                None => {}
+            }
+        }
+    }
+}
+
+impl Retired {
+    pub(super) fn new(planned: &Planned) -> Self {
+        Self { planned: planned.clone(), ..Self::default() }
+    }
+
+    /// Why a server should no longer have got a send at the true time `at`.
+    fn retirement(&self, server: u32, at: u64, scene: &Scene<'_>) -> Option<&'static str> {
+        let broker = self.planned.broker_of(server);
+        if self.drained.get(&broker).is_some_and(|drained| at > *drained) {
+            return Some("after its drain had succeeded");
+        }
+        let &(primary, since) = self.promoted.get(&broker)?;
+        let is_of_primary = |what: &Trouble| what.clone().broker_mut().is_some_and(|server| *server == primary);
+        (primary != server && at > since + LEAVE_US && !has_fault(since, at, scene, is_of_primary))
+            .then_some("long after its replica had replaced it")
+    }
+
+    fn is_deleted(&self, server: u32) -> bool {
+        self.drained.contains_key(&self.planned.broker_of(server))
+    }
+
+    /// The groups that must handle a message that was sent at the true time `sent`.
+    fn owed(&self, work: &Work, sent: u64, scene: &Scene<'_>) -> BTreeSet<u8> {
+        let (plan, latest) = (scene.plan, first_drain(scene).clamp(sent, sent + RETAINED_US));
+        if work.list {
+            return plan.services.iter().flat_map(|service| &service.takes).map(|_| LIST).collect();
+        }
+        let consumes = plan.services.iter().flat_map(|service| &service.consumes);
+        let mut groups: BTreeSet<u8> = consumes.filter(|of| of.topic == work.topic).map(|of| of.group).collect();
+        if groups.len() > 1 {
+            groups.retain(|group| self.created.get(&(Plan::topic(work.topic), *group)).is_some_and(|at| *at < latest));
+        }
+        groups
+    }
+
+    /// Whether a group has handled a message, or another one with its idempotency key.
+    fn has(&self, item: Item, group: u8, scene: &Scene<'_>) -> bool {
+        let key = |item| work(item, scene).and_then(Planned::idempotency_key);
+        self.handled.contains(&(item, group))
+            || key(item).is_some() && self.handled.iter().any(|(other, by)| *by == group && key(*other) == key(item))
+    }
+
+    fn is_excused(&self, item: Item, state: &ItemState, scene: &Scene<'_>) -> bool {
+        let Some(&(server, _, stored)) = state.stores.last() else { return false };
+        let Some(pair) = self.planned.pair_of(server) else { return false };
+        if scene.ledger.is_replicated(item, scene.plan) && !pair.has_second {
+            return false;
+        }
+        let failovers = self.planned.failovers.iter().filter(|failover| failover.broker == pair.broker);
+        failovers.map(|failover| self.planned.at_risk(failover)).filter(|risk| risk.contains(&stored)).any(|risk| {
+            self.excuses.range((state.service, stored)..=(state.service, risk.end() + RESEND_US)).next().is_some()
+        })
+    }
+}

@@ -175,7 +175,11 @@ async fn a_subscriber_gets_no_history_from_a_broker_that_it_finds_later() {
     let client = connect(discovery(port)).await.unwrap();
     let subscriber = client.clone();
     let first = tokio::spawn(async move { subscriber.subscribe("news").await.unwrap().next().await.unwrap() });
-    eventually(|| Some(announce(server.address, port)).and(Some(client.fleet().len())), |n| *n == Some(1)).await;
+    let members = || {
+        announce(server.address, port);
+        client.fleet().len()
+    };
+    eventually(members, |count| *count == 1).await;
     let news = client.broadcast("news");
     while !first.is_finished() {
         within(news.publish("new")).await.unwrap();

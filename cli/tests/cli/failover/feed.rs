@@ -26,6 +26,10 @@ impl Feed {
         }
     }
 
+    pub(super) fn until_said(&self, text: &str) {
+        self.command.until_said(text);
+    }
+
     pub(super) fn end(self) -> (u64, Said) {
         drop(self.input);
         (self.lines, self.command.ended_after(Duration::from_secs(25)))

@@ -6,7 +6,7 @@ use super::delayed_link::DelayedLink;
 use super::feed::{Feed, assert_consumed};
 use super::sentinel::Sentinel;
 use super::{Network, STORE_ID, follow, promote, replica_of, replicate, server, wait_for_info};
-use crate::support::{Folder, Redis, Running, Said, eventually, flota, repeating, require_redis, run, stream_of};
+use crate::support::{Folder, Redis, Running, Said, eventually, repeating, require_redis, run, stream_of};
 
 #[test]
 fn a_sentinel_failover_loses_no_send_of_any_kind() {
@@ -185,7 +185,7 @@ fn sends_that_cannot_be_stored_again_fail_the_command() {
     promote(&new);
     follow(&old, new.address);
     old.text(&["CLIENT", "KILL", "TYPE", "normal"]);
-    feed.command.until_said("the server is a replica");
+    feed.until_said("the server is a replica");
     let (_, said) = feed.end();
     assert!(said.code() == 1 && said.err.contains("sends_possibly_lost"), "{said:?}");
     assert_eq!(said.json()[0]["possibly_lost"], 7);

@@ -19,4 +19,5 @@ for k = 4, #KEYS do
     there[#there + 1] = k - 4
   end
 end
-return { out[1], out[2], there, redis.call('HGET', KEYS[3], ARGV[1]) or '', now, full and 1 or 0 }
+local draining = ARGV[3] and redis.call('EXISTS', NAMESPACE .. 'streaming:mq:draining')
+return { out[1], out[2], there, redis.call('HGET', KEYS[3], ARGV[1]) or '', now, full and 1 or 0, draining }

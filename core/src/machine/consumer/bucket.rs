@@ -64,6 +64,8 @@ pub(super) struct Buckets {
     non_empty: [bool; 2],
     /// An error reply has been reported. Later ones are not.
     warned: bool,
+    /// Whether the last poll found the drain mark. Only a group that deduplicates asks.
+    is_draining: bool,
 }
 
 /// The reader's state for one bucket.
@@ -85,6 +87,10 @@ impl Buckets {
     /// Whether no message is known to wait in any bucket.
     pub(super) fn are_empty(&self) -> bool {
         self.non_empty == [false; 2] && self.all.iter().all(|bucket| bucket.next.is_none() && !bucket.moving)
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.is_draining
     }
 
     /// Gives up on the outstanding polls and moves.
@@ -125,7 +131,8 @@ impl Consumer {
         let mut evals = Vec::new();
         for chunk in absent.chunks(ENSURE_STREAMS).chain(absent.is_empty().then_some(&[][..])) {
             let keys = indexes.iter().chain(chunk.iter().map(|(key, _)| key)).cloned().collect();
-            let args = alloc::vec![Arg::Text(group.clone()), DUE_BUCKETS.into()];
+            let mut args = alloc::vec![Arg::Text(group.clone()), DUE_BUCKETS.into()];
+            args.extend(self.spec.dedupe.map(|_| Arg::Word("draining")));
             evals.push(Eval { script: Script::Due, keys, args });
             reader.buckets.polls.push_back(chunk.iter().map(|(_, stream)| *stream).collect());
         }
@@ -143,7 +150,8 @@ impl Consumer {
     }
 
     /// Handles the reply `{{ms to the next retry, {due partitions…}}, {the same for scheduled messages}, {indices of
-    /// the retry streams that exist…}, the group's registry entry, the server's time, 1 if its memory is full}`.
+    /// the retry streams that exist…}, the group's registry entry, the server's time, 1 if its memory is full,
+    /// and for a group that deduplicates 1 if the broker is draining}`.
     pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         // The planned poll was skipped if its time passed while this one was outstanding.
         self.plan_idle_poll(at, cx);
@@ -155,6 +163,7 @@ impl Consumer {
         let parts: Vec<View<'_>> = reply.view().items().into_iter().flatten().collect();
         let [retries, scheduled, there, entry, server @ ..] = parts.as_slice() else { return };
         reader.session.set_clock(server.first().and_then(|ms| ms.as_int()), cx.now.mono);
+        reader.buckets.is_draining = server.get(2).and_then(|marked| marked.as_int()) == Some(1);
         for place in there.items().into_iter().flatten().filter_map(|place| usize::try_from(place.as_int()?).ok()) {
             if let Some(stream) = polls.get(place) {
                 self.open_retry_stream(at, *stream, cx);

@@ -346,15 +346,23 @@ impl Consumer {
     fn record_brokers(&self, message: MessageId) -> [Option<u32>; 2] {
         let hash = fnv1a(&message.0).rotate_left(32);
         let mut best: [Option<(u64, Reverse<i64>, u32)>; 2] = [None, None];
+        let mut staying = None;
         for (reader, at) in self.readers.indexed().filter(|(reader, _)| reader.session.is_ready()) {
             let share = fnv1a(&(fnv1a(reader.session.identity().store_id().as_bytes()) ^ hash).to_le_bytes());
             // A clone has its original's share. The older server has the current locks, and must win in every process.
             let weight = (share, Reverse(reader.session.started_ms()), at);
+            if !reader.buckets.is_draining() {
+                staying = staying.max(Some(weight));
+            }
             if best[0].is_none_or(|first| weight > first) {
                 best = [Some(weight), best[0]];
             } else if best[1].is_none_or(|second| weight > second) {
                 best[1] = Some(weight);
             }
+        }
+        // A drain copies the records once, so later ones need a broker that stays.
+        if staying.is_some() && !best.contains(&staying) {
+            best[1] = staying;
         }
         best.map(|broker| broker.map(|(.., at)| at))
     }

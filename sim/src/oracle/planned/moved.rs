@@ -138,10 +138,7 @@ impl Moved {
     fn duplicate(&self, item: Item, scene: &Scene<'_>) -> Option<String> {
         let handled = *self.handled.get(&Planned::idempotency_key(work(item, scene)?)?)?;
         let is_recorded = |at| !self.is_near_failover(at) && !has_fault(at, at, scene, |_| true);
-        // Consumers still record ids on a broker whose drain has succeeded, and no drain copies those records.
-        let lingers = |at: &u64| (at - SLACK_US..=at + self.planned.linger_ms * 1_000).contains(&handled);
-        let is_too_late = self.drained.len() > 1 && self.drained.values().any(lingers);
-        (!is_too_late && is_recorded(handled) && is_recorded(scene.at) && handled + SLACK_US < scene.at)
+        (is_recorded(handled) && is_recorded(scene.at) && handled + SLACK_US < scene.at)
             .then(|| format!("although it had handled a message with that id at {handled} us"))
     }
 

@@ -261,7 +261,7 @@ impl Producer {
             verdict.fail(4, seen.at, seen.host, || format!("{item} was resolved, but {wrong}"));
         }
         match result {
-            Ok(place) => stored_at(item, state, *place, seen, verdict),
+            Ok(place) => stored_at(item, state, *place, seen, scene, verdict),
             Err(error) => {
                 untrue(item, state, error, seen.at, seen.host, verdict);
                 match error {
@@ -373,13 +373,17 @@ impl Producer {
 }
 
 /// Checks a send that was reported as stored (1 and 8).
-fn stored_at(item: Item, state: &ItemState, place: Place, seen: &Seen, verdict: &mut Verdict) {
+fn stored_at(item: Item, state: &ItemState, place: Place, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
     if state.stores.is_empty() {
         verdict.fail(1, seen.at, seen.host, || {
             format!("{item} was reported as stored with id {}, but no broker stored it", place.entry)
         });
     }
-    let right = |(broker, entry, _): &(u32, StreamId, u64)| place.broker == Some(*broker) && place.entry == *entry;
+    // Scheduling a message again changes nothing on a promoted replica that already has it.
+    let broker_of = |server| scene.ledger.planned().map_or(server, |planned| planned.broker_of(server));
+    let right = |(server, entry, _): &(u32, StreamId, u64)| {
+        place.broker.map(broker_of) == Some(broker_of(*server)) && place.entry == *entry
+    };
     if !state.stores.iter().any(right) {
         verdict.fail(8, seen.at, seen.host, || {
             let broker = place.broker.map_or_else(|| "an unknown broker".to_string(), |b| format!("broker {b}"));

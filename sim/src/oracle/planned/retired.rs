@@ -39,8 +39,10 @@ pub(super) struct Retired {
     /// When each group first existed on a server, by topic name and group.
     created: BTreeMap<(String, u8), u64>,
     handled: BTreeSet<(Item, u8)>,
-    /// The times at which services ended or reported `sends_possibly_lost`.
-    excuses: BTreeSet<(u32, u64)>,
+    /// The times at which services ended.
+    ends: BTreeSet<(u32, u64)>,
+    /// When each service last reported `sends_possibly_lost`. Reports are rate-limited, so one can come much later.
+    reported: BTreeMap<u32, u64>,
 }
 
 impl Oracle for Retired {
@@ -65,7 +67,7 @@ impl Oracle for Retired {
                 self.handled.extend(scene.ledger.queues.parted().map(|mail| (mail.item, LIST)));
             }
             (Host::Service(service), What::Died(_) | What::Stopping { .. }) => {
-                self.excuses.insert((service, seen.at));
+                self.ends.insert((service, seen.at));
             }
             (Host::Broker(server), What::Forgot(0)) => {
                 verdict.mark("a replica was promoted");
@@ -85,7 +87,7 @@ impl Oracle for Retired {
 
     fn on_diagnostic(&mut self, service: u32, diagnostic: &Diagnostic, scene: &Scene<'_>) {
         if diagnostic.code() == "sends_possibly_lost" {
-            self.excuses.insert((service, scene.at));
+            self.reported.insert(service, scene.at);
         }
     }
 
@@ -168,7 +170,8 @@ impl Retired {
         }
         let failovers = self.planned.failovers.iter().filter(|failover| failover.broker == pair.broker);
         failovers.map(|failover| self.planned.at_risk(failover)).filter(|risk| risk.contains(&stored)).any(|risk| {
-            self.excuses.range((state.service, stored)..=(state.service, risk.end() + RESEND_US)).next().is_some()
+            self.reported.get(&state.service).is_some_and(|at| *at > stored)
+                || self.ends.range((state.service, stored)..=(state.service, risk.end() + RESEND_US)).next().is_some()
         })
     }
 }

@@ -59,7 +59,7 @@ pub enum Script {
     Put,
     /// Deletes consumers that have no pending entries and have been idle for a long time.
     Reap,
-    /// Recreates a deleted group at its last position, unless the stream has been replaced.
+    /// Recreates a deleted group at its last position, unless the stream has been replaced or the registry lacks the group.
     Rejoin,
     /// Transfers pending entries to `@free`, from which any consumer can claim them immediately.
     Release,
@@ -236,7 +236,7 @@ impl Script {
             Self::Once => "8d0bb8d361d85539e0b555e8a2bfe58b328dc4e3",
             Self::Put => "cdebfb8d884e1942b217282f45a3f9d7fc2a4095",
             Self::Reap => "30c9b16370be8dc223ccde008926dea5449a85e0",
-            Self::Rejoin => "292580b80f9d5c29efd9f040cf0e8ef15a5f8de5",
+            Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
             Self::Release => "56904f4f6465af4154fd7c0d05a97d5526d089bc",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",

@@ -1,3 +1,4 @@
+if KEYS[2] and not redis.call('HGET', KEYS[2], ARGV[1]) then return 0 end
 redis.call('PERSIST', KEYS[1])
 local function key(id)
   local m, s = string.match(id, '^(%d+)%-(%d+)$')

@@ -306,7 +306,8 @@ impl Consumer {
     }
 
     /// Registers, first restoring the group's position. If a stream that was read has lost only its group, the group
-    /// resumes before the oldest unfinished entry. A recreated stream is read from its start.
+    /// resumes before the oldest unfinished entry. A recreated stream is read from its start. So is one whose
+    /// registry lacks the group, as after a failover: the group's retries and dead letters may be lost too.
     pub(super) fn register(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at) else { return };
         for (key, stream, seen) in reader.streams.positions() {
@@ -320,7 +321,8 @@ impl Consumer {
                 .min();
             let group = Arg::Text(self.spec.group.clone());
             let args = alloc::vec![group, seen.into(), unsettled.unwrap_or(seen).into()];
-            let eval = Eval { script: Script::Rejoin, keys: alloc::vec![key.clone()], args };
+            let keys = alloc::vec![key.clone(), key::groups(self.spec.topic.name())];
+            let eval = Eval { script: Script::Rejoin, keys, args };
             self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Rejoin, cx);
         }
         self.ensure(at, cx);

@@ -83,8 +83,10 @@ async fn log_warnings(mut diagnostics: Diagnostics) {
     // Each new drain repeats its predecessor's warnings.
     let mut logged = BTreeSet::new();
     while let Some(diagnostic) = diagnostics.next().await {
-        let is_ours =
-            matches!(diagnostic.code(), "drain_target_failed" | "drain_message_refused" | "drain_peer_missed");
+        let is_ours = matches!(
+            diagnostic.code(),
+            "drain_target_failed" | "drain_message_refused" | "drain_peer_missed" | "drain_two_primaries"
+        );
         if is_ours && logged.insert(diagnostic.message().to_string()) {
             let remedy = diagnostic.remedy().map(|remedy| format!("; {remedy}")).unwrap_or_default();
             tracing::warn!(code = diagnostic.code(), "{}{remedy}", diagnostic.message());

@@ -287,6 +287,7 @@ impl Drain {
     /// [`Error::LastBroker`] if there is no other broker, and when a broker is full or does not respond. It is safe to repeat.
     pub async fn copy_topic_settings(&self) -> Result<(), Error> {
         let source = &self.source().await?;
+        Targets::check_source_is_alone(self, source).await?;
         // Each iteration follows a change of a target's replicas.
         let targets = &loop {
             if let Some(targets) = Targets::find_writable(self, source).await? {

@@ -71,6 +71,11 @@ impl Replicas {
         (is_named && self.has_lost_one()) || (has_same_store && self.has_backlog)
     }
 
+    /// Whether the server is known to take part in replication.
+    pub(super) fn is_replicated(self) -> bool {
+        self.has_backlog && !self.is_estimate()
+    }
+
     /// Whether counting again needs a timeout, because the server refuses `INFO`.
     pub(super) fn is_estimate(self) -> bool {
         self.joins.is_none()

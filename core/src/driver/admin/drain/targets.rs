@@ -17,6 +17,7 @@ use crate::config::{Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
 use crate::driver::client::Error;
+use crate::key;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a, weigh};
 use crate::reply::{ErrorClass, Reply};
@@ -153,6 +154,19 @@ impl Targets {
             .all
             .retain(|_| verdicts.next().is_some_and(|verdict| verdict.map_err(|why| failure = Some(why)).is_ok()));
         failure.filter(|_| targets.all.is_empty()).map_or(Ok(Some(targets)), Err)
+    }
+
+    /// Fails while another primary of the source's broker accepts sends, which the removal of the broker would lose.
+    pub(super) async fn check_source_is_alone(drain: &Drain, source: &Broker) -> Result<(), Error> {
+        let (store, others) = (source.store().await?, Self::find(drain, source).await?.all);
+        let is_rival = |other: &&Target| other.store == store && other.replicas.is_replicated();
+        let Some(rival) = others.iter().find(is_rival) else { return Ok(()) };
+        let (own, address) = (&source.info.address, &rival.broker.info.address);
+        let message = format!("cannot finish the drain of {own}: {address} is another primary of the same broker");
+        let remedy = format!("wait for the demotion of one, or run `DEL {}` on {address} if it is a copy", key::STORE);
+        drain
+            .warn(Diagnostic::warning("drain_two_primaries", message).with_broker(address.clone()).with_remedy(remedy));
+        Err(Error::NoSuchBroker(own.clone()))
     }
 
     /// Returns whether a target that still has replicas has lost one since the last call.

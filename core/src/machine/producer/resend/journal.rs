@@ -101,7 +101,12 @@ impl Journal {
 
     /// Whether the server had a replica lately that is not known to have the first `sends`.
     pub(super) fn is_at_risk(&self, sends: u64) -> bool {
-        sends > self.replicated && (!self.replicas.is_empty() || (self.keeps && self.history.is_empty()))
+        self.lacks(sends) && (!self.replicas.is_empty() || (self.keeps && self.history.is_empty()))
+    }
+
+    /// Whether some of the first `sends` are neither known to be replicated nor sent again.
+    pub(super) fn lacks(&self, sends: u64) -> bool {
+        sends > self.replicated
     }
 
     /// When the latest replica was found to have disconnected.

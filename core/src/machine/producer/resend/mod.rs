@@ -377,7 +377,10 @@ impl Producer {
             let is_unmarked = primary.marked < primary.verifying && !journal.history().is_empty();
             let may_be_replaced =
                 journal.replica_missing_since().is_some_and(|since| now.since(since) < FAILOVER_WITHIN);
-            journal.is_at_risk(primary.verifying) && (primary.away_since.is_some() || is_unmarked || may_be_replaced)
+            // A demotion proves that there was a replica, even if `INFO` has never listed it.
+            (primary.is_demoted && journal.lacks(journal.confirmed()))
+                || (journal.is_at_risk(primary.verifying)
+                    && (primary.away_since.is_some() || is_unmarked || may_be_replaced))
         };
         self.resends.open.0 > 0 || self.resends.primaries.iter().any(|(_, primary)| is_in_doubt(primary))
     }

@@ -17,6 +17,9 @@ use crate::plan::{PermanentFault, PermanentKind, Plan, Planned};
 use crate::seen::{Host, Item, Line, Phase, Place, Seen, What, Word};
 use crate::world;
 
+/// A replica acknowledges once a second, and a producer reads the acknowledgements as often. In microseconds.
+const ACKNOWLEDGED_US: u64 = 2_200_000;
+
 /// The state of a run up to the current observation.
 #[derive(Debug)]
 pub struct Ledger {
@@ -48,6 +51,8 @@ pub struct Ledger {
     planned: Option<Planned>,
     /// When each broker last started or changed its role.
     started: BTreeMap<u32, u64>,
+    /// Each broker with each time at which it went down.
+    downs: BTreeSet<(u32, u64)>,
 }
 
 /// The state of a message of the plan.
@@ -178,6 +183,7 @@ impl Ledger {
             has_replicas: false,
             planned: None,
             started: BTreeMap::new(),
+            downs: BTreeSet::new(),
         }
     }
 
@@ -198,7 +204,8 @@ impl Ledger {
     }
 
     /// Whether a message was stored on a broker with replicas that has failed over or restarted since. The broker then has
-    /// a new replication id, so the producer may send the message again.
+    /// a new replication id, so the producer may send the message again. It also does so if the server went down before its
+    /// replica's acknowledgement could be seen.
     pub(super) fn may_be_resent(&self, item: Item) -> bool {
         let (Some(planned), Some(state)) = (&self.planned, self.items.get(item.0 as usize)) else { return false };
         let Some((server, _, stored)) = state.stores.first() else { return false };
@@ -206,7 +213,11 @@ impl Ledger {
         let is_since = |server| self.started.get(&server).is_some_and(|at| at > stored);
         planned.pair_of(*server).is_some_and(|pair| {
             let mut failovers = planned.failovers.iter().filter(|failover| failover.broker == pair.broker);
-            is_since(pair.broker) || is_since(pair.replica) || failovers.any(|of| planned.at_risk(of).contains(stored))
+            let went_down = self.downs.range((*server, *stored)..=(*server, stored + planned.lag_us + ACKNOWLEDGED_US));
+            went_down.count() > 0
+                || is_since(pair.broker)
+                || is_since(pair.replica)
+                || failovers.any(|of| planned.at_risk(of).contains(stored))
         })
     }
 
@@ -371,6 +382,7 @@ impl Ledger {
                     *recovering = true;
                 }
             }
+            What::Down { .. } => drop(self.downs.insert((broker, at))),
             What::Up(_) => {
                 self.started.insert(broker, at);
                 if let Some(recovering) = self.recovering.get_mut(broker as usize) {

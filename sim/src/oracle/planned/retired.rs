@@ -3,7 +3,8 @@
 //! A drained broker confirms no further send, and a replaced primary none after 3 s.
 //!
 //! A group is owed all messages, unless it was created after the first drain began and its topic has other groups: a drain
-//! does not move what those have handled. Such a group is owed the messages that were sent after its creation.
+//! does not move what those have handled. Such a group is owed the messages that were sent after its creation. Nor is a
+//! group owed an older message that retention deleted on a full server before that server knew the group.
 //!
 //! A failover may lose a send that `WAIT` did not confirm on every replica, but only if its producer reports that, or ends
 //! before it can send the message again.
@@ -38,6 +39,8 @@ pub(super) struct Retired {
     promoted: BTreeMap<u32, (u32, u64)>,
     /// When each group first existed on a server, by topic name and group.
     created: BTreeMap<(String, u8), u64>,
+    /// The same for each broker.
+    arrived: BTreeMap<(u32, String, u8), u64>,
     handled: BTreeSet<(Item, u8)>,
     /// The times at which services ended.
     ends: BTreeSet<(u32, u64)>,
@@ -78,6 +81,7 @@ impl Oracle for Retired {
                     && let Some((topic, _)) = scene.ledger.streams[&(broker, key.clone())].partition.clone()
                     && let Some(group) = group_number(group)
                 {
+                    self.arrived.entry((self.planned.broker_of(broker), topic.clone(), group)).or_insert(seen.at);
                     self.created.entry((topic, group)).or_insert(seen.at);
                 }
             }
@@ -103,7 +107,10 @@ impl Oracle for Retired {
             if has_expired || dead.contains(&item) {
                 continue;
             }
-            let missed = self.owed(work, sent, scene).into_iter().find(|group| !self.has(item, *group, scene));
+            let missed = self
+                .owed(work, sent, scene)
+                .into_iter()
+                .find(|group| !self.has(item, *group, scene) && !self.may_be_trimmed(state, work, *group, scene));
             match missed {
                 Some(_) if self.is_excused(item, state, scene) => verdict.mark("a failover lost a plain send"),
                 Some(group) => verdict.fail(74, scene.at, Host::World, || {
@@ -153,6 +160,20 @@ impl Retired {
             groups.retain(|group| self.created.get(&(Plan::topic(work.topic), *group)).is_some_and(|at| *at < latest));
         }
         groups
+    }
+
+    /// Whether a message is older than a group, and its broker was full before it knew the group. A full server does not keep
+    /// the messages that all its groups have acknowledged.
+    fn may_be_trimmed(&self, state: &ItemState, work: &Work, group: u8, scene: &Scene<'_>) -> bool {
+        let (Some(&(server, _, stored)), topic) = (state.stores.first(), Plan::topic(work.topic)) else { return false };
+        let broker = self.planned.broker_of(server);
+        let arrived = self.arrived.get(&(broker, topic.clone(), group)).copied().unwrap_or(scene.at);
+        let is_full = |what: &Trouble| matches!(what, Trouble::BrokerFull { broker: full } if self.planned.broker_of(*full) == broker);
+        let has_other =
+            self.arrived.range((broker, topic.clone(), 0)..=(broker, topic.clone(), LIST)).any(|(_, at)| *at < arrived);
+        has_other
+            && self.created.get(&(topic, group)).is_some_and(|at| *at > stored)
+            && has_fault(stored, arrived, scene, is_full)
     }
 
     /// Whether a group has handled a message, or another one with its idempotency key.

@@ -173,12 +173,12 @@ impl Journal {
     /// Takes the sends that a successor may lack. `fork` is the last offset that it has, if that is known.
     pub(super) fn take_missing(&mut self, fork: Option<u64>) -> Missing {
         let survived = fork.map_or(self.replicated, |fork| self.covered_by(fork));
-        let beyond_fork = self.marks.iter().find(|mark| fork.is_some_and(|fork| mark.offset > fork));
-        let surely_missing_after = beyond_fork.map_or(u64::MAX, |mark| mark.confirmed);
-        let is_on_all = |sending: &Sending| (1..=sending.replicas as usize).contains(&self.replicas.len());
+        // The known replicas may not include the promoted one, so they count only if its offset is unknown.
+        let is_on_all =
+            |sending: &Sending| fork.is_none() && (1..=sending.replicas as usize).contains(&self.replicas.len());
         let before_kept = self.confirmed - self.kept.len() as u64;
         let kept = core::mem::take(&mut self.kept).into_iter().zip(before_kept + 1..);
-        let kept = kept.filter(|((_, sending), n)| *n > survived && (*n > surely_missing_after || !is_on_all(sending)));
+        let kept = kept.filter(|((_, sending), n)| *n > survived && !is_on_all(sending));
         let kept = kept.map(|((_, sending), _)| sending).collect();
         (self.settled, self.replicated, self.kept_bytes) = (self.confirmed, self.confirmed, 0);
         Missing { kept, not_kept: before_kept.saturating_sub(survived) }

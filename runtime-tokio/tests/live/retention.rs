@@ -6,7 +6,7 @@ use flota_core::output::Warning;
 use flota_tokio::op::Retention;
 use flota_tokio::{Client, FleetEvent, FleetEvents, Message};
 
-use crate::support::{Redis, client_of, require_redis, stream, within};
+use crate::support::{Redis, assert_timing, client_of, require_redis, stream, within};
 
 async fn send(client: &Client, topic: &str, retention: Option<Retention>, count: usize) {
     let topic = client.topic(topic);
@@ -45,18 +45,24 @@ async fn a_cap_trims_handled_messages_first_and_reports_drops_per_group() {
     let client = client_of(std::slice::from_ref(&server)).await;
     let mut events = client.events();
     let orders = client.topic("orders").retention(Retention::acked().and_max_len(300));
-    // Consumers trim with their claim scans. Without those, only the thousandth send causes a trim.
+    // Consumers trim with their claim scans, and after five seconds. Until then, only the thousandth send causes a trim.
     let group = |name| orders.group(name).claim_period(Duration::from_secs(3_600));
     let jobs = within(group("slow").subscribe()).await.unwrap();
     let mut quick = within(group("quick").in_flight(256).subscribe()).await.unwrap();
     // The slow group fetches messages, and acknowledges none.
     send(&client, "orders", Some(Retention::acked().and_max_len(300)), 999).await;
-    for _ in 0..999 {
-        within(within(quick.next()).await.unwrap().done()).await.unwrap();
+    for _ in 0..998 {
+        within(quick.next()).await.unwrap().done();
     }
-    assert_eq!(server.count(&["XLEN", &stream("orders", 0)]), 999, "it is not yet time");
+    within(within(quick.next()).await.unwrap().done()).await.unwrap();
+    assert_timing!(server.count(&["XLEN", &stream("orders", 0)]) == 999, "it is not yet time");
     send(&client, "orders", None, 1).await;
-    assert_eq!(dropped(&mut events).await, ("slow".into(), 700));
+    let mut total = 0;
+    while total < 700 {
+        let (group, count) = dropped(&mut events).await;
+        assert_eq!(group, "slow");
+        total += count;
+    }
     assert_eq!(server.count(&["XLEN", &stream("orders", 0)]), 300);
     assert_eq!(within(client.inspect()).await.unwrap().stats.dropped, 700);
     drop(jobs);

@@ -1,8 +1,10 @@
 //! Drains whose source or target has replicas.
 
+use std::time::{Duration, Instant};
+
 use flota_tokio::{Client, Config, Drain, Error, connect};
 
-use crate::support::{Redis, eventually, require_redis, stream, within};
+use crate::support::{Redis, client_of, eventually, require_redis, stream, within};
 
 fn server() -> Redis {
     Redis::with(&["--repl-diskless-sync-delay", "0"])
@@ -38,7 +40,7 @@ async fn empty(drain: &Drain) {
     within(async {
         while !drain.look().await.is_ok_and(|now| now.left.is_empty()) {
             let _ = drain.move_idle().await;
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     })
     .await;
@@ -70,6 +72,7 @@ async fn a_primary_whose_replica_was_promoted_out_of_sight_gets_no_messages() {
     require_redis!();
     let (source, old) = (server(), server());
     let new = replica_of(&old).await;
+    old.ask(&["CONFIG", "RESETSTAT"]);
     new.ask(&["REPLICAOF", "NO", "ONE"]);
     eventually(|| old.info("replication", "connected_slaves"), |replicas| *replicas == 0).await;
     let (client, drain) = drain_first(&[&source, &old], 2).await;
@@ -95,6 +98,18 @@ async fn an_old_primary_that_still_has_a_replica_gets_no_messages() {
         empty(&drain).await;
         assert_eq!([&old, &new].map(length), [0, 250]);
     }
+}
+
+#[tokio::test]
+async fn a_drain_for_shutdown_gives_a_new_primary_time_to_appear_if_the_target_refuses_info() {
+    require_redis!();
+    let servers = [server(), server()];
+    servers[0].ask(&["XADD", &stream("t", 0), "*", "payload", "x"]);
+    servers[1].ask(&["ACL", "SETUSER", "default", "-info"]);
+    let (admin, begun) = (client_of(&servers).await.admin(), Instant::now());
+    let drain = within(admin.drain_for_shutdown(&servers[0].address.into(), Duration::MAX)).await.unwrap();
+    empty(&drain).await;
+    assert!(begun.elapsed() > Duration::from_secs(2) && length(&servers[1]) == 1);
 }
 
 #[tokio::test]

@@ -288,12 +288,7 @@ impl Drain {
     pub async fn copy_topic_settings(&self) -> Result<(), Error> {
         let source = &self.source().await?;
         Targets::check_source_is_alone(self, source).await?;
-        // Each iteration follows a change of a target's replicas.
-        let targets = &loop {
-            if let Some(targets) = Targets::find_writable(self, source).await? {
-                break targets;
-            }
-        };
+        let targets = &Targets::find_writable(self, source, true).await?.ok_or_else(|| source.unexpected())?;
         self.restore_order(targets, None).await?;
         let (_, settings) = &self.merged_inventory(source, source.now_ms().await?).await?;
         let copied = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;

@@ -79,7 +79,10 @@ impl Drain {
 
     async fn move_selected(&self, selection: Selection) -> Result<u64, Error> {
         let source = &self.source().await?;
-        let Some(mut targets) = Targets::find_writable(self, source).await? else { return Ok(0) };
+        // The caller of a drain for shutdown may have to add a new primary to the fleet, so that drain does not wait here.
+        let Some(mut targets) = Targets::find_writable(self, source, !self.is_for_shutdown).await? else {
+            return Ok(0);
+        };
         if selection == Selection::All {
             targets.hurry();
         }

@@ -4,7 +4,6 @@
 //! discards them. It only knows that a replica has left, so a primary that has lost all its replicas gets no messages.
 
 use alloc::string::{String, ToString};
-use core::time::Duration;
 
 use super::Broker;
 use crate::driver::admin::scope::unless_refused;
@@ -14,7 +13,7 @@ use crate::name::fnv1a;
 use crate::reply::Reply;
 
 /// The time after a promotion by which a client has found the new primary and left the old one.
-pub(super) const PROMOTION_NOTICE: Duration = Duration::from_millis(2_500);
+pub(super) const PROMOTION_NOTICE_MS: u64 = 2_500;
 /// The timeout of `WAIT`. It blocks the command connection, so it stays below the default `timing.response`.
 const CONFIRM_MS: &str = "3000";
 /// The time in which the replicas of a server without `INFO` are counted.
@@ -45,7 +44,10 @@ impl Replicas {
         };
         let number = |name| info_number(&info, name).unwrap_or(0);
         let (connected, has_backlog) = (number("connected_slaves:"), number("repl_backlog_active:") == 1);
-        let mut joins = if has_backlog { number("sync_full:").saturating_add(number("sync_partial_ok:")) } else { 0 };
+        // `CONFIG RESETSTAT` clears these counters. But a server without a predecessor has a backlog only for a replica.
+        let syncs = number("sync_full:").saturating_add(number("sync_partial_ok:"));
+        let least = u64::from(info_number(&info, "master_replid2:") == Some(0));
+        let mut joins = if has_backlog { syncs.max(least) } else { 0 };
         if joins > connected {
             // A backup with `redis-cli --rdb` counts as a replica, but uses `SYNC` instead of `PSYNC`.
             let stats = broker.info_text(Some("commandstats")).await?.unwrap_or_default();
@@ -56,8 +58,13 @@ impl Replicas {
     }
 
     /// Whether a replica has left, and so may have been promoted.
-    pub(super) fn has_lost_one(self) -> bool {
+    fn has_lost_one(self) -> bool {
         self.joins.is_some_and(|joins| joins > self.connected)
+    }
+
+    /// Whether a replica may have been promoted a moment ago, so that only the appearance of the new primary would show it.
+    pub(super) fn needs_watching(self) -> bool {
+        self.has_backlog && !self.has_lost_all()
     }
 
     pub(super) fn has_lost_all(self) -> bool {
@@ -73,12 +80,7 @@ impl Replicas {
 
     /// Whether the server is known to take part in replication.
     pub(super) fn is_replicated(self) -> bool {
-        self.has_backlog && !self.is_estimate()
-    }
-
-    /// Whether counting again needs a timeout, because the server refuses `INFO`.
-    pub(super) fn is_estimate(self) -> bool {
-        self.joins.is_none()
+        self.has_backlog && self.joins.is_some()
     }
 
     /// Waits until every replica has the client's writes to `broker`. Returns false if one does not confirm them in time.

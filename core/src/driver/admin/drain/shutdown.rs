@@ -14,12 +14,14 @@ use crate::key;
 
 impl Admin {
     /// Starts or resumes draining a broker that will be stopped whether or not the drain succeeds. It differs from
-    /// [`drain`](Self::drain) in three ways:
+    /// [`drain`](Self::drain) in four ways:
     ///
     /// - The broker is marked even if it is the last one, so that other stopping brokers move no messages to it. The moves
     ///   then fail with [`Error::LastBroker`].
     /// - After each copy, the drain checks that the target has not started to drain. For this to be safe, take the final
     ///   [`look`](Drain::look) at least two seconds after this call.
+    /// - A move returns 0 during the first 2.5 s if a target has replicas or refuses `INFO`, because a new primary may be about to
+    ///   appear. The moves of other drains wait instead.
     /// - The mark ends after `lifetime`, or with [`cancel_shutdown_drain`](Self::cancel_shutdown_drain). A mark that
     ///   [`drain`](Self::drain) sets, before or after this call, is permanent.
     ///

@@ -9,8 +9,9 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::time::Duration;
 
-use super::replicas::{PROMOTION_NOTICE, Replicas, info_number};
+use super::replicas::{PROMOTION_NOTICE_MS, Replicas, info_number};
 use super::{Broker, Drain};
 use crate::command::Command;
 use crate::config::{Endpoint, Placement};
@@ -36,8 +37,8 @@ pub(super) struct History {
     targets: BTreeMap<u64, (Endpoint, i64)>,
     /// Since when each target has been unavailable, by the source's clock.
     outages: BTreeMap<u64, u64>,
-    /// The replicas that each server had when the drain last checked it.
-    replicas: Vec<(Endpoint, Replicas)>,
+    /// The replicas that each server had when the drain last checked it, and since when by the source's clock.
+    replicas: Vec<(Endpoint, Replicas, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,15 +73,16 @@ impl History {
     }
 
     fn replicas(&self, address: &Endpoint) -> Option<Replicas> {
-        self.replicas.iter().find(|(known, _)| known == address).map(|(_, replicas)| *replicas)
+        self.replicas.iter().find(|(known, ..)| known == address).map(|(_, replicas, _)| *replicas)
     }
 
-    /// Records the replicas of a server. Returns whether they have changed.
-    fn note_replicas(&mut self, address: &Endpoint, replicas: Replicas) -> bool {
-        let before = self.replicas(address);
-        self.replicas.retain(|(known, _)| known != address);
-        self.replicas.push((address.clone(), replicas));
-        before != Some(replicas)
+    /// Records the replicas of a server, and returns for how many milliseconds they have been the same.
+    fn note_replicas(&mut self, address: &Endpoint, replicas: Replicas, now_ms: u64) -> u64 {
+        if self.replicas(address) != Some(replicas) {
+            self.replicas.retain(|(known, ..)| known != address);
+            self.replicas.push((address.clone(), replicas, now_ms));
+        }
+        self.replicas.iter().find(|(known, ..)| known == address).map_or(0, |(.., since_ms)| now_ms.abs_diff(*since_ms))
     }
 }
 
@@ -91,6 +93,8 @@ pub(super) struct Target {
     pub(super) seed: u64,
     store: String,
     replicas: Replicas,
+    /// How much longer a primary that has replaced this one could still be unknown.
+    watch_ms: u64,
 }
 
 /// The brokers that can receive messages during one call of [`Drain::move_idle`].
@@ -129,20 +133,19 @@ impl Targets {
         Ok(Self { all, turn: 0, now_ms, patience_ms: FAILOVER_MS, keeps_keys_together })
     }
 
-    /// Like [`find`](Self::find), without the servers that a promoted replica may have replaced. Returns `None` if a drain for
-    /// shutdown must first let its caller discover new brokers.
-    pub(super) async fn find_writable(drain: &Drain, source: &Broker) -> Result<Option<Self>, Error> {
+    /// Like [`find`](Self::find), without the servers that a promoted replica may have replaced. If that is not clear yet, it
+    /// waits if it `may_wait`, and otherwise returns `None`.
+    pub(super) async fn find_writable(drain: &Drain, source: &Broker, may_wait: bool) -> Result<Option<Self>, Error> {
         let mut targets = Self::find(drain, source).await?;
         if drain.is_mutant(Mutant::DrainSkipsWait) {
             return Ok(Some(targets));
         }
-        // Each iteration follows a change of a target's replicas.
-        while targets.note_replicas(drain) {
-            // The other replicas still confirm writes, so only the new primary can show that the lost one was promoted.
-            drain.admin.wait(PROMOTION_NOTICE, |_| false).await?;
-            if drain.is_for_shutdown {
+        // Each iteration after the first follows a change of a target's replicas.
+        while let Some(wait_ms) = targets.iter().map(|target| target.watch_ms).max().filter(|ms| *ms > 0) {
+            if !may_wait {
                 return Ok(None);
             }
+            drain.admin.wait(Duration::from_millis(wait_ms), |_| false).await?;
             targets = Self::find(drain, source).await?;
         }
         let store = source.store().await?;
@@ -167,15 +170,6 @@ impl Targets {
         drain
             .warn(Diagnostic::warning("drain_two_primaries", message).with_broker(address.clone()).with_remedy(remedy));
         Err(Error::NoSuchBroker(own.clone()))
-    }
-
-    /// Returns whether a target that still has replicas has lost one since the last call.
-    fn note_replicas(&self, drain: &Drain) -> bool {
-        let mut history = drain.history.lock();
-        self.all.iter().fold(false, |has_lost, Target { broker, replicas, .. }| {
-            let has_changed = history.note_replicas(&broker.info.address, *replicas);
-            has_lost || (has_changed && replicas.has_lost_one() && !replicas.has_lost_all())
-        })
     }
 
     /// Makes keys go to the next target at once, because the source is about to stop.
@@ -268,13 +262,12 @@ impl Target {
         let [before, there, after] = times.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
         // The offset changes only if the measurement contradicts it: jitter would reorder messages that are due close together.
         let mut history = drain.history.lock();
-        if replicas.is_estimate() {
-            history.note_replicas(&broker.info.address, replicas);
-        }
+        let watched_ms = history.note_replicas(&broker.info.address, replicas, after.unsigned_abs());
+        let watch_ms = if replicas.needs_watching() { PROMOTION_NOTICE_MS.saturating_sub(watched_ms) } else { 0 };
         let known = history.targets.get(&seed).map_or(0, |(_, offset_ms)| *offset_ms);
         let offset_ms = known.max((there - after).saturating_sub(1)).min((there - before).saturating_add(1));
         history.targets.insert(seed, (broker.info.address.clone(), offset_ms));
-        Ok(Some(Self { broker, offset_ms, seed, store, replicas }))
+        Ok(Some(Self { broker, offset_ms, seed, store, replicas, watch_ms }))
     }
 
     /// Fails if the server may have been replaced. `source_store` is the store id of the draining broker.

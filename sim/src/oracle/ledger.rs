@@ -221,6 +221,12 @@ impl Ledger {
         })
     }
 
+    /// Whether a message waits among the scheduled ones of a broker.
+    pub(super) fn is_scheduled_on(&self, broker: u32, item: Item) -> bool {
+        let buckets = self.waiting.iter().filter(|((on, key), _)| *on == broker && is_scheduled(key));
+        buckets.flat_map(|(_, bucket)| bucket.values()).any(|waiting| waiting.item == Some(item))
+    }
+
     /// The messages that are stored as dead letters.
     pub(super) fn dead_letters(&self) -> BTreeSet<Item> {
         let streams = self.streams.values().filter(|stream| stream.partition.is_none());

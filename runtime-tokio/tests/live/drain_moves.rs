@@ -119,6 +119,18 @@ async fn a_shared_backlog_is_stored_once_and_keeps_its_order_for_absent_and_futu
     }
 }
 
+#[tokio::test]
+async fn a_key_whose_messages_alternate_between_the_brokers_is_merged_in_order() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    for turn in 0..4 {
+        send(&servers[turn as usize % 2], turn * 20..turn * 20 + 20).await;
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    empty_first(&servers).await;
+    assert_in_order(&client_of(&servers[1..]).await, "g", 0..80).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_keep_their_order_while_a_producer_sends_to_the_target() {
     require_redis!();

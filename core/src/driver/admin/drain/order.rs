@@ -27,6 +27,9 @@ const REQUEUE: &str = concat!(
     include_str!("../scripts/requeue.lua")
 );
 
+/// The most further passes over a stream. A pass is needed each time that a key's messages alternate between two brokers.
+const PASSES: u32 = 8;
+
 /// The streams whose order has yet to be restored, by topic, the seed of the target, and key.
 #[derive(Debug, Default)]
 pub(super) struct Unordered(BTreeMap<(String, u64, Key), Appended>);
@@ -58,8 +61,8 @@ impl Drain {
 /// The messages with a key that have been appended to one stream of a target.
 #[derive(Clone, Debug, Default)]
 struct Appended {
-    /// When the oldest moved message of each key was first stored, by the target's clock.
-    oldest: BTreeMap<u64, StreamId>,
+    /// When the oldest and the newest appended message of each key were first stored, by the target's clock.
+    spans: BTreeMap<u64, (StreamId, StreamId)>,
     /// The first and the last entry id of each batch. A script appends a batch, so it has no other entries in it.
     batches: BTreeMap<StreamId, StreamId>,
 }
@@ -67,52 +70,61 @@ struct Appended {
 impl Appended {
     fn add(&mut self, copies: &[Item], ids: &[StreamId]) {
         for (key, origin) in copies.iter().filter_map(|copy| copy.key().zip(copy.origin())) {
-            self.oldest.entry(key).and_modify(|oldest| *oldest = origin.min(*oldest)).or_insert(origin);
+            let (oldest, newest) = self.spans.entry(key).or_insert((origin, origin));
+            (*oldest, *newest) = (origin.min(*oldest), origin.max(*newest));
         }
-        self.add_batch(ids);
+        self.batches.extend(ids.first().copied().zip(ids.last().copied()));
     }
 
-    /// Puts every unread entry that is newer than the moved messages of its key behind them.
-    async fn restore_order(mut self, target: &Broker, stream: &Key) -> Result<(), Error> {
-        let Some(oldest) = self.oldest.values().min() else { return Ok(()) };
+    async fn restore_order(self, target: &Broker, stream: &Key) -> Result<(), Error> {
+        let moved = self.spans.clone();
+        let mut requeued = self.requeue_newer(target, stream).await?;
+        // An entry from between two moved messages of its key is now behind both, as when two drains move parts of one key.
+        requeued.spans.retain(|key, (oldest, _)| moved.get(key).is_some_and(|(_, newest)| newest > oldest));
+        for _ in 0..PASSES {
+            requeued = requeued.requeue_newer(target, stream).await?;
+        }
+        Ok(())
+    }
+
+    /// Puts every unread entry that is newer than the oldest appended message of its key behind the appended ones, and returns
+    /// those entries.
+    async fn requeue_newer(mut self, target: &Broker, stream: &Key) -> Result<Self, Error> {
+        let mut requeued = Self::default();
+        let Some(oldest) = self.spans.values().map(|(oldest, _)| *oldest).min() else { return Ok(requeued) };
         let groups = target.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await?;
-        let read_by_all = groups.iter().map(|group| group.last).min().unwrap_or(StreamId::MIN);
-        let (mut after, mut has_requeued) = (read_by_all.max(*oldest), false);
+        let mut after = groups.iter().map(|group| group.last).min().unwrap_or(StreamId::MIN).max(oldest);
         // Each iteration passes a page or a batch. A page at the end of the stream is the last one.
         loop {
             if let Some((_, last)) = self.batches.range(..=after).next_back() {
                 after = after.max(*last);
             }
             let next = self.batches.range(after..).map(|(first, _)| *first).find(|first| *first > after);
-            if next.is_none() && !has_requeued {
-                return Ok(());
+            if next.is_none() && requeued.batches.is_empty() {
+                return Ok(requeued);
             }
             let page = target.range(stream, after, next.unwrap_or(StreamId::MAX), PAGE).await?;
-            let now_ms = target.now_ms().await?;
-            let is_last = next.is_none() && !page.more;
+            let (now_ms, is_last) = (target.now_ms().await?, next.is_none() && !page.more);
             let entries = entries(&page.entries).into_iter().filter(|(id, _)| Some(*id) != next);
             let items = entries.map(|(id, fields)| Item::of_partition(id, fields, now_ms));
-            let newer: Vec<Bytes> = items.filter(|item| self.is_newer(item)).map(|item| item.id().clone()).collect();
+            let newer: Vec<Item> = items.filter(|item| self.is_newer(item)).collect();
             after = if page.more { page.last() } else { next.or(page.last()) }.unwrap_or(after);
             if !newer.is_empty() {
                 // The entries that arrive while this script is on its way are newer still, so the last one requeues them too.
                 let latest = if is_last { word(after) } else { Bytes::new() };
-                let requeue = lua(REQUEUE, from_ref(stream), [latest].into_iter().chain(newer));
-                self.add_batch(&target.read(requeue, parse::ids).await?);
-                has_requeued = true;
+                let args = [latest].into_iter().chain(newer.iter().map(|item| item.id().clone()));
+                let ids = target.read(lua(REQUEUE, from_ref(stream), args), parse::ids).await?;
+                self.add(&[], &ids);
+                requeued.add(&newer, &ids);
             }
             if is_last {
-                return Ok(());
+                return Ok(requeued);
             }
         }
     }
 
-    fn add_batch(&mut self, ids: &[StreamId]) {
-        self.batches.extend(ids.first().copied().zip(ids.last().copied()));
-    }
-
     fn is_newer(&self, item: &Item) -> bool {
-        let oldest = item.key().and_then(|key| self.oldest.get(&key));
-        oldest.zip(item.origin()).is_some_and(|(oldest, origin)| origin > *oldest)
+        let span = item.key().and_then(|key| self.spans.get(&key));
+        span.zip(item.origin()).is_some_and(|((oldest, _), origin)| origin > *oldest)
     }
 }

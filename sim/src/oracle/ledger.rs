@@ -17,9 +17,6 @@ use crate::plan::{PermanentFault, PermanentKind, Plan, Planned};
 use crate::seen::{Host, Item, Line, Phase, Place, Seen, What, Word};
 use crate::world;
 
-/// A replica acknowledges once a second, and a producer reads the acknowledgements as often. In microseconds.
-const ACKNOWLEDGED_US: u64 = 2_200_000;
-
 /// The state of a run up to the current observation.
 #[derive(Debug)]
 pub struct Ledger {
@@ -204,8 +201,8 @@ impl Ledger {
     }
 
     /// Whether a message was stored on a broker with replicas that has failed over or restarted since. The broker then has
-    /// a new replication id, so the producer may send the message again. It also does so if the server went down before its
-    /// replica's acknowledgement could be seen.
+    /// a new replication id, so the producer may send the message again. It also does so if the server has gone down, unless it
+    /// had seen the replica's acknowledgement.
     pub(super) fn may_be_resent(&self, item: Item) -> bool {
         let (Some(planned), Some(state)) = (&self.planned, self.items.get(item.0 as usize)) else { return false };
         let Some((server, _, stored)) = state.stores.first() else { return false };
@@ -213,7 +210,7 @@ impl Ledger {
         let is_since = |server| self.started.get(&server).is_some_and(|at| at > stored);
         planned.pair_of(*server).is_some_and(|pair| {
             let mut failovers = planned.failovers.iter().filter(|failover| failover.broker == pair.broker);
-            let went_down = self.downs.range((*server, *stored)..=(*server, stored + planned.lag_us + ACKNOWLEDGED_US));
+            let went_down = self.downs.range((*server, *stored)..=(*server, u64::MAX));
             went_down.count() > 0
                 || is_since(pair.broker)
                 || is_since(pair.replica)

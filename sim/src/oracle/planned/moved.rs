@@ -18,6 +18,8 @@ use crate::seen::{Given, Hand, Host, Item, Operated, Seen, What, Word};
 #[derive(Default)]
 pub(super) struct Moved {
     planned: Planned,
+    /// The messages and groups with a settlement that a failover may have undone.
+    undone: BTreeSet<(Item, u8)>,
     /// When the drain of each broker succeeded.
     drained: BTreeMap<u32, u64>,
     /// How often the consumers of each group have read, claimed or received each message.
@@ -36,6 +38,11 @@ pub(super) struct Moved {
 
 impl Oracle for Moved {
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+        if let (Host::Service(service), What::Settled { hand, .. }) = (seen.host, &seen.what)
+            && self.is_near_failover(seen.at)
+        {
+            self.undone.extend(scene.ledger.hands.hand(service, *hand).and_then(|hand| Some((hand.item?, hand.group))));
+        }
         let hands = &scene.ledger.hands;
         let broken = match (seen.host, &seen.what) {
             (_, What::Operated(Operated::Emptied(server))) => {
@@ -126,7 +133,8 @@ impl Moved {
         // During the drains, an interrupted move may leave two copies that count separately.
         let before = before.filter(|before| (before.at..scene.at).contains(&first_drain(scene)))?;
         let is_released = before.answered.is_none() && self.stopping.contains(&(before.who.service, before.who.life));
-        if is_released || self.is_near_failover(before.at) || scene.ledger.items[item.0 as usize].stores.len() > 1 {
+        let is_undone = self.is_near_failover(before.at) || self.undone.contains(&(item, hand.group));
+        if is_released || is_undone || scene.ledger.items[item.0 as usize].stores.len() > 1 {
             return None;
         }
         if self.planned.broker_of(before.spot.broker) != self.planned.broker_of(hand.spot.broker) {

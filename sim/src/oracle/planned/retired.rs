@@ -4,7 +4,7 @@
 //!
 //! A group is owed all messages, unless it was created after the first drain began and its topic has other groups: a drain
 //! does not move what those have handled. Such a group is owed the messages that were sent after its creation. Nor is a
-//! group owed an older message that retention deleted on a full server before that server knew the group.
+//! group owed a message that retention deleted on a full server before that server knew the group.
 //!
 //! A failover may lose a send that `WAIT` did not confirm on every replica, but only if its producer reports that, or ends
 //! before it can send the message again.
@@ -162,7 +162,7 @@ impl Retired {
         groups
     }
 
-    /// Whether a message is older than a group, and its broker was full before it knew the group. A full server does not keep
+    /// Whether a message's broker was full after storing it and before it knew a group. A full server does not keep
     /// the messages that all its groups have acknowledged.
     fn may_be_trimmed(&self, state: &ItemState, work: &Work, group: u8, scene: &Scene<'_>) -> bool {
         let (Some(&(server, _, stored)), topic) = (state.stores.first(), Plan::topic(work.topic)) else { return false };
@@ -171,9 +171,7 @@ impl Retired {
         let is_full = |what: &Trouble| matches!(what, Trouble::BrokerFull { broker: full } if self.planned.broker_of(*full) == broker);
         let has_other =
             self.arrived.range((broker, topic.clone(), 0)..=(broker, topic.clone(), LIST)).any(|(_, at)| *at < arrived);
-        has_other
-            && self.created.get(&(topic, group)).is_some_and(|at| *at > stored)
-            && has_fault(stored, arrived, scene, is_full)
+        has_other && arrived > stored && has_fault(stored, arrived, scene, is_full)
     }
 
     /// Whether a group has handled a message, or another one with its idempotency key.

@@ -385,7 +385,7 @@ impl Ledger {
                     *recovering = true;
                 }
             }
-            What::Down { .. } => drop(self.downs.insert((broker, at))),
+            What::Down => drop(self.downs.insert((broker, at))),
             What::Up(_) => {
                 self.started.insert(broker, at);
                 if let Some(recovering) = self.recovering.get_mut(broker as usize) {

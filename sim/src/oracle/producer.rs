@@ -386,7 +386,7 @@ fn stored_at(item: Item, state: &ItemState, place: Place, seen: &Seen, scene: &S
     };
     // Nor does it on a broker to which a drain has moved the first attempt.
     let was_moved = || place.broker.is_some_and(|broker| scene.ledger.is_scheduled_on(broker, item));
-    if !state.stores.iter().any(right) && !(place.entry == StreamId::MIN && was_moved()) {
+    if !(state.stores.iter().any(right) || (place.entry == StreamId::MIN && was_moved())) {
         verdict.fail(8, seen.at, seen.host, || {
             let broker = place.broker.map_or_else(|| "an unknown broker".to_string(), |b| format!("broker {b}"));
             let really = if state.stores.is_empty() { "nowhere".to_string() } else { places(state) };

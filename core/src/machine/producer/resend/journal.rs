@@ -37,6 +37,8 @@ pub(super) struct Journal {
     replicas: Vec<Follower>,
     /// Without `INFO`: the sends confirmed when a replica was last seen.
     sighted: u64,
+    /// Whether another primary has had the same store id, and may be a promoted replica that has restarted since.
+    has_rival: bool,
 }
 
 /// The first `confirmed` sends lie at or before `offset`.
@@ -74,6 +76,7 @@ impl Journal {
             replicated: 0,
             replicas: Vec::new(),
             sighted: 0,
+            has_rival: false,
         };
         journal.mark(lineage, 0, now);
         journal
@@ -101,7 +104,7 @@ impl Journal {
 
     /// Whether the server had a replica lately that is not known to have the first `sends`.
     pub(super) fn is_at_risk(&self, sends: u64) -> bool {
-        self.lacks(sends) && (!self.replicas.is_empty() || (self.keeps && self.history.is_empty()))
+        self.lacks(sends) && (!self.replicas.is_empty() || (self.keeps && (self.has_rival || self.history.is_empty())))
     }
 
     /// Whether some of the first `sends` are neither known to be replicated nor sent again.
@@ -169,6 +172,10 @@ impl Journal {
             self.replicated = self.replicated.max(core::mem::replace(&mut self.sighted, self.confirmed));
             self.drop_old(now);
         }
+    }
+
+    pub(super) fn on_rival_seen(&mut self) {
+        self.has_rival = true;
     }
 
     /// Takes the sends that a successor may lack. `fork` is the last offset that it has, if that is known.

@@ -83,6 +83,15 @@ impl Resends {
         self.reports.owns_timer(slot) || self.primaries.iter().any(|(_, primary)| primary.timer == Some(slot))
     }
 
+    /// Puts the sends to a store with two primaries in doubt, because one of the two will discard its writes.
+    fn note_rivals(&mut self, store: &str) {
+        let serves = |primary: &Primary| primary.away_since.is_none() && **primary.identity.store_id() == *store;
+        if !store.is_empty() && self.primaries.iter().filter(|(_, primary)| serves(primary)).count() > 1 {
+            let rivals = self.primaries.iter_mut().filter(|(_, primary)| serves(primary));
+            rivals.for_each(|(_, primary)| primary.journal.on_rival_seen());
+        }
+    }
+
     /// Changes a journal, and keeps the total size up to date.
     fn change<T>(&mut self, broker: BrokerId, change: impl FnOnce(&mut Journal) -> T) -> Option<T> {
         let journal = &mut self.primaries.get_mut(broker)?.journal;
@@ -212,6 +221,7 @@ impl Producer {
         };
         self.remove_primary(broker, cx);
         self.resends.primaries.insert(broker, primary);
+        self.resends.note_rivals(identity.store_id());
     }
 
     /// Sends again what a promoted server lacks of the sends to the unreachable or demoted primaries of its store.

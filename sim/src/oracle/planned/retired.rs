@@ -21,8 +21,9 @@ use crate::broker::Change;
 use crate::plan::{Plan, Planned, Trouble, Work};
 use crate::seen::{Given, Host, Item, Operated, Seen, What};
 
-/// How long after a demotion a producer may still be sending messages again, in microseconds.
-const RESEND_US: u64 = 3_000_000;
+/// How long after a demotion a producer may still be sending messages again, in microseconds. A key whose broker is
+/// draining first waits 6 s for its next one.
+const RESEND_US: u64 = 9_000_000;
 /// The time in which a promoted replica is announced and services leave the old primary, in microseconds.
 const LEAVE_US: u64 = 3_000_000;
 /// A topic keeps acknowledged messages for longer than this, in microseconds.

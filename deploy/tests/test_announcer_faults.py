@@ -51,6 +51,11 @@ class Handler(BaseHTTPRequestHandler):
     def forbid(self):
         self.reply(403, json.dumps({"kind": "Status", "code": 403, "message": "forbidden"}))
 
+    def forbid_late(self):
+        """A starting API server accepts connections for seconds before it answers, and has no roles at first."""
+        self.server.stopping.wait(6)
+        self.forbid()
+
     def gateway_error(self):
         self.reply(502, "<html>\n\x1b[2J" + "Bad Gateway " * 1000)
 
@@ -118,6 +123,13 @@ class Faults(AnnouncerCase):
         self.assertGreaterEqual(min(second.at - first.at, third.at - second.at), 2)
         self.assertIn("HTTP 429", self.logged(announcer, "kubernetes_unavailable"))
         self.logged(announcer, "recovered")
+
+    def test_a_refusal_from_a_starting_server_is_retried(self):
+        self.api.script["list"] = ["reset", "forbid_late", "forbid", "pods"]
+        announcer = self.announce(self.kubeconfig, REDIS_BROADCAST_PODS_TIMEOUT=60)
+        self.logged(announcer, "found 1 of")
+        self.first.wait()
+        self.assertEqual(warnings(announcer), [], announcer.stderr())
 
     def test_the_last_list_outlasts_every_kind_of_failure_with_one_warning(self):
         self.api.script["watch"] = ["forbid"]

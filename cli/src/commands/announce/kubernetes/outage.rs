@@ -13,8 +13,8 @@ const FIRST_DELAY: Duration = Duration::from_millis(250);
 const LONGEST_DELAY: Duration = Duration::from_secs(5);
 /// The limit when the API asks for fewer requests.
 const LONGEST_THROTTLED_DELAY: Duration = Duration::from_secs(30);
-/// An API server that has just started refuses requests until it has loaded its roles.
-const WARM_UP: Duration = Duration::from_secs(5);
+/// How long refusals are retried after an outage. A starting API server refuses requests until it has loaded its roles.
+const WARM_UP: Duration = Duration::from_secs(15);
 /// The number of failures in about half a minute.
 const MANY_FAILURES: u32 = 12;
 
@@ -22,19 +22,21 @@ const MANY_FAILURES: u32 = 12;
 pub(super) struct Outage {
     since: Instant,
     failures: u32,
-    /// The time of the latest failure that could be a restart of the API server.
-    unavailable_at: Option<Instant>,
+    /// Whether a failure could have been a restart of the API server.
+    was_unavailable: bool,
+    /// The first refusal since that failure. The warm-up starts here, because the server may take any time to answer.
+    refused_at: Option<Instant>,
     counts: BTreeMap<Kind, u32>,
 }
 
 impl Outage {
     pub(super) fn new() -> Self {
-        Self { since: Instant::now(), failures: 0, unavailable_at: None, counts: BTreeMap::new() }
+        Self { since: Instant::now(), failures: 0, was_unavailable: false, refused_at: None, counts: BTreeMap::new() }
     }
 
     /// Whether the problem is real and will not pass by itself.
     pub(super) fn is_final(&self, problem: &Problem) -> bool {
-        problem.is_permanent() && self.unavailable_at.is_none_or(|at| at.elapsed() >= WARM_UP)
+        problem.is_permanent() && (!self.was_unavailable || self.refused_at.is_some_and(|at| at.elapsed() >= WARM_UP))
     }
 
     /// Counts a failure and returns whether to warn. Each kind gets one warning, at its second failure, because a
@@ -42,8 +44,9 @@ impl Outage {
     pub(super) fn record(&mut self, problem: &Problem) -> bool {
         self.failures = self.failures.saturating_add(1);
         if !problem.is_permanent() {
-            self.unavailable_at = Some(Instant::now());
+            (self.was_unavailable, self.refused_at) = (true, None);
         } else if !self.is_final(problem) {
+            self.refused_at.get_or_insert_with(Instant::now);
             return false;
         }
         let count = self.counts.entry(problem.kind()).or_default();
@@ -58,8 +61,11 @@ impl Outage {
 
     /// The time until the next attempt. It is partly random, so that announcers do not all return at once.
     pub(super) fn delay(&self, problem: &Problem) -> Duration {
-        let longest = if problem.kind() == Kind::Throttled { LONGEST_THROTTLED_DELAY } else { LONGEST_DELAY };
-        let full = (FIRST_DELAY * (1 << self.failures.saturating_sub(1).min(8))).min(longest);
+        let doubled = |failures: u32| FIRST_DELAY * (1 << failures.saturating_sub(1).min(8));
+        // A starting API server answers 429 too, so only repeated ones lengthen the delay.
+        let throttled = self.counts.get(&Kind::Throttled).filter(|_| problem.kind() == Kind::Throttled);
+        let longest = doubled(throttled.copied().unwrap_or(0)).clamp(LONGEST_DELAY, LONGEST_THROTTLED_DELAY);
+        let full = doubled(self.failures).min(longest);
         let random = u32::from(RandomState::new().hash_one(()).to_le_bytes()[0]);
         (full / 2).max(problem.retry_after().min(LONGEST_THROTTLED_DELAY)) + full / 2 * random / 255
     }
@@ -87,15 +93,22 @@ mod tests {
         assert_eq!((0..100).filter(|_| outage.record(&problem)).count(), 1, "one warning");
         let delays: BTreeSet<_> = (0..50).map(|_| outage.delay(&problem)).collect();
         assert!(delays.len() > 1 && delays.iter().all(|delay| (LONGEST_DELAY / 2..=LONGEST_DELAY).contains(delay)));
+        let throttled = Problem::new(Kind::Throttled, "");
+        outage.record(&throttled);
+        assert!(outage.delay(&throttled) <= LONGEST_DELAY);
+        (0..10).for_each(|_| _ = outage.record(&throttled));
+        assert!(outage.delay(&throttled) >= LONGEST_THROTTLED_DELAY / 2);
         let hostile = Problem::new(Kind::Throttled, "").retry_after_seconds(u64::MAX);
         assert!((LONGEST_THROTTLED_DELAY..LONGEST_THROTTLED_DELAY * 2).contains(&outage.delay(&hostile)));
     }
 
     #[test]
-    fn a_refusal_is_not_final_right_after_a_restart() {
+    fn after_a_restart_only_lasting_refusals_are_final() {
         let (mut outage, refusal) = (Outage::new(), Problem::new(Kind::Forbidden, ""));
         assert!(outage.is_final(&refusal));
         outage.record(&Problem::new(Kind::Unavailable, ""));
-        assert!(!outage.is_final(&refusal));
+        assert!(!outage.is_final(&refusal) && !outage.record(&refusal));
+        outage.refused_at = outage.refused_at.map(|at| at - WARM_UP);
+        assert!(outage.is_final(&refusal));
     }
 }

@@ -16,8 +16,11 @@ use crate::reply::{Reply, StreamId, View};
 
 /// The consumer name under which a backlog is taken. Other consumers claim its entries if the drain dies.
 const MOVER: &str = "@drain";
-const TAKE: &str =
-    concat!(include_str!("../../../scripts/lib/foreign.lua"), include_str!("../scripts/take_backlog.lua"));
+const TAKE: &str = concat!(
+    include_str!("../../../scripts/lib/foreign.lua"),
+    include_str!("../../../scripts/lib/padded.lua"),
+    include_str!("../scripts/take_backlog.lua")
+);
 
 /// A pass over one stream, for some of its groups.
 pub(super) struct Backlog<'a> {

@@ -24,6 +24,7 @@ use crate::reply::StreamId;
 const REQUEUE: &str = concat!(
     include_str!("../../../scripts/lib/clock.lua"),
     include_str!("../../../scripts/lib/fold.lua"),
+    include_str!("../../../scripts/lib/padded.lua"),
     include_str!("../scripts/requeue.lua")
 );
 

@@ -1,12 +1,8 @@
--- Moves entries to the end of their stream, unless every group has read them. Needs lib/clock.lua and lib/fold.lua.
+-- Moves entries to the end of their stream, unless every group has read them.
+-- Needs lib/clock.lua, lib/fold.lua and lib/padded.lua.
 -- KEYS: a stream. ARGV: an id after which every entry with a key follows them, or '', then the ids.
 -- Reply: the ids of the copies.
 local stream, now = KEYS[1], now_ms()
-
-local function padded(id)
-  local ms, seq = string.match(id, '^(%d+)%-(%d+)$')
-  return string.rep('0', 20 - #ms) .. ms .. string.rep('0', 20 - #seq) .. seq
-end
 
 local read_by_all = nil
 for _, group in ipairs(redis.call('XINFO', 'GROUPS', stream)) do

@@ -1,15 +1,11 @@
--- Takes the next page of unfinished entries for a drain, without counting a delivery. Needs lib/foreign.lua.
+-- Takes the next page of unfinished entries for a drain, without counting a delivery.
+-- Needs lib/foreign.lua and lib/padded.lua.
 -- KEYS: a partition or a retry stream.
 -- ARGV: the drain's consumer name, the last id of the previous page, entries, bytes, the idle time in milliseconds
 -- after which a pending entry is taken from its consumer, then the groups.
 -- Reply: {the last id of this page or '' at the end, {{id, fields, {group, deliveries, ...}}, ...}, the time in ms}.
 local stream, me, after = KEYS[1], ARGV[1], ARGV[2]
 if redis.call('TYPE', stream).ok ~= 'stream' then return { '', {} } end
-
-local function padded(id)
-  local ms, seq = string.match(id, '^(%d+)%-(%d+)$')
-  return string.rep('0', 20 - #ms) .. ms .. string.rep('0', 20 - #seq) .. seq
-end
 
 local wanted, groups, first = {}, {}, nil
 for i = 6, #ARGV do wanted[ARGV[i]] = true end

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use flota_tokio::{Config, connect};
+
 use super::delayed_link::DelayedLink;
 use super::feed::{Feed, assert_consumed};
 use super::sentinel::Sentinel;
 use super::{Network, STORE_ID, follow, promote, replica_of, replicate, server, wait_for_info};
+use crate::support::wait::within;
 use crate::support::{Folder, Redis, Running, Said, eventually, repeating, require_redis, run, stream_of};
 
 #[test]
@@ -189,6 +192,24 @@ fn sends_that_cannot_be_stored_again_fail_the_command() {
     let (_, said) = feed.end();
     assert!(said.code() == 1 && said.err.contains("sends_possibly_lost"), "{said:?}");
     assert_eq!(said.json()[0]["possibly_lost"], 7);
+}
+
+#[tokio::test]
+async fn a_client_that_closes_before_it_can_see_the_failover_reports_its_sends() {
+    require_redis!();
+    for is_promoted in [false, true] {
+        let old = server(&[]);
+        let new = replica_of(old.address);
+        let client = connect(Config::brokers([old.address()]).unwrap()).await.unwrap();
+        within(client.ready()).await.unwrap();
+        if is_promoted {
+            promote(&new);
+            wait_for_info(&old, "connected_slaves:0");
+        }
+        within(client.topic("t").send("m")).await.unwrap();
+        let report = within(client.close(Duration::from_secs(5))).await.unwrap();
+        assert_eq!(report.failed, u64::from(is_promoted));
+    }
 }
 
 #[test]

@@ -70,7 +70,7 @@ impl Oracle for Retired {
             (_, What::Parted { verdict: Given::Done, .. }) => {
                 self.handled.extend(scene.ledger.queues.parted().map(|mail| (mail.item, LIST)));
             }
-            (Host::Service(service), What::Died(_) | What::Stopping { .. }) => {
+            (Host::Service(service), What::Died(_) | What::Stopping { .. } | What::Stopped) => {
                 self.ends.insert((service, seen.at));
             }
             (Host::Broker(server), What::Forgot(0)) => {

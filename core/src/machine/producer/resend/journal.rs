@@ -113,7 +113,6 @@ impl Journal {
     }
 
     /// When the latest replica was found to have disconnected.
-    #[cfg(feature = "std")]
     pub(super) fn replica_missing_since(&self) -> Option<Mono> {
         self.replicas.iter().filter_map(|replica| replica.missing_since).max()
     }

@@ -152,6 +152,11 @@ impl Primary {
         self.journal.is_at_risk(self.journal.confirmed())
     }
 
+    /// Whether a replica has disconnected so recently that its promotion may not be visible yet.
+    fn may_be_replaced(&self, now: Mono) -> bool {
+        self.journal.replica_missing_since().is_some_and(|since| now.since(since) < FAILOVER_WITHIN)
+    }
+
     /// Until when the sends of an unreachable primary wait for its return or its successor.
     fn waits_until(&self, away_since: Mono, cx: &Cx<'_>) -> Mono {
         let is_urgent = self.is_demoted || self.journal.is_at_risk(self.verifying);
@@ -319,10 +324,11 @@ impl Producer {
         self.resends.reports.flush(cx);
     }
 
-    /// Reports the sends of unreachable primaries as possibly lost, at the end of the shutdown.
+    /// Reports the sends that a failover may still lose as possibly lost, at the end of the shutdown.
     pub(super) fn abandon_journals(&mut self, cx: &mut Cx<'_>) {
-        let away = self.resends.primaries.iter().filter(|(_, primary)| primary.away_since.is_some());
-        for broker in away.map(|(broker, _)| broker).collect::<Vec<_>>() {
+        let is_in_doubt = |primary: &Primary| primary.away_since.is_some() || primary.may_be_replaced(cx.now.mono);
+        let in_doubt = self.resends.primaries.iter().filter(|(_, primary)| is_in_doubt(primary));
+        for broker in in_doubt.map(|(broker, _)| broker).collect::<Vec<_>>() {
             self.resend(broker, None, cx);
         }
         self.report_sends(cx);
@@ -385,12 +391,10 @@ impl Producer {
         let is_in_doubt = |primary: &Primary| {
             let journal = &primary.journal;
             let is_unmarked = primary.marked < primary.verifying && !journal.history().is_empty();
-            let may_be_replaced =
-                journal.replica_missing_since().is_some_and(|since| now.since(since) < FAILOVER_WITHIN);
             // A demotion proves that there was a replica, even if `INFO` has never listed it.
             (primary.is_demoted && journal.lacks(journal.confirmed()))
                 || (journal.is_at_risk(primary.verifying)
-                    && (primary.away_since.is_some() || is_unmarked || may_be_replaced))
+                    && (primary.away_since.is_some() || is_unmarked || primary.may_be_replaced(now)))
         };
         self.resends.open.0 > 0 || self.resends.primaries.iter().any(|(_, primary)| is_in_doubt(primary))
     }

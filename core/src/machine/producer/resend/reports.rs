@@ -66,7 +66,7 @@ impl Reports {
         }
         if let Some((sends, broker)) = self.lost.take() {
             let message = format!(
-                "up to {sends} confirmed message(s) may be lost: their primary failed or was replaced before its replicas \
+                "up to {sends} confirmed message(s) may be lost: their primary failed or lost a replica before its replicas \
                  were known to have them, and they were not stored again"
             );
             let remedy =

@@ -5,7 +5,7 @@ mod queue;
 pub(crate) mod remedy;
 mod signatures;
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use core::fmt;
 
 pub(crate) use queue::Queue;
@@ -116,7 +116,8 @@ impl Diagnostic {
 
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(broker) = &self.broker {
+        let is_named = |broker: &Endpoint| self.message.split(' ').next() == Some(&broker.to_string());
+        if let Some(broker) = self.broker.as_ref().filter(|broker| !is_named(broker)) {
             write!(f, "{broker}: ")?;
         }
         match &self.remedy {

@@ -67,7 +67,10 @@ async fn confirm(broker: String, mut receipts: mpsc::UnboundedReceiver<(String, 
             Ok(settled) if settled.is_unconfirmed() => {}
             Ok(Settled::Ok) | Err(_) => {}
             Ok(Settled::Fenced) => {
-                tracing::warn!("{} was taken over by another consumer while it was handled here", one_line(&id))
+                tracing::warn!(
+                    "{} was taken over by another consumer or a drain while it was handled here",
+                    one_line(&id)
+                )
             }
             Ok(Settled::Lost(why)) => tracing::warn!("{broker}: cannot settle {}: {why}", one_line(&id)),
         }

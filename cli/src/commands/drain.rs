@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left};
 use flota_core::op::{OpError, Reject};
+use flota_tokio::Endpoint;
 use serde::Serialize;
 
 use crate::args::DrainArgs;
@@ -94,19 +95,22 @@ struct Row<'a> {
 }
 
 async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<&str>) -> Outcome {
-    let fail = |why| Failure::new("drain", format!("cannot continue draining {}: {why}", args.address));
+    let fail = |why| {
+        let address = drain.address();
+        Failure::new("drain", format!("cannot continue draining {address}: {}", explain(&why, &address)))
+    };
     let (mut moved, mut idle, mut before, mut last_line) = (0, 0, 0, String::new());
     loop {
         let begun = Instant::now();
-        let mut now = patiently(|| drain.look()).await.map_err(fail)?;
+        let mut now = patiently(drain, || drain.look()).await.map_err(fail)?;
         if now.is_empty() {
-            patiently(|| drain.copy_topic_settings()).await.map_err(fail)?;
-            now = patiently(|| drain.look()).await.map_err(fail)?;
+            patiently(drain, || drain.copy_topic_settings()).await.map_err(fail)?;
+            now = patiently(drain, || drain.look()).await.map_err(fail)?;
         }
         let (took, coverage, unrecognized) = (begun.elapsed(), admin.take_coverage(), drain.unrecognized_keys());
         let is_capped = is_capped(&now, &coverage);
         let moves = args.moves && !now.left.is_empty();
-        let step = if moves { patiently(|| drain.move_idle()).await.map_err(fail)? } else { 0 };
+        let step = if moves { patiently(drain, || drain.move_idle()).await.map_err(fail)? } else { 0 };
         moved = total([moved, step]);
         // Without CLIENT LIST, a falling count may be the only sign of a consumer.
         let is_falling = messages(&now) < std::mem::replace(&mut before, messages(&now));
@@ -129,8 +133,8 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
             warn_unrecognized(args, &unrecognized);
         }
         match event {
-            "empty" => return finished(args, &now, moved, namespace, &drain.other_namespaces()),
-            "stuck" => return Err(stuck(args, &now, is_capped)),
+            "empty" => return finished(args, drain, &now, moved, namespace),
+            "stuck" => return Err(stuck(args, &drain.address(), &now, is_capped)),
             _ if step == 0 => tokio::time::sleep(pause(&now, took)).await,
             _ => {}
         }
@@ -138,7 +142,7 @@ async fn wait(args: &DrainArgs, admin: &Admin, drain: &Drain, namespace: Option<
 }
 
 /// Repeats a step of the drain while a broker that it needs is unavailable, as during a failover.
-async fn patiently<T, F: Future<Output = Result<T, Error>>>(step: impl Fn() -> F) -> Result<T, Error> {
+async fn patiently<T, F: Future<Output = Result<T, Error>>>(drain: &Drain, step: impl Fn() -> F) -> Result<T, Error> {
     let mut failing_since = None;
     loop {
         match step().await {
@@ -146,6 +150,7 @@ async fn patiently<T, F: Future<Output = Result<T, Error>>>(step: impl Fn() -> F
                 if is_outage(&error) && failing_since.is_none_or(|since: Instant| since.elapsed() < PATIENCE) =>
             {
                 failing_since.get_or_insert_with(|| {
+                    let error = explain(&error, &drain.address());
                     tracing::warn!(code = "drain_retrying", "{error}; waiting for up to {PATIENCE:?}");
                     Instant::now()
                 });
@@ -153,6 +158,14 @@ async fn patiently<T, F: Future<Output = Result<T, Error>>>(step: impl Fn() -> F
             }
             result => return result,
         }
+    }
+}
+
+/// Describes an error of the drain of `source`. A target that is up can still be unfit, and a warning then gives the cause.
+pub(super) fn explain(error: &Error, source: &Endpoint) -> String {
+    match error {
+        Error::NoSuchBroker(target) if target != source => format!("broker {target} cannot take messages now"),
+        _ => error.to_string(),
     }
 }
 
@@ -248,7 +261,7 @@ fn progress(now: &Drained, moved: u64, is_capped: bool) -> String {
     }
 }
 
-fn finished(args: &DrainArgs, now: &Drained, moved: u64, namespace: Option<&str>, others: &[String]) -> Outcome {
+fn finished(args: &DrainArgs, drain: &Drain, now: &Drained, moved: u64, namespace: Option<&str>) -> Outcome {
     if !args.json {
         if now.kept > 0 {
             output::line(&format!(
@@ -261,22 +274,24 @@ fn finished(args: &DrainArgs, now: &Drained, moved: u64, namespace: Option<&str>
             Some(name) => {
                 (format!(" in the namespace {name}"), "drain its other namespaces before you stop the server")
             }
-            None if others.is_empty() => (String::new(), "you can now stop its announcer and the server"),
+            None if drain.other_namespaces().is_empty() => {
+                (String::new(), "you can now stop its announcer and the server")
+            }
             None => (" outside its namespaces".into(), "drain each with --namespace before you stop the server"),
         };
-        output::line(&format!("{} is empty{scope}{moved}: {next}", args.address))?;
+        output::line(&format!("{} is empty{scope}{moved}: {next}", drain.address()))?;
     }
     Ok(End::Done)
 }
 
-fn stuck(args: &DrainArgs, now: &Drained, is_capped: bool) -> Failure {
+fn stuck(args: &DrainArgs, address: &Endpoint, now: &Drained, is_capped: bool) -> Failure {
     if !args.json {
         // The failure is reported on standard error even if the table cannot be printed.
         let _ = print_left(now);
     }
     let failure = Failure::new(
         "not_empty",
-        format!("the drain is stuck: {} left on {}", message_count(messages(now), is_capped), args.address),
+        format!("the drain is stuck: {} left on {address}", message_count(messages(now), is_capped)),
     );
     failure.hint("start consumers for these messages, or run the command again with --move; --cancel returns the broker to service")
 }

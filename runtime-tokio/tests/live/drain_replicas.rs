@@ -155,4 +155,24 @@ async fn a_drain_continues_on_the_replica_that_replaces_its_source() {
     replica.ask(&["REPLICAOF", "NO", "ONE"]);
     empty(&drain).await;
     assert_eq!([&replica, &target].map(length), [0, 250]);
+    assert_eq!(drain.address(), replica.address.into());
+}
+
+#[tokio::test]
+async fn a_drain_does_not_finish_while_its_broker_has_a_second_primary() {
+    require_redis!();
+    let (source, rival, target) = (server(), server(), server());
+    let _replica = replica_of(&rival).await;
+    // A promoted replica that has restarted no longer names its predecessor, so only the store id connects the two.
+    for server in [&source, &rival] {
+        server.ask(&["SET", flota_core::key::STORE, "0123456789abcdef0123456789abcdef"]);
+    }
+    let (client, drain) = drain_first(&[&source, &rival, &target], 3).await;
+    let mut diagnostics = client.diagnostics();
+    assert!(within(drain.copy_topic_settings()).await.is_err());
+    within(async { while diagnostics.next().await.unwrap().code() != "drain_two_primaries" {} }).await;
+    rival.ask(&["REPLICAOF", "127.0.0.1", &source.address.port().to_string()]);
+    rival.ask(&["CLIENT", "KILL", "TYPE", "normal"]);
+    within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == 2)).await.unwrap();
+    within(drain.copy_topic_settings()).await.unwrap();
 }

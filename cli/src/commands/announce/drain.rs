@@ -17,6 +17,7 @@ use super::peers::Peers;
 use super::server::{Server, connect_quietly};
 use super::shutdown::Announcer;
 use super::space::Space;
+use crate::commands::drain::explain;
 use crate::output::count;
 
 /// The time after which every producer has noticed the drain mark.
@@ -202,7 +203,14 @@ impl<'a> Drainer<'a> {
 
     fn describe(&self, obstacle: Obstacle) -> String {
         match obstacle {
-            Obstacle::NoServer(error) => format!("the server is unavailable ({error})"),
+            Obstacle::NoServer(error) => {
+                match self.spaces.values().find_map(|space| space.failover_of(self.server.address())) {
+                    Some(state) => {
+                        format!("a failover ended the drain: {state}; the broker continues on its new primary")
+                    }
+                    None => format!("the server is unavailable ({error})"),
+                }
+            }
             Obstacle::NoTarget => self.peers.explain_absence(),
             Obstacle::Other(error) => error,
         }
@@ -233,7 +241,7 @@ impl<'a> Drainer<'a> {
         round.obstacle = errors.first().map(|error| match error {
             Error::LastBroker(_) => Obstacle::NoTarget,
             Error::NoSuchBroker(broker) if broker == address => Obstacle::NoServer(error.to_string()),
-            _ => Obstacle::Other(error.to_string()),
+            _ => Obstacle::Other(explain(error, address)),
         });
         self.has_target = !matches!(round.obstacle, Some(Obstacle::NoTarget));
         round

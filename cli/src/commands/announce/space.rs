@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flota_core::driver::{Admin, Drain, Error};
+use flota_core::output::UnreadyReason;
 use flota_tokio::{Client, Diagnostics, Endpoint};
 
 use super::contents::Contents;
 use super::drain::Stage;
 
 pub(super) struct Space {
+    client: Client,
     admin: Admin,
     /// `None` until the broker is marked, and after it has lost the mark.
     drain: Option<Drain>,
@@ -23,8 +25,8 @@ pub(super) struct Space {
 impl Space {
     pub(super) fn new(client: &Client) -> Self {
         drop(tokio::spawn(log_warnings(client.diagnostics())));
-        let admin = client.admin();
-        Self { admin, drain: None, is_quiet: false, has_copied_settings: false, is_finished: false }
+        let (client, admin) = (client.clone(), client.admin());
+        Self { client, admin, drain: None, is_quiet: false, has_copied_settings: false, is_finished: false }
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -33,6 +35,13 @@ impl Space {
 
     pub(super) fn has_copied_settings(&self) -> bool {
         self.has_copied_settings
+    }
+
+    /// Describes the failover that has made the server at `address` a replica or an old primary, if one has.
+    pub(super) fn failover_of(&self, address: &Endpoint) -> Option<String> {
+        let fleet = self.client.fleet();
+        let why = fleet.iter().find(|broker| broker.address == *address)?.unready.as_ref()?;
+        (why.reason == UnreadyReason::Replica).then(|| why.detail.to_string())
     }
 
     pub(super) async fn mark(&mut self, address: &Endpoint, lifetime: Duration) -> Result<(), Error> {

@@ -91,6 +91,25 @@ fn drain_on_stop_leaves_a_replica_alone_and_fails_only_without_its_primary() {
 }
 
 #[test]
+fn a_drain_on_stop_names_the_failover_that_ends_it() {
+    require_redis!();
+    let (network, old, other) = (Network::new(), server(&[]), server(&[]));
+    let new = replica_of(old.address);
+    let announcer = network.announce(&old, &["--drain-on-stop", "600s", "--broker", &other.address()]);
+    network.wait_for("ready", &old);
+    // Without a target the drain cannot finish first.
+    run(&["send", "t", "m", "--broker", &old.address()], b"").succeeded();
+    other.text(&["CONFIG", "SET", "maxmemory", "1"]);
+    announcer.signal("TERM");
+    eventually(|| new.text(&["EXISTS", flota_core::key::DRAINING]), |exists| exists == "1");
+    promote(&new);
+    follow(&old, new.address);
+    old.text(&["CLIENT", "KILL", "TYPE", "normal"]);
+    let said = announcer.ended();
+    assert!(said.code() == 1 && said.err.contains("a failover ended the drain"), "{said:?}");
+}
+
+#[test]
 fn every_promotion_ends_a_drain_that_the_old_primary_began() {
     require_redis!();
     const MARK: &str = "streaming:mq:draining";

@@ -87,6 +87,8 @@ pub struct Drain {
     is_for_shutdown: bool,
     /// The store id and the mark of the broker, by which its promoted replica is recognized.
     identity: Mutex<Option<(String, u64)>>,
+    /// The replica that had replaced the server at `address` when the drain last looked.
+    successor: Mutex<Option<Endpoint>>,
     /// Whether every producer that could still send has been disconnected.
     has_disconnected: AtomicBool,
     history: Mutex<History>,
@@ -227,6 +229,7 @@ impl Drain {
             prefixes: [PREFIX.into()].into(),
             is_for_shutdown: false,
             identity: Mutex::new(None),
+            successor: Mutex::new(None),
             has_disconnected: AtomicBool::new(false),
             history: Mutex::new(History::default()),
             unordered: Mutex::new(Unordered::default()),
@@ -242,6 +245,12 @@ impl Drain {
     pub fn with_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefixes.push(prefix.into());
         self
+    }
+
+    /// The address of the server that is being drained. After a failover it is that of the promoted replica.
+    #[must_use]
+    pub fn address(&self) -> Endpoint {
+        self.successor.lock().clone().unwrap_or_else(|| self.address.clone())
     }
 
     /// The lists and delayed sets that the last [`look`](Self::look) could not read or did not recognize as list queues.
@@ -393,6 +402,7 @@ impl Drain {
     /// The draining broker: the server at its address, or else the replica that has replaced it.
     async fn source(&self) -> Result<Broker, Error> {
         let (found, identity) = (self.admin.broker_at(&self.address).await, self.identity.lock().clone());
+        self.successor.lock().take_if(|_| found.is_ok());
         let (Err(Error::NoSuchBroker(_)), Some((store, marked_at_ms))) = (&found, identity) else { return found };
         for broker in self.admin.ready_in(&self.admin.client.fleet()) {
             let is_same =
@@ -401,6 +411,7 @@ impl Drain {
                 let address = &broker.info.address;
                 let message = alloc::format!("{address} has replaced {}, so the drain continues there", self.address);
                 self.warn(Diagnostic::warning("drain_follows_failover", message).with_broker(address.clone()));
+                *self.successor.lock() = Some(address.clone());
                 return Ok(broker);
             }
         }

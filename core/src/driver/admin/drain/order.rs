@@ -43,16 +43,22 @@ impl Unordered {
 }
 
 impl Drain {
-    /// Restores the order of the keys that have been moved in one topic, or in all.
+    /// Restores the order of the keys that have been moved in one topic, or in all at the end of the drain.
     pub(super) async fn restore_order(&self, targets: &Targets, topic: Option<&str>) -> Result<(), Error> {
         let mut streams: Vec<_> = self.unordered.lock().0.keys().cloned().collect();
         streams
             .retain(|(name, ..)| topic.is_none_or(|topic| topic == name) && !self.is_mutant(Mutant::DrainSkipsReorder));
         for at in streams {
-            // A target that is unavailable keeps its entry, because it may return before the drain ends.
-            let Some(target) = targets.iter().find(|target| target.seed == at.1) else { continue };
+            let Some(target) = targets.iter().find(|target| target.seed == at.1) else {
+                // An unavailable target keeps its entry, and the end of the drain waits for its failover.
+                let awaited = targets.awaited(at.1, &mut self.history.lock()).filter(|_| topic.is_none());
+                awaited.map_or(Ok(()), |address| Err(Error::NoSuchBroker(address)))?;
+                continue;
+            };
             let Some(appended) = self.unordered.lock().0.get(&at).cloned() else { continue };
             appended.restore_order(&target.broker, &at.2).await?;
+            // If a failover undoes the new order, the entry makes the drain repeat it on the successor.
+            target.confirm(self).await?;
             self.unordered.lock().0.remove(&at);
         }
         Ok(())

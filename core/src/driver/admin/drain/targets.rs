@@ -207,8 +207,8 @@ impl Targets {
                 None => Error::NoSuchBroker(address),
             };
             // Producers keep the key on a broker that fails over, so its older messages must get there too.
-            let may_return = !(is_full(&error) || matches!(error, Error::NoRoom(_)))
-                && self.now_ms.abs_diff(*history.outages.entry(seed).or_insert(self.now_ms)) < self.patience_ms;
+            let may_return =
+                !(is_full(&error) || matches!(error, Error::NoRoom(_))) && self.awaited(seed, history).is_some();
             if may_return || (is_pinned && self.keeps_keys_together) {
                 return Err(error);
             }
@@ -221,6 +221,13 @@ impl Targets {
         picked.ok_or_else(|| {
             failed.values().find(|error| !is_full(error)).cloned().unwrap_or_else(|| Error::NoRoom(topic.into()))
         })
+    }
+
+    /// The address of an unavailable target, as long as a failover could bring it back.
+    pub(super) fn awaited(&self, seed: u64, history: &mut History) -> Option<Endpoint> {
+        let since_ms = *history.outages.entry(seed).or_insert(self.now_ms);
+        let (address, _) = history.targets.get(&seed)?;
+        (self.now_ms.abs_diff(since_ms) < self.patience_ms).then(|| address.clone())
     }
 
     /// The indexes of the two targets on which consumers look up whether a message has been handled.

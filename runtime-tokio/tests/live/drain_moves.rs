@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use flota_tokio::op::{Order, Retention};
 use flota_tokio::topic::When;
-use flota_tokio::{Client, Drain, Error, Letters, Message, Position};
+use flota_tokio::{Client, Config, Drain, Error, Letters, Message, Position};
 
-use crate::support::{Redis, client_of, eventually, require_redis, stream, within};
+use crate::support::{Redis, client_of, client_with, eventually, require_redis, stream, within};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const REGISTRY: &str = "streaming:mq:topic:t:groups";
@@ -178,6 +178,25 @@ async fn a_resumed_group_handles_its_moved_backlog_first() {
         assert_eq!(std::mem::replace(&mut next[number % 4], number + 4), number);
         job.done();
     }
+}
+
+#[tokio::test]
+async fn a_resumed_group_without_a_moved_backlog_does_not_wait_for_a_lease_renewal() {
+    require_redis!();
+    let servers = Redis::several(1, &[]);
+    // No timer of the lease fires within the test's patience.
+    let mut config = Config::brokers([servers[0].address()]).unwrap();
+    config.timing.block = Duration::from_secs(600);
+    let client = client_with(config).await;
+    let group = client.topic("t").group("paused").order(Order::Key).claim_after(Duration::from_secs(600));
+    let mut jobs = within(group.subscribe()).await.unwrap();
+    eventually(|| servers[0].text(&["HKEYS", "streaming:mq:lease:t:paused:own"]), |owned| owned == "0").await;
+    let mut diagnostics = client.diagnostics();
+    within(client.admin().pause_group("t", "paused")).await.unwrap();
+    while within(diagnostics.next()).await.unwrap().code() != "group_paused" {}
+    send(&servers[0], 0..1).await;
+    within(client.admin().resume_group("t", "paused")).await.unwrap();
+    assert_eq!(within(jobs.next()).await.unwrap().body(), &b"0"[..]);
 }
 
 #[tokio::test]

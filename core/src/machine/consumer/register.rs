@@ -171,6 +171,8 @@ impl Consumer {
         }
         reader.registration.stage = Stage::Live;
         reader.fetch.restart();
+        // A takeover that became due during the registration would otherwise wait for the next lease renewal.
+        reader.wake_lease();
         self.join_sharing(at, cx);
         self.scan(at, cx);
         self.poll_due(at, cx);

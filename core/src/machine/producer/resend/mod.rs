@@ -33,6 +33,8 @@ use crate::timers::TimerSlot;
 const MARK_EVERY: Duration = Duration::from_millis(100);
 /// The same for a broker without replicas.
 const MARK_EVERY_WITHOUT_REPLICAS: Duration = Duration::from_secs(5);
+/// How long after its restart a primary is expected to get its replicas back, and is marked at the faster rate.
+const REPLICAS_RETURN_WITHIN: Duration = Duration::from_secs(30);
 /// The time between two checks of kept sends, when no new ones are confirmed. Replicas acknowledge once a second.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long after its promotion a successor is seen: its announcer, or this client, dials it at least once a second.
@@ -65,6 +67,8 @@ struct Primary {
     marked: u64,
     is_asking: bool,
     asked_at: Mono,
+    /// Until when the replicas that the store had before a restart are expected back.
+    expects_replicas_until: Mono,
     away_since: Option<Mono>,
     is_demoted: bool,
     /// The application waits to learn whether this many sends have survived.
@@ -141,6 +145,7 @@ impl Primary {
             _ if self.is_asking || self.away_since.is_some() || self.journal.history().is_empty() => return,
             _ if self.verifying > self.marked => Duration::ZERO,
             (true, true) => MARK_EVERY,
+            (true, false) if cx.now.mono < self.expects_replicas_until => MARK_EVERY,
             (true, false) => MARK_EVERY_WITHOUT_REPLICAS,
             (false, _) if self.journal.kept_bytes() > 0 => CHECK_EVERY,
             (false, _) => return,
@@ -196,6 +201,7 @@ impl Producer {
     /// Starts or resumes the journal of a ready broker, and sends again what its server lacks of earlier servers' sends.
     pub(crate) fn on_primary(&mut self, broker: BrokerId, identity: &Identity, lineage: &Lineage, cx: &mut Cx<'_>) {
         self.follow_successor(identity.store_id(), lineage, Some(broker), cx);
+        let mut was_replaced = false;
         if let Some(known) = self.resends.primaries.get_mut(broker) {
             let (before, history) = (&known.identity, known.journal.history());
             let is_same_server = is_same_process(before.run_id(), identity.run_id())
@@ -205,13 +211,17 @@ impl Producer {
             if is_same_server && !is_promoted && !known.is_demoted {
                 (known.identity, known.first_history, known.away_since) =
                     (identity.clone(), lineage.id().clone(), None);
-                return known.schedule(broker, cx);
+                known.schedule(broker, cx);
+                return self.resends.note_rivals(identity.store_id());
             }
+            was_replaced = known.is_demoted && !is_promoted && before.store_id() == identity.store_id();
             known.is_demoted |= is_promoted;
             let fork = lineage.fork_from(history);
             self.resend(broker, fork, cx);
         }
-        let primary = Primary {
+        let of_store = |known: &Primary| known.identity.store_id() == identity.store_id();
+        let had_replicas = self.resends.primaries.iter().any(|(_, known)| of_store(known) && known.journal.keeps());
+        let mut primary = Primary {
             identity: identity.clone(),
             first_history: lineage.id().clone(),
             journal: Journal::new(lineage, cx.now.mono),
@@ -219,11 +229,16 @@ impl Producer {
             marked: 0,
             is_asking: false,
             asked_at: cx.now.mono,
+            expects_replicas_until: cx.now.mono + if had_replicas { REPLICAS_RETURN_WITHIN } else { Duration::ZERO },
             away_since: None,
             is_demoted: false,
             verifying: 0,
             timer: None,
         };
+        if was_replaced {
+            // Its successor is down or has restarted, and may still be the one that Sentinel keeps.
+            primary.journal.on_rival_seen();
+        }
         self.remove_primary(broker, cx);
         self.resends.primaries.insert(broker, primary);
         self.resends.note_rivals(identity.store_id());

@@ -286,9 +286,9 @@ impl Judge {
     }
 
     /// Turns on the oracles for planned operations. Call it after [`expect_replication`](Self::expect_replication).
-    pub(crate) fn expect_planned(&mut self, planned: &Planned) {
+    pub(crate) fn expect_planned(&mut self, planned: &Planned, shutdown_drain_ms: Option<u64>) {
         self.ledger.expect_planned(planned);
-        self.oracles.extend(planned::oracles(planned));
+        self.oracles.extend(planned::oracles(planned, shutdown_drain_ms));
     }
 
     pub(crate) fn on_signed(&mut self, signed: &Signed) {

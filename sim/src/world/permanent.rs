@@ -38,7 +38,7 @@ impl World {
             self.judge.expect_replication(&self.k.plan);
         }
         if let Some(planned) = &extensions.planned {
-            self.judge.expect_planned(planned);
+            self.judge.expect_planned(planned, extensions.shutdown_drain_ms);
             self.begin_planned(planned);
         }
         if self.k.plan.faults.is_empty() && extensions.permanent_faults.is_empty() {

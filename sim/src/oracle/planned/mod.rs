@@ -11,8 +11,8 @@ use crate::seen::Item;
 /// How long services need to reconnect after a fault or a failover, in microseconds.
 const RECOVERY_US: u64 = 4_000_000;
 
-pub(super) fn oracles(planned: &Planned) -> [Box<dyn Oracle>; 2] {
-    [Box::new(retired::Retired::new(planned)), Box::new(moved::Moved::new(planned))]
+pub(super) fn oracles(planned: &Planned, shutdown_drain_ms: Option<u64>) -> [Box<dyn Oracle>; 2] {
+    [Box::new(retired::Retired::new(planned)), Box::new(moved::Moved::new(planned, shutdown_drain_ms))]
 }
 
 fn work<'a>(item: Item, scene: &Scene<'a>) -> Option<&'a Work> {

@@ -1,9 +1,9 @@
 //! Invariant 75: a moved message keeps its attempt number, due time, expiry, deduplication record and place in its key's
 //! order.
 //!
-//! Order is judged for ordered groups that received nothing during the drains. It is not judged if a drain or a producer
-//! restarted or a server was down or full during the drains, or for a key that its producer moved away from a broker that was
-//! not draining. Attempts and deduplication are not judged for a delivery that a failover or a fault may have left unrecorded.
+//! Order is judged for ordered groups that did not run during the drains. It is not judged if a drain or a producer restarted
+//! or a server was down or full during the drains, or for a key that its producer moved away from a broker that was not
+//! draining. Attempts and deduplication are not judged for a delivery that a failover or a fault may have left unrecorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +18,8 @@ use crate::seen::{Given, Hand, Host, Item, Operated, Seen, What, Word};
 #[derive(Default)]
 pub(super) struct Moved {
     planned: Planned,
+    /// The time limit of drains for shutdown.
+    shutdown_drain_ms: Option<u64>,
     /// The messages and groups with a settlement that a failover may have undone.
     undone: BTreeSet<(Item, u8)>,
     /// When the drain of each broker succeeded.
@@ -28,7 +30,7 @@ pub(super) struct Moved {
     last: BTreeMap<(Item, u8), (u32, Hand)>,
     /// The processes that began a clean shutdown, which releases messages without counting the attempt.
     stopping: BTreeSet<(u32, u32)>,
-    /// The groups that received a message during the drains, by topic and group.
+    /// The groups that were resumed or received a message during the drains, by topic and group.
     ran: BTreeSet<(u8, u8)>,
     /// The newest message that a group has received and its broker, by topic, group and key.
     newest: BTreeMap<(u8, u8, u8), (Item, u32)>,
@@ -47,6 +49,10 @@ impl Oracle for Moved {
         let broken = match (seen.host, &seen.what) {
             (_, What::Operated(Operated::Emptied(server))) => {
                 self.drained.insert(self.planned.broker_of(*server), seen.at);
+                None
+            }
+            (_, What::Operated(Operated::Resuming(topic, group))) if self.is_draining(scene) => {
+                self.ran.insert((*topic, *group));
                 None
             }
             (Host::Service(service), What::Stopping { .. }) => {
@@ -89,8 +95,8 @@ impl Oracle for Moved {
 }
 
 impl Moved {
-    pub(super) fn new(planned: &Planned) -> Self {
-        Self { planned: planned.clone(), ..Self::default() }
+    pub(super) fn new(planned: &Planned, shutdown_drain_ms: Option<u64>) -> Self {
+        Self { planned: planned.clone(), shutdown_drain_ms, ..Self::default() }
     }
 
     /// Counts reads and claims, and checks the acknowledgement of a message that no handler has received.
@@ -169,8 +175,9 @@ impl Moved {
         let newest = self.newest.entry((work.topic, group, work.key?)).or_insert((item, broker));
         let ((other, home), items) = (*newest, &scene.ledger.items);
         *newest = (item, broker).max(*newest);
-        // A drain does not wait for a key's new home while that broker fails over. It uses the next one.
-        if home != broker && self.planned.failovers.iter().any(|failover| failover.broker == home) {
+        // A drain that is out of time does not wait for a key's new home to fail over. It uses the next broker.
+        let has_failover = self.planned.failovers.iter().any(|failover| failover.broker == home);
+        if (home != broker && has_failover && self.has_hurried(scene)) || has_expired_copy(item, scene) {
             return None;
         }
         verdict.mark("a key's order was checked after a drain");
@@ -180,6 +187,14 @@ impl Moved {
             return None;
         };
         (*confirmed < sent).then(|| format!("after {other}, a later message of its key"))
+    }
+
+    /// Whether a drain for shutdown reached the stage in which it moves all messages.
+    fn has_hurried(&self, scene: &Scene<'_>) -> bool {
+        drains(scene).filter(|(broker, _)| !self.planned.by_hand.contains(broker)).any(|(broker, from)| {
+            let end = self.drained.get(&broker).unwrap_or(&scene.at);
+            self.shutdown_drain_ms.is_some_and(|ms| from + ms * 1_000 <= *end)
+        })
     }
 
     /// Whether the producer moved the key of `item` away from a broker that was not draining.
@@ -202,6 +217,15 @@ impl Moved {
     fn is_near_failover(&self, at: u64) -> bool {
         let mut risks = self.planned.failovers.iter().map(|failover| self.planned.at_risk(failover));
         risks.any(|risk| *risk.start() <= at + SLACK_US && at <= risk.end() + RECOVERY_US)
+    }
+}
+
+/// Whether a message was sent again and its first copy, which kept its place in the order, has expired.
+fn has_expired_copy(item: Item, scene: &Scene<'_>) -> bool {
+    let expires_ms = work(item, scene).and_then(|work| work.expires_ms);
+    match (&scene.ledger.items[item.0 as usize].stores[..], expires_ms) {
+        ([(.., first), _, ..], Some(ms)) => first + ms * 1_000 <= scene.at + SLACK_US,
+        _ => false,
     }
 }
 

@@ -16,14 +16,15 @@ use flota_core::diagnostic::Diagnostic;
 use super::super::copies::SLACK_US;
 use super::super::hands::group_number;
 use super::super::{ItemState, Oracle, Scene, Verdict};
-use super::{first_drain, has_fault, work};
+use super::{drains, first_drain, has_fault, work};
 use crate::broker::Change;
 use crate::plan::{Plan, Planned, Trouble, Work};
 use crate::seen::{Given, Host, Item, Operated, Seen, What};
 
-/// How long after a demotion a producer may still be sending messages again, in microseconds. A key whose broker is
-/// draining first waits 6 s for its next one.
-const RESEND_US: u64 = 9_000_000;
+/// How long after a demotion a producer may still be sending messages again, in microseconds.
+const RESEND_US: u64 = 3_000_000;
+/// How long a key waits at each draining broker before it moves to the next one, in microseconds.
+const REHOME_US: u64 = 6_000_000;
 /// The time in which a promoted replica is announced and services leave the old primary, in microseconds.
 const LEAVE_US: u64 = 3_000_000;
 /// A topic keeps acknowledged messages for longer than this, in microseconds.
@@ -188,10 +189,12 @@ impl Retired {
         if scene.ledger.is_replicated(item, scene.plan) && !pair.has_second {
             return false;
         }
+        let is_keyed = work(item, scene).is_some_and(|work| work.key.is_some());
+        let resend_us = RESEND_US + if is_keyed { REHOME_US * drains(scene).count() as u64 } else { 0 };
         let failovers = self.planned.failovers.iter().filter(|failover| failover.broker == pair.broker);
         failovers.map(|failover| self.planned.at_risk(failover)).filter(|risk| risk.contains(&stored)).any(|risk| {
             self.reported.get(&state.service).is_some_and(|at| *at > stored)
-                || self.ends.range((state.service, stored)..=(state.service, risk.end() + RESEND_US)).next().is_some()
+                || self.ends.range((state.service, stored)..=(state.service, risk.end() + resend_us)).next().is_some()
         })
     }
 }

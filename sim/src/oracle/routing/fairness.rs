@@ -39,6 +39,8 @@ struct Share {
     /// The sends that passed the broker while it had yet to answer a registration. They become `owed` if the reply is
     /// late or lost, or if the sends that waited for it show that the broker was behind.
     passed_while_asked: u64,
+    /// The sends confirmed since then and before the reply. They added to the load of those that waited for it.
+    ended_while_asked: usize,
     /// The unkeyed sends since the count began, without those that may have made up for a lost turn.
     received: u64,
     /// All unkeyed sends since the count began, plus the turns that the broker may have lost.
@@ -67,9 +69,12 @@ impl Fairness {
     pub(super) fn on_ended(&mut self, broker: u32, accepted_at: u64, now: u64) {
         let share = self.brokers.entry(broker).or_default();
         let is_late = now - accepted_at > PROMPT_US;
-        let passed = std::mem::take(&mut share.passed_while_asked);
-        if is_late || share.unconfirmed.len() > self.limit {
-            share.owed += passed;
+        if share.passed_while_asked > 0 && !is_late && !share.registrations.is_empty() {
+            share.ended_while_asked += 1;
+        } else {
+            let passed = std::mem::take(&mut share.passed_while_asked);
+            let load = share.unconfirmed.len() + std::mem::take(&mut share.ended_while_asked);
+            share.owed += if is_late || load > self.limit { passed } else { 0 };
         }
         if let Some(at) = share.unconfirmed.iter().position(|other| *other == accepted_at) {
             share.unconfirmed.remove(at);
@@ -92,6 +97,7 @@ impl Fairness {
         let is_late = share.registrations.pop_front().is_some_and(|written_at| now - written_at > PROMPT_US);
         if is_late || is_lost {
             share.owed += std::mem::take(&mut share.passed_while_asked);
+            share.ended_while_asked = 0;
         }
     }
 

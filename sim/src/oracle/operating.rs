@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use flota_core::reply::StreamId;
 
+use super::hands::group_number;
 use super::{Oracle, Scene, Verdict};
 use crate::broker::{Change, Why};
 use crate::plan::{Chore, Plan};
-use crate::seen::{Delivered, Given, Host, Item, Operated, Seen, What};
+use crate::seen::{Delivered, Given, Host, Item, Operated, Seen, What, Word};
 
 /// The number of messages that a drain moves at once. One interruption may leave that many on two brokers.
 const PAGE: u32 = 100;
@@ -27,6 +28,8 @@ pub(crate) struct Operating {
     /// The messages that each group has handled.
     handled: BTreeSet<(Item, u8)>,
     emptied: BTreeSet<u32>,
+    /// Whether each group was created only after a drain, which does not move the messages that the others have handled.
+    is_late: BTreeMap<u8, bool>,
     /// The start of each pause, by topic and group.
     paused: BTreeMap<(u8, u8), u64>,
     /// The number of active faults. `troubled_at` is the end of the last one.
@@ -59,7 +62,7 @@ impl Oracle for Operating {
                 self.emptied.remove(&broker);
             }
             (Host::Broker(broker), What::Changed(change)) if !super::consumer::is_recovering(scene.ledger, broker) => {
-                self.judge_emptied(broker, change, seen, verdict);
+                self.judge_emptied(broker, change, seen, scene, verdict);
                 self.count(broker, change, seen, scene, verdict);
             }
             _ => {}
@@ -92,7 +95,8 @@ impl Oracle for Operating {
                 continue;
             }
             let topic = scene.plan.work.get(item.0 as usize).map(|work| work.topic);
-            if let Some(group) = groups(scene.plan, topic).find(|group| !self.handled.contains(&(item, *group))) {
+            let mut owed = groups(scene.plan, topic).filter(|group| self.is_late.get(group) != Some(&true));
+            if let Some(group) = owed.find(|group| !self.handled.contains(&(item, *group))) {
                 verdict.fail(62, scene.at, Host::World, || {
                     format!("{item} is lost: group g{group} did not handle it and it is not a dead letter")
                 });
@@ -139,7 +143,18 @@ impl Operating {
         }
     }
 
-    fn judge_emptied(&self, broker: u32, change: &Change, seen: &Seen, verdict: &mut Verdict) {
+    fn judge_emptied(&mut self, broker: u32, change: &Change, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
+        if let Change::Group { group, .. } = change
+            && let Some(group) = group_number(group)
+        {
+            self.is_late.entry(group).or_insert(!self.emptied.is_empty());
+        }
+        // A late group reads what retention has kept on an emptied broker, and may retry or dead-letter it.
+        if self.is_late.values().any(|is_late| *is_late)
+            && matches!(scene.ledger.hands.running(broker), Some(Word::Script(_)))
+        {
+            return;
+        }
         let stores =
             matches!(change, Change::Added { .. } | Change::Field { value: Some(_), .. } if is_message(change));
         if stores && self.emptied.contains(&broker) {

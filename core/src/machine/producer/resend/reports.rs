@@ -66,8 +66,8 @@ impl Reports {
         }
         if let Some((sends, broker)) = self.lost.take() {
             let message = format!(
-                "up to {sends} confirmed message(s) may be lost: their primary failed or lost a replica before its replicas \
-                 were known to have them, and they were not stored again"
+                "up to {sends} confirmed message(s) may be lost: their primary failed or may have been replaced before \
+                 its replicas were known to have them, and they were not stored again"
             );
             let remedy =
                 "send the latest messages again; to prevent this, have every replica confirm sends (--replicas)";

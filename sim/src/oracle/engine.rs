@@ -25,8 +25,6 @@ struct Drive {
     /// Whether this turn had an input that can make a timer due immediately: a rejected datagram, whose report may be
     /// overdue, or a stop without a grace period.
     hastens: bool,
-    /// When the first and the last reply of this turn arrived. A timer that the first one arms can be due by the last.
-    replies_at: Option<(u64, u64)>,
     /// The start of the one-second window in which timeouts without output are counted.
     idle_from: u64,
     idle_timeouts: u64,
@@ -70,13 +68,13 @@ impl Oracle for Driving {
     }
 }
 
+/// The inputs of one turn are less than this many microseconds apart.
+const TURN_US: u64 = 200;
+
 impl Drive {
     fn see(&mut self, host: Host, what: &What, scene: &Scene<'_>, verdict: &mut Verdict) {
         match what {
             What::Heard { .. } | What::Unsubscribing(_) | What::Stopping { .. } => self.hastens = true,
-            What::Replied(_) => {
-                self.replies_at = Some((self.replies_at.map_or(scene.at, |(first, _)| first), scene.at))
-            }
             What::Dialled { .. } => self.lines += 1,
             What::Closed { line, .. } | What::HungUp(line) => {
                 self.lines = self.lines.saturating_sub(1);
@@ -113,7 +111,7 @@ impl Drive {
                     verdict.mark("short write");
                 }
                 self.wait = Some(*wait);
-                (self.hastens, self.replies_at) = (false, None);
+                self.hastens = false;
             }
             _ => {}
         }
@@ -126,7 +124,8 @@ impl Drive {
         let Some(wait) = turn.wait.filter(|wait| *wait <= now) else { return };
         let text = if time_passed {
             "although it has just handled a timeout"
-        } else if self.replies_at.is_some_and(|(first, last)| now.0 - wait.0 < last - first) {
+        } else if turn.inputs > 1 && (1..TURN_US).contains(&(now.0 - wait.0)) {
+            // An early input of the turn armed this timer for a time before the last one.
             return;
         } else if !self.hastens && self.wait.is_some_and(|before| before.is_none_or(|before| before > now)) {
             "although no timer was due before the input"

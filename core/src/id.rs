@@ -231,11 +231,21 @@ impl<K: Id, V> Slab<K, V> {
 
     /// Removes and returns the value. The id is stale from then on.
     pub fn remove(&mut self, key: K) -> Option<V> {
+        self.vacate(key, Option::take)?
+    }
+
+    /// Like [`remove`](Self::remove), but drops the value in place, which saves copying a large one.
+    pub(crate) fn discard(&mut self, key: K) {
+        self.vacate(key, |value| *value = None);
+    }
+
+    #[inline]
+    fn vacate<T>(&mut self, key: K, empty: impl FnOnce(&mut Option<V>) -> T) -> Option<T> {
         let slot = self.slots.get_mut(self.share.slot(key.index())?)?;
-        if slot.generation != key.generation() {
+        if slot.generation != key.generation() || slot.value.is_none() {
             return None;
         }
-        let value = slot.value.take()?;
+        let value = empty(&mut slot.value);
         self.len -= 1;
         // Retire a slot whose generations are exhausted, so that no id is ever reused.
         if let Some(next) = slot.generation.checked_add(1) {

@@ -180,8 +180,17 @@ impl Producer {
     }
 
     pub(super) fn finish(&mut self, op: OpId, result: Result<Outcome, OpError>, cx: &mut Cx<'_>) {
-        if let Some(Pending::Send(mut sending)) = self.ops.remove(op) {
-            self.key_queues.leave(&mut sending);
+        // The send is changed and dropped in place, because each move of it is a call of `memcpy`.
+        let mut was_repeated = false;
+        if let Some(Pending::Send(sending)) = self.ops.get_mut(op) {
+            self.key_queues.leave(sending);
+            if sending.queued {
+                self.waiting -= 1;
+                let freed = if cx.mutant(Mutant::BacklogBytesLeaked) { 0 } else { sending.bytes };
+                self.waiting_bytes = self.waiting_bytes.saturating_sub(freed);
+                self.deadlines.remove(&(sending.deadline, op));
+            }
+            was_repeated = sending.ambiguous.is_some() || sending.resent_from.is_some();
             match sending.broker {
                 Some(broker) if result.is_ok() => {
                     if let Some(change) = self.rotations.of(sending.replicas).on_confirmed(broker, 1, cx.now.mono) {
@@ -191,22 +200,15 @@ impl Producer {
                 Some(broker) => self.rotations.of(sending.replicas).on_failed(broker, 1),
                 None => {}
             }
-            if sending.queued {
-                self.waiting -= 1;
-                let freed = if cx.mutant(Mutant::BacklogBytesLeaked) { 0 } else { sending.bytes };
-                self.waiting_bytes = self.waiting_bytes.saturating_sub(freed);
-                self.deadlines.remove(&(sending.deadline, op));
-            }
-            let is_resend = sending.resent_from.is_some();
-            if is_resend {
-                self.on_resent(&sending, result.is_ok(), cx);
-            }
-            if let Ok(Outcome::Stored(stored)) = &result {
-                self.on_stored(stored.broker, sending, cx);
-            }
-            if is_resend {
-                return;
-            }
+        }
+        let keeper = match &result {
+            Ok(Outcome::Stored(stored)) => self.count_stored(stored.broker, cx).then_some(stored.broker),
+            _ => None,
+        };
+        if !was_repeated && keeper.is_none() {
+            self.ops.discard(op);
+        } else if !self.finish_in_doubt(op, result.is_ok(), keeper, cx) {
+            return;
         }
         cx.event(Event::Done { op, result });
     }

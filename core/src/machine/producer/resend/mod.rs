@@ -21,7 +21,7 @@ use super::{Pending, Producer, Sending, To};
 use crate::command::Command;
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Lineage, Replica, Route, Timer, is_same_process};
-use crate::id::{BrokerId, Table};
+use crate::id::{BrokerId, OpId, Table};
 use crate::mutant::Mutant;
 use crate::reply::Reply;
 use crate::send::Policy;
@@ -173,25 +173,43 @@ impl Primary {
 }
 
 impl Producer {
-    /// Records a send that `broker` has confirmed.
+    /// Counts a send that `broker` has confirmed, and returns whether its journal keeps sends.
     #[inline]
-    pub(super) fn on_stored(&mut self, broker: BrokerId, sending: Sending, cx: &mut Cx<'_>) {
-        if let Some(first) = &sending.ambiguous {
-            self.resends.reports.on_repeated(first, cx);
-        }
-        let Some(primary) = self.resends.primaries.get_mut(broker) else { return };
+    pub(super) fn count_stored(&mut self, broker: BrokerId, cx: &mut Cx<'_>) -> bool {
+        let Some(primary) = self.resends.primaries.get_mut(broker) else { return false };
         primary.journal.count();
         if primary.journal.confirmed() == primary.asked + 1 {
             primary.schedule(broker, cx);
         }
-        if primary.journal.keeps() {
+        primary.journal.keeps()
+    }
+
+    /// Removes a send that was repeated, or that the journal of `keeper` keeps. Returns whether the application still waits
+    /// for its result.
+    #[cold]
+    pub(super) fn finish_in_doubt(
+        &mut self,
+        op: OpId,
+        is_stored: bool,
+        keeper: Option<BrokerId>,
+        cx: &mut Cx<'_>,
+    ) -> bool {
+        let Some(Pending::Send(sending)) = self.ops.remove(op) else { return true };
+        let is_resend = sending.resent_from.is_some();
+        if is_resend {
+            self.on_resent(&sending, is_stored, cx);
+        }
+        if let Some(first) = sending.ambiguous.as_ref().filter(|_| is_stored) {
+            self.resends.reports.on_repeated(first, cx);
+        }
+        if let Some(broker) = keeper {
             self.resends.keep(broker, sending, cx);
         }
+        !is_resend
     }
 
     /// Records the result of a resend. The application has had its result, so a failure can only be reported.
-    #[cold]
-    pub(super) fn on_resent(&mut self, sending: &Sending, is_stored: bool, cx: &mut Cx<'_>) {
+    fn on_resent(&mut self, sending: &Sending, is_stored: bool, cx: &mut Cx<'_>) {
         self.resends.open = (self.resends.open.0 - 1, self.resends.open.1 - sending.bytes);
         if let Some(first) = sending.resent_from.as_ref().filter(|_| !is_stored && cx.now.mono < sending.expires) {
             self.resends.reports.on_lost(1, first, cx);

@@ -200,6 +200,8 @@ async fn a_client_that_closes_before_it_can_see_the_failover_reports_its_sends()
     for is_promoted in [false, true] {
         let old = server(&[]);
         let new = replica_of(old.address);
+        // The primary lists its replica as online only some time after the replica reports the link as up.
+        replicate(&old, &new);
         let client = connect(Config::brokers([old.address()]).unwrap()).await.unwrap();
         within(client.ready()).await.unwrap();
         if is_promoted {

@@ -142,6 +142,10 @@ fn brokers_that_stop_together_move_everything_to_the_one_that_stays() {
     let consumer = Running::start(&["consume", "t", "-g", "g", "--max", &backlog, "--broker", &staying.address()]);
     let received = consumer.ended().succeeded().text();
     assert_eq!(distinct(&received), distinct(&sent));
+    for key in ["a", "b", "c"] {
+        let numbers = received.lines().filter_map(|line| line.strip_prefix(key)?.parse::<u32>().ok());
+        assert!(numbers.is_sorted(), "key {key} is out of order");
+    }
 }
 
 #[test]

@@ -25,6 +25,17 @@ async fn send(server: &Redis, numbers: Range<u32>) {
     assert!(within(topic.send_all(messages)).await.iter().all(Result::is_ok));
 }
 
+/// Stores the numbers like [`send`], a millisecond apart, and changes to the next server after every `turn` of them.
+fn store_in_turns(servers: &[Redis], numbers: Range<u32>, turn: u32) {
+    let start_ms = servers[0].ask(&["TIME"])[0].parse::<u64>().unwrap() * 1_000 - u64::from(numbers.end);
+    let mut connections: Vec<_> = servers.iter().map(Redis::connect).collect();
+    for n in numbers {
+        let (id, key) = (format!("{}-0", start_ms + u64::from(n)), format!("k{}", n % 4));
+        let add = ["XADD", &stream("t", 0), &id, "payload", &n.to_string(), "key", &key];
+        connections[(n / turn) as usize % servers.len()].ask(&add);
+    }
+}
+
 async fn drain_first(servers: &[Redis]) -> Drain {
     within(client_of(servers).await.admin().drain(&servers[0].address.into())).await.unwrap()
 }
@@ -123,12 +134,32 @@ async fn a_shared_backlog_is_stored_once_and_keeps_its_order_for_absent_and_futu
 async fn a_key_whose_messages_alternate_between_the_brokers_is_merged_in_order() {
     require_redis!();
     let servers = Redis::several(2, &[]);
-    for turn in 0..4 {
-        send(&servers[turn as usize % 2], turn * 20..turn * 20 + 20).await;
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    store_in_turns(&servers, 0..800, 20);
     empty_first(&servers).await;
-    assert_in_order(&client_of(&servers[1..]).await, "g", 0..80).await;
+    assert_in_order(&client_of(&servers[1..]).await, "g", 0..800).await;
+}
+
+#[tokio::test]
+async fn drains_that_move_parts_of_one_key_take_turns_to_restore_its_order() {
+    require_redis!();
+    let servers = Redis::several(3, &[]);
+    store_in_turns(&servers, 0..3_000, 1_000);
+    let (client, target) = (client_of(&servers).await, &servers[2]);
+    let admin = client.admin();
+    let first = within(admin.drain(&servers[0].address.into())).await.unwrap();
+    let second = within(admin.drain(&servers[1].address.into())).await.unwrap();
+    let empty = async |drain: &Drain| {
+        while drain.move_idle().await.unwrap() > 0 {}
+        drain.copy_topic_settings().await.unwrap();
+    };
+    within(async { tokio::join!(empty(&first), empty(&second)) }).await;
+
+    // Each message is stored once, and each drain appends it again at most once.
+    let appended = target.text(&["INFO", "commandstats"]);
+    let appended = appended.split_once("cmdstat_xadd:calls=").unwrap().1.split(',').next().unwrap();
+    assert!(appended.parse::<u32>().unwrap() <= 3 * 3_000, "{appended} entries were appended");
+    assert_eq!(target.ask(&["KEYS", "*reordering*"]), [""; 0]);
+    assert_in_order(&client_of(&servers[2..]).await, "g", 0..3_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,10 +4,12 @@
 //! appended to. So once a topic has been moved, the newer messages of its keys are appended again, behind the moved ones,
 //! and their first entries are deleted.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::slice::from_ref;
+use core::time::Duration;
 
 use bytes::Bytes;
 
@@ -15,6 +17,7 @@ use super::container::entries;
 use super::item::Item;
 use super::targets::{Target, Targets};
 use super::{Broker, Drain};
+use crate::config::Endpoint;
 use crate::driver::admin::{PAGE, lua, parse, word, words};
 use crate::driver::client::Error;
 use crate::key::Key;
@@ -28,8 +31,11 @@ const REQUEUE: &str = concat!(
     include_str!("../scripts/requeue.lua")
 );
 
-/// The most further passes over a stream. A pass is needed each time that a key's messages alternate between two brokers.
-const PASSES: u32 = 8;
+/// The most entries that one script requeues together with the latest arrivals, which ends the race with the producers.
+const REQUEUE_LIMIT: usize = 500;
+/// How long the lock outlasts a drain that has died, and the interval at which other drains try to take it.
+const LOCK_MS: u64 = 10_000;
+const LOCK_PAUSE: Duration = Duration::from_millis(100);
 
 /// The streams whose order has yet to be restored, by topic, the seed of the target, and key.
 #[derive(Debug, Default)]
@@ -38,7 +44,8 @@ pub(super) struct Unordered(BTreeMap<(String, u64, Key), Appended>);
 impl Unordered {
     /// Records that `copies` were stored under the entry ids `ids`.
     pub(super) fn add(&mut self, topic: &str, target: &Target, stream: Key, copies: &[Item], ids: &[StreamId]) {
-        self.0.entry((topic.into(), target.seed, stream)).or_default().add(copies, ids);
+        let messages = copies.iter().filter_map(|copy| copy.key().zip(copy.origin()));
+        self.0.entry((topic.into(), target.seed, stream)).or_default().add(messages, ids);
     }
 }
 
@@ -56,7 +63,7 @@ impl Drain {
                 continue;
             };
             let Some(appended) = self.unordered.lock().0.get(&at).cloned() else { continue };
-            appended.restore_order(&target.broker, &at.2).await?;
+            Stream { target: &target.broker, key: &at.2, holder: &self.address }.restore_order(appended).await?;
             // If a failover undoes the new order, the entry makes the drain repeat it on the successor.
             target.confirm(self).await?;
             self.unordered.lock().0.remove(&at);
@@ -65,73 +72,147 @@ impl Drain {
     }
 }
 
-/// The messages with a key that have been appended to one stream of a target.
-#[derive(Clone, Debug, Default)]
-struct Appended {
-    /// When the oldest and the newest appended message of each key were first stored, by the target's clock.
-    spans: BTreeMap<u64, (StreamId, StreamId)>,
-    /// The first and the last entry id of each batch. A script appends a batch, so it has no other entries in it.
-    batches: BTreeMap<StreamId, StreamId>,
+/// A stream of a target. Drains that move parts of one key would undo each other's order, so each holds a lock on it.
+struct Stream<'a> {
+    target: &'a Broker,
+    key: &'a Key,
+    /// The address of the draining broker, so that a restarted drain need not wait for the lock.
+    holder: &'a Endpoint,
 }
 
-impl Appended {
-    fn add(&mut self, copies: &[Item], ids: &[StreamId]) {
-        for (key, origin) in copies.iter().filter_map(|copy| copy.key().zip(copy.origin())) {
-            let (oldest, newest) = self.spans.entry(key).or_insert((origin, origin));
-            (*oldest, *newest) = (origin.min(*oldest), origin.max(*newest));
+/// An entry with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    /// When the message was first stored, by the target's clock.
+    origin: StreamId,
+    id: StreamId,
+    key: u64,
+}
+
+impl Stream<'_> {
+    async fn restore_order(&self, appended: Appended) -> Result<(), Error> {
+        self.lock(LOCK_MS).await?;
+        let groups = self.target.read(words(["XINFO", "GROUPS", self.key.as_str()]), parse::groups).await?;
+        let mut work = Vec::from([(appended, groups.iter().map(|group| group.last).min().unwrap_or(StreamId::MIN))]);
+        while let Some((appended, after)) = work.pop() {
+            let (newer, end) = self.find_newer(&appended, after).await?;
+            let (misplaced, mixed) = appended.plan(newer);
+            work.extend(mixed.map(|mixed| (mixed, after)));
+            if misplaced.len() > REQUEUE_LIMIT {
+                // The entries that arrive meanwhile are newer still, and land between these batches.
+                let mut requeued = Appended::default();
+                for batch in misplaced.chunks(PAGE) {
+                    self.lock(LOCK_MS).await?;
+                    let ids = self.requeue(batch, Bytes::new()).await?;
+                    requeued.add(batch.iter().map(|entry| (entry.key, entry.origin)), &ids);
+                }
+                work.push((requeued, end));
+            } else if !misplaced.is_empty() {
+                self.requeue(&misplaced, word(end)).await?;
+            }
         }
-        self.batches.extend(ids.first().copied().zip(ids.last().copied()));
+        self.lock(0).await
     }
 
-    async fn restore_order(self, target: &Broker, stream: &Key) -> Result<(), Error> {
-        let moved = self.spans.clone();
-        let mut requeued = self.requeue_newer(target, stream).await?;
-        // An entry from between two moved messages of its key is now behind both, as when two drains move parts of one key.
-        requeued.spans.retain(|key, (oldest, _)| moved.get(key).is_some_and(|(_, newest)| newest > oldest));
-        for _ in 0..PASSES {
-            requeued = requeued.requeue_newer(target, stream).await?;
+    /// Takes the lock for `lifetime_ms`, or releases it for 0. Waits while another drain holds it.
+    async fn lock(&self, lifetime_ms: u64) -> Result<(), Error> {
+        let key = format!("streaming:mq:reordering:{}", self.key.as_str()).into();
+        let lock = lua(include_str!("../scripts/reorder_lock.lua"), &[key], [word(self.holder), word(lifetime_ms)]);
+        while self.target.read(lock.clone(), parse::number).await? == 0 && lifetime_ms > 0 {
+            self.target.admin.wait(LOCK_PAUSE, |_| false).await?;
         }
         Ok(())
     }
 
-    /// Puts every unread entry that is newer than the oldest appended message of its key behind the appended ones, and returns
-    /// those entries.
-    async fn requeue_newer(mut self, target: &Broker, stream: &Key) -> Result<Self, Error> {
-        let mut requeued = Self::default();
-        let Some(oldest) = self.spans.values().map(|(oldest, _)| *oldest).min() else { return Ok(requeued) };
-        let groups = target.read(words(["XINFO", "GROUPS", stream.as_str()]), parse::groups).await?;
-        let mut after = groups.iter().map(|group| group.last).min().unwrap_or(StreamId::MIN).max(oldest);
-        // Each iteration passes a page or a batch. A page at the end of the stream is the last one.
+    /// Returns the entries outside the batches that are no older than the oldest appended message of their key, and the id
+    /// at which the search ended.
+    async fn find_newer(&self, appended: &Appended, after: StreamId) -> Result<(Vec<Entry>, StreamId), Error> {
+        let Some(oldest) = appended.spans.values().map(|span| span.oldest).min() else {
+            return Ok((Vec::new(), after));
+        };
+        let (mut newer, mut after) = (Vec::new(), after.max(oldest));
+        // Each iteration passes a page or a batch.
         loop {
-            if let Some((_, last)) = self.batches.range(..=after).next_back() {
+            if let Some((_, last)) = appended.batches.range(..=after).next_back() {
                 after = after.max(*last);
             }
-            let next = self.batches.range(after..).map(|(first, _)| *first).find(|first| *first > after);
-            if next.is_none() && requeued.batches.is_empty() {
-                return Ok(requeued);
-            }
-            let page = target.range(stream, after, next.unwrap_or(StreamId::MAX), PAGE).await?;
-            let (now_ms, is_last) = (target.now_ms().await?, next.is_none() && !page.more);
-            let entries = entries(&page.entries).into_iter().filter(|(id, _)| Some(*id) != next);
-            let items = entries.map(|(id, fields)| Item::of_partition(id, fields, now_ms));
-            let newer: Vec<Item> = items.filter(|item| self.is_newer(item)).collect();
+            let next = appended.batches.range(after..).map(|(first, _)| *first).find(|first| *first > after);
+            self.lock(LOCK_MS).await?;
+            let page = self.target.range(self.key, after, next.unwrap_or(StreamId::MAX), PAGE).await?;
+            let entries: Vec<_> = entries(&page.entries).into_iter().filter(|(id, _)| Some(*id) != next).collect();
+            let now_ms = if entries.is_empty() { 0 } else { self.target.now_ms().await? };
+            newer.extend(entries.into_iter().filter_map(|(id, fields)| {
+                let item = Item::of_partition(id, fields, now_ms);
+                let (key, origin) = item.key().zip(item.origin())?;
+                (origin >= appended.spans.get(&key)?.oldest).then_some(Entry { origin, id, key })
+            }));
             after = if page.more { page.last() } else { next.or(page.last()) }.unwrap_or(after);
-            if !newer.is_empty() {
-                // The entries that arrive while this script is on its way are newer still, so the last one requeues them too.
-                let latest = if is_last { word(after) } else { Bytes::new() };
-                let args = [latest].into_iter().chain(newer.iter().map(|item| item.id().clone()));
-                let ids = target.read(lua(REQUEUE, from_ref(stream), args), parse::ids).await?;
-                self.add(&[], &ids);
-                requeued.add(&newer, &ids);
-            }
-            if is_last {
-                return Ok(requeued);
+            if next.is_none() && !page.more {
+                return Ok((newer, after));
             }
         }
     }
 
-    fn is_newer(&self, item: &Item) -> bool {
-        let span = item.key().and_then(|key| self.spans.get(&key));
-        span.zip(item.origin()).is_some_and(|((oldest, _), origin)| origin > *oldest)
+    /// Moves entries to the end of the stream. Entries of their keys follow them if they are after the id `end`.
+    async fn requeue(&self, entries: &[Entry], end: Bytes) -> Result<Vec<StreamId>, Error> {
+        let args = [end].into_iter().chain(entries.iter().map(|entry| word(entry.id)));
+        self.target.read(lua(REQUEUE, from_ref(self.key), args), parse::ids).await
+    }
+}
+
+/// The messages with a key that have been appended to one stream of a target, in order.
+#[derive(Clone, Debug, Default)]
+struct Appended {
+    spans: BTreeMap<u64, Span>,
+    /// The first and the last entry id of each batch. A script appends a batch, so it has no other entries in it. Without
+    /// batches, the positions of the messages are unknown and their keys must be sorted.
+    batches: BTreeMap<StreamId, StreamId>,
+}
+
+/// The appended messages of one key.
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    /// The lowest and the highest [`Entry::origin`].
+    oldest: StreamId,
+    newest: StreamId,
+    /// The end of the last batch with such a message.
+    end: StreamId,
+}
+
+impl Appended {
+    /// Adds a batch: the key and the origin of each message, and the ids of its entries.
+    fn add(&mut self, messages: impl Iterator<Item = (u64, StreamId)>, ids: &[StreamId]) {
+        let Some((&first, &end)) = ids.first().zip(ids.last()) else { return };
+        for (key, origin) in messages {
+            let span = self.spans.entry(key).or_insert(Span { oldest: origin, newest: origin, end });
+            *span = Span { oldest: origin.min(span.oldest), newest: origin.max(span.newest), end };
+        }
+        self.batches.insert(first, end);
+    }
+
+    /// Returns the entries to move to the end of the stream, in order, and the keys that must be sorted instead. Those have
+    /// an entry from between their appended messages, as when a key alternates between brokers or a page was copied twice.
+    fn plan(mut self, mut newer: Vec<Entry>) -> (Vec<Entry>, Option<Self>) {
+        if self.batches.is_empty() {
+            newer.sort_unstable();
+            // The oldest messages of a key stay for as long as their ids ascend.
+            let mut ends = BTreeMap::new();
+            newer.retain(|entry| {
+                let end = ends.entry(entry.key).or_insert(StreamId::MIN);
+                *end = if entry.id > *end { entry.id } else { StreamId::MAX };
+                *end == StreamId::MAX
+            });
+            return (newer, None);
+        }
+        let keys_where = |is_selected: fn(&Entry, &Span) -> bool| -> BTreeSet<u64> {
+            let is_selected = |entry: &&Entry| self.spans.get(&entry.key).is_some_and(|span| is_selected(entry, span));
+            newer.iter().filter(is_selected).map(|entry| entry.key).collect()
+        };
+        let mixed = keys_where(|entry, span| entry.origin <= span.newest);
+        let overtaken = keys_where(|entry, span| entry.id < span.end);
+        newer.retain(|entry| overtaken.contains(&entry.key) && !mixed.contains(&entry.key));
+        self.spans.retain(|key, _| mixed.contains(key));
+        self.batches.clear();
+        (newer, (!mixed.is_empty()).then_some(self))
     }
 }

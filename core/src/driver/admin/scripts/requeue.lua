@@ -1,6 +1,6 @@
 -- Moves entries to the end of their stream, unless every group has read them.
 -- Needs lib/clock.lua, lib/fold.lua and lib/padded.lua.
--- KEYS: a stream. ARGV: an id after which every entry with a key follows them, or '', then the ids.
+-- KEYS: a stream. ARGV: an id after which the entries with the same keys follow them, or '', then the ids.
 -- Reply: the ids of the copies.
 local stream, now = KEYS[1], now_ms()
 
@@ -12,12 +12,13 @@ for _, group in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
   end
 end
 
-local copies = {}
-local function requeue(entry)
+local copies, keys = {}, {}
+local function requeue(entry, is_chosen)
   if not entry or (read_by_all and padded(entry[1]) <= read_by_all) then return end
   local fields, at = entry[2], {}
   for k = 1, #fields, 2 do at[fields[k]] = at[fields[k]] or k + 1 end
-  if not (at.payload and at.key) then return end
+  if not (at.payload and at.key and (is_chosen or keys[fields[at.key]])) then return end
+  keys[fields[at.key]] = true
   -- The copy gets a new id, so the age and the expiry must not depend on it.
   if not at.origin then
     local ms = stored_ms(stream, entry, now) or now
@@ -32,6 +33,6 @@ local function requeue(entry)
 end
 
 local latest = ARGV[1] ~= '' and redis.call('XRANGE', stream, '(' .. ARGV[1], '+', 'COUNT', 10000) or {}
-for i = 2, #ARGV do requeue(redis.call('XRANGE', stream, ARGV[i], ARGV[i])[1]) end
-for _, entry in ipairs(latest) do requeue(entry) end
+for i = 2, #ARGV do requeue(redis.call('XRANGE', stream, ARGV[i], ARGV[i])[1], true) end
+for _, entry in ipairs(latest) do requeue(entry, false) end
 return copies

@@ -49,7 +49,7 @@ pub(super) struct Succession {
     held_until: Option<Mono>,
     /// An `INFO` that reads the lineage again has no reply yet.
     is_refreshing: bool,
-    /// When the connection to a usable primary was lost.
+    /// When the connection to a usable or held primary was lost.
     lost_at: Option<Mono>,
     /// When to warn that the server is replaced and still a primary.
     warn_at: Option<Mono>,
@@ -130,7 +130,7 @@ impl Links {
     /// Records that a command connection was lost or could not be opened. Call it before the link's state changes.
     pub(super) fn on_command_lost(&mut self, broker: BrokerId, reason: UnreadyReason, cx: &mut Cx<'_>) {
         let Some(Link { succession: known, state, .. }) = self.links.get_mut(broker) else { return };
-        if *state != State::Down {
+        if *state != State::Down || known.held_until.is_some() {
             known.lost_at = Some(cx.now.mono);
         }
         // A replica that restarts as a primary has not been promoted.

@@ -16,6 +16,8 @@ use crate::time::Mono;
 const KEPT_FOR: Duration = Duration::from_secs(30);
 /// How long a send is kept although the replicas have it: one that was promoted before the handshake is not among them.
 const KEPT_AT_LEAST: Duration = Duration::from_secs(5);
+/// How long after its restart a primary is expected to get its replicas back.
+const REPLICAS_RETURN_WITHIN: Duration = Duration::from_secs(30);
 /// The most marks. Beyond that the older ones are thinned out, which can only overstate a loss.
 const MARKS: usize = 512;
 
@@ -25,6 +27,8 @@ pub(super) struct Journal {
     history: Arc<str>,
     /// Whether the server has replicas, so that sends are kept and not just counted.
     keeps: bool,
+    /// Until when the replicas that the store had before a restart are expected back. One may be promoted before that.
+    expects_replicas_until: Mono,
     confirmed: u64,
     /// The newest sends, each with the time of its confirmation.
     kept: VecDeque<(Mono, Sending)>,
@@ -64,10 +68,14 @@ pub(super) struct Missing {
 }
 
 impl Journal {
-    pub(super) fn new(lineage: &Lineage, now: Mono) -> Self {
+    /// `had_replicas` is whether an earlier server of the store had replicas.
+    pub(super) fn new(lineage: &Lineage, had_replicas: bool, now: Mono) -> Self {
+        // Without `INFO` no mark would end the wait.
+        let expects_replicas = had_replicas && !lineage.id().is_empty();
         let mut journal = Self {
             history: Arc::default(),
             keeps: false,
+            expects_replicas_until: if expects_replicas { now + REPLICAS_RETURN_WITHIN } else { now },
             confirmed: 0,
             kept: VecDeque::new(),
             kept_bytes: 0,
@@ -137,14 +145,15 @@ impl Journal {
     /// Applies an `INFO` reply that was requested after `confirmed` sends.
     pub(super) fn mark(&mut self, lineage: &Lineage, confirmed: u64, now: Mono) {
         self.history = lineage.id().clone();
-        self.keeps = lineage.has_backlog();
+        self.keeps = lineage.has_backlog() || now < self.expects_replicas_until;
         if !self.keeps {
             // A replica that attaches later starts from a snapshot with these sends.
             (self.settled, self.replicated, self.kept_bytes) = (confirmed, confirmed, 0);
             (self.kept, self.marks, self.replicas) = Default::default();
             return;
         }
-        if self.marks.back().is_none_or(|last| last.confirmed < confirmed) {
+        // Offsets count only from the creation of the backlog.
+        if lineage.has_backlog() && self.marks.back().is_none_or(|last| last.confirmed < confirmed) {
             self.marks.push_back(Mark { offset: lineage.offset(), confirmed });
         }
         if self.marks.len() > MARKS {

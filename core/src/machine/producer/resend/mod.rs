@@ -33,8 +33,6 @@ use crate::timers::TimerSlot;
 const MARK_EVERY: Duration = Duration::from_millis(100);
 /// The same for a broker without replicas.
 const MARK_EVERY_WITHOUT_REPLICAS: Duration = Duration::from_secs(5);
-/// How long after its restart a primary is expected to get its replicas back, and is marked at the faster rate.
-const REPLICAS_RETURN_WITHIN: Duration = Duration::from_secs(30);
 /// The time between two checks of kept sends, when no new ones are confirmed. Replicas acknowledge once a second.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long after its promotion a successor is seen: its announcer, or this client, dials it at least once a second.
@@ -67,8 +65,6 @@ struct Primary {
     marked: u64,
     is_asking: bool,
     asked_at: Mono,
-    /// Until when the replicas that the store had before a restart are expected back.
-    expects_replicas_until: Mono,
     away_since: Option<Mono>,
     is_demoted: bool,
     /// The application waits to learn whether this many sends have survived.
@@ -145,7 +141,6 @@ impl Primary {
             _ if self.is_asking || self.away_since.is_some() || self.journal.history().is_empty() => return,
             _ if self.verifying > self.marked => Duration::ZERO,
             (true, true) => MARK_EVERY,
-            (true, false) if cx.now.mono < self.expects_replicas_until => MARK_EVERY,
             (true, false) => MARK_EVERY_WITHOUT_REPLICAS,
             (false, _) if self.journal.kept_bytes() > 0 => CHECK_EVERY,
             (false, _) => return,
@@ -242,12 +237,11 @@ impl Producer {
         let mut primary = Primary {
             identity: identity.clone(),
             first_history: lineage.id().clone(),
-            journal: Journal::new(lineage, cx.now.mono),
+            journal: Journal::new(lineage, had_replicas, cx.now.mono),
             asked: 0,
             marked: 0,
             is_asking: false,
             asked_at: cx.now.mono,
-            expects_replicas_until: cx.now.mono + if had_replicas { REPLICAS_RETURN_WITHIN } else { Duration::ZERO },
             away_since: None,
             is_demoted: false,
             verifying: 0,

@@ -39,7 +39,7 @@ pub(super) struct Retired {
     drained: BTreeMap<u32, u64>,
     /// The last promoted server of each broker, and the time of its promotion.
     promoted: BTreeMap<u32, (u32, u64)>,
-    /// When each group first existed on a server, by topic name and group.
+    /// When each group first existed on a server, by topic name and group, except where a failover may have undone that.
     created: BTreeMap<(String, u8), u64>,
     /// The same for each broker.
     arrived: BTreeMap<(u32, String, u8), u64>,
@@ -84,7 +84,9 @@ impl Oracle for Retired {
                     && let Some(group) = group_number(group)
                 {
                     self.arrived.entry((self.planned.broker_of(broker), topic.clone(), group)).or_insert(seen.at);
-                    self.created.entry((topic, group)).or_insert(seen.at);
+                    if !self.may_be_discarded(broker, seen.at) {
+                        self.created.entry((topic, group)).or_insert(seen.at);
+                    }
                 }
             }
             _ => {}
@@ -144,6 +146,12 @@ impl Retired {
         let is_of_primary = |what: &Trouble| what.clone().broker_mut().is_some_and(|server| *server == primary);
         (primary != server && at > since + LEAVE_US && !has_fault(since, at, scene, is_of_primary))
             .then_some("long after its replica had replaced it")
+    }
+
+    /// Whether a failover may discard a write to `server` at the true time `at`.
+    fn may_be_discarded(&self, server: u32, at: u64) -> bool {
+        let mut failovers = self.planned.failovers.iter();
+        failovers.any(|failover| failover.broker == server && self.planned.at_risk(failover).contains(&at))
     }
 
     fn is_deleted(&self, server: u32) -> bool {

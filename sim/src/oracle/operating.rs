@@ -35,6 +35,8 @@ pub(crate) struct Operating {
     /// The number of active faults. `troubled_at` is the end of the last one.
     faults: u32,
     troubled_at: u64,
+    /// The last time at which a socket of each service was full, which delays its reads of the registry.
+    congested_at: BTreeMap<u32, u64>,
 }
 
 impl Oracle for Operating {
@@ -50,6 +52,7 @@ impl Oracle for Operating {
             {
                 self.interruptions += 1;
             }
+            (Host::Service(service), What::Stuck(_)) => drop(self.congested_at.insert(service, seen.at)),
             (Host::Service(_), What::Operated(operated)) => self.operated(*operated, seen, scene, verdict),
             (Host::Service(service), What::Delivered(delivered)) => {
                 self.judge_pause(service, delivered, seen, scene, verdict);
@@ -135,7 +138,8 @@ impl Operating {
         let Some(since) = self.paused.get(&(consume.topic, consume.group)) else { return };
         let knobs = &scene.plan.knobs;
         let hears_us = (knobs.claim_period_ms + knobs.response_ms + knobs.block_ms) * 1_000;
-        if self.faults == 0 && seen.at > (*since).max(self.troubled_at) + hears_us {
+        let troubled_at = self.troubled_at.max(self.congested_at.get(&service).copied().unwrap_or(0));
+        if self.faults == 0 && seen.at > (*since).max(troubled_at) + hears_us {
             let (topic, group, ms) = (consume.topic, consume.group, (seen.at - since) / 1_000);
             verdict.fail(64, seen.at, seen.host, || {
                 format!("group g{group} of t{topic} received a message {ms} ms after it was paused")

@@ -82,11 +82,10 @@ impl Oracle for Retired {
                 if let Change::Group { key, group, at: Some(_) } = &**change
                     && let Some((topic, _)) = scene.ledger.streams[&(broker, key.clone())].partition.clone()
                     && let Some(group) = group_number(group)
+                    && !self.may_be_discarded(broker, seen.at)
                 {
                     self.arrived.entry((self.planned.broker_of(broker), topic.clone(), group)).or_insert(seen.at);
-                    if !self.may_be_discarded(broker, seen.at) {
-                        self.created.entry((topic, group)).or_insert(seen.at);
-                    }
+                    self.created.entry((topic, group)).or_insert(seen.at);
                 }
             }
             _ => {}

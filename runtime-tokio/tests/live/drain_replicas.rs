@@ -176,3 +176,25 @@ async fn a_drain_does_not_finish_while_its_broker_has_a_second_primary() {
     within(client.until(|fleet| fleet.iter().filter(|broker| broker.ready).count() == 2)).await.unwrap();
     within(drain.copy_topic_settings()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_drain_of_a_promoted_replica_does_not_finish_before_the_old_primary_is_demoted() {
+    require_redis!();
+    let (old, target) = (server(), server());
+    old.ask(&["SET", flota_core::key::STORE, "0123456789abcdef0123456789abcdef"]);
+    let source = replica_of(&old).await;
+    source.ask(&["REPLICAOF", "NO", "ONE"]);
+    let (client, drain) = drain_first(&[&source, &old, &target], 2).await;
+    let mut diagnostics = client.diagnostics();
+    empty(&drain).await;
+    assert_eq!(within(drain.copy_topic_settings()).await, Err(Error::NoSuchBroker(old.address.into())));
+    within(async { while diagnostics.next().await.unwrap().code() != "drain_two_primaries" {} }).await;
+
+    old.ask(&["REPLICAOF", "127.0.0.1", &source.address.port().to_string()]);
+    within(async {
+        while drain.copy_topic_settings().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await;
+}

@@ -17,7 +17,8 @@ use crate::command::Command;
 use crate::config::{Endpoint, Placement};
 use crate::diagnostic::Diagnostic;
 use crate::driver::admin::scope::{is_outage, join_all, refusal};
-use crate::driver::client::Error;
+use crate::driver::client::{BrokerInfo, Error};
+use crate::effect::Replica;
 use crate::key;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a, weigh};
@@ -163,13 +164,21 @@ impl Targets {
     pub(super) async fn check_source_is_alone(drain: &Drain, source: &Broker) -> Result<(), Error> {
         let (store, others) = (source.store().await?, Self::find(drain, source).await?.all);
         let is_rival = |other: &&Target| other.store == store && other.replicas.is_replicated();
-        let Some(rival) = others.iter().find(is_rival) else { return Ok(()) };
-        let (own, address) = (&source.info.address, &rival.broker.info.address);
+        // Services return to an old primary when its successor has gone. Only the one on which the drain began has the mark.
+        let (own, fleet) = (&source.info.address, drain.admin.client.inspect().await?.fleet);
+        let replaced = Replica::replaced(store.as_str().into(), own.clone()).describe();
+        let is_old = |info: &&BrokerInfo| {
+            !info.leaving
+                && info.address != drain.address
+                && info.unready.as_ref().is_some_and(|why| *why.detail == *replaced)
+        };
+        let rival = others.iter().find(is_rival).map(|rival| &rival.broker.info).or_else(|| fleet.iter().find(is_old));
+        let Some(address) = rival.map(|rival| &rival.address) else { return Ok(()) };
         let message = format!("cannot finish the drain of {own}: {address} is another primary of the same broker");
         let remedy = format!("wait for the demotion of one, or run `DEL {}` on {address} if it is a copy", key::STORE);
         drain
             .warn(Diagnostic::warning("drain_two_primaries", message).with_broker(address.clone()).with_remedy(remedy));
-        Err(Error::NoSuchBroker(own.clone()))
+        Err(Error::NoSuchBroker(address.clone()))
     }
 
     /// Makes keys go to the next target at once, because the source is about to stop.

@@ -328,6 +328,22 @@ async fn an_ordered_consumer_handles_a_moved_backlog_before_newer_messages() {
 }
 
 #[tokio::test]
+async fn a_key_that_changed_its_broker_within_a_millisecond_keeps_its_order() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    add_group(&servers[0], "t");
+    let seconds = &servers[0].ask(&["TIME"])[0];
+    let (old, new) = (&servers[0], &servers[1]);
+    let sends = [(old, 0, 7), (old, 1, 0), (old, 1, 1), (old, 1, 2), (new, 1, 0), (new, 1, 1), (new, 2, 0)];
+    for (body, (server, ms, sequence)) in sends.into_iter().enumerate() {
+        let id = format!("{seconds}00{ms}-{sequence}");
+        server.ask(&["XADD", &stream("t", 0), &id, "payload", &body.to_string(), "key", "k"]);
+    }
+    assert_eq!(empty(&drain_first(&servers).await).await, 4);
+    assert_eq!(by_key(new, &stream("t", 0)).into_values().collect::<Vec<_>>(), [[0, 1, 2, 3, 4, 5, 6]]);
+}
+
+#[tokio::test]
 async fn drain_avoids_a_full_target_but_does_not_split_a_key() {
     require_redis!();
     let servers = Redis::several(3, &[]);

@@ -83,9 +83,12 @@ struct Stream<'a> {
 /// An entry with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
+    /// The origin, for comparisons with moved messages. The sequence numbers of two brokers are unrelated, and a drain
+    /// moves keys to the target, so a message that was first stored there is the last of its millisecond.
+    rank: StreamId,
+    id: StreamId,
     /// When the message was first stored, by the target's clock.
     origin: StreamId,
-    id: StreamId,
     key: u64,
 }
 
@@ -130,7 +133,7 @@ impl Stream<'_> {
         let Some(oldest) = appended.spans.values().map(|span| span.oldest).min() else {
             return Ok((Vec::new(), after));
         };
-        let (mut newer, mut after) = (Vec::new(), after.max(oldest));
+        let (mut newer, mut after) = (Vec::new(), after.max(StreamId { ms: oldest.ms.saturating_sub(1), seq: 0 }));
         // Each iteration passes a page or a batch.
         loop {
             if let Some((_, last)) = appended.batches.range(..=after).next_back() {
@@ -144,7 +147,8 @@ impl Stream<'_> {
             newer.extend(entries.into_iter().filter_map(|(id, fields)| {
                 let item = Item::of_partition(id, fields, now_ms);
                 let (key, origin) = item.key().zip(item.origin())?;
-                (origin >= appended.spans.get(&key)?.oldest).then_some(Entry { origin, id, key })
+                let rank = if origin == id { StreamId { seq: u64::MAX, ..id } } else { origin };
+                (rank >= appended.spans.get(&key)?.oldest).then_some(Entry { rank, id, origin, key })
             }));
             after = if page.more { page.last() } else { next.or(page.last()) }.unwrap_or(after);
             if next.is_none() && !page.more {
@@ -208,7 +212,7 @@ impl Appended {
             let is_selected = |entry: &&Entry| self.spans.get(&entry.key).is_some_and(|span| is_selected(entry, span));
             newer.iter().filter(is_selected).map(|entry| entry.key).collect()
         };
-        let mixed = keys_where(|entry, span| entry.origin <= span.newest);
+        let mixed = keys_where(|entry, span| entry.rank <= span.newest);
         let overtaken = keys_where(|entry, span| entry.id < span.end);
         newer.retain(|entry| overtaken.contains(&entry.key) && !mixed.contains(&entry.key));
         self.spans.retain(|key, _| mixed.contains(key));

@@ -3,8 +3,6 @@
 use alloc::string::String;
 use core::fmt::Display;
 
-use bytes::Bytes;
-
 use crate::command::Command;
 
 /// `PERSIST` counts as a write, after which a script may allocate on a server whose memory is full.
@@ -20,15 +18,11 @@ impl Probe {
     }
 
     pub(crate) fn write(&self) -> Command {
-        raw(&["EVAL", WRITE, "1", &self.0])
+        Command::words(["EVAL", WRITE, "1", &self.0])
     }
 
     /// The reply is 1 on the server that ran [`write`](Self::write) and 0 on any other.
     pub(crate) fn find(&self) -> Command {
-        raw(&["EXISTS", &self.0])
+        Command::words(["EXISTS", &self.0])
     }
-}
-
-fn raw(words: &[&str]) -> Command {
-    Command::Raw(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
 }

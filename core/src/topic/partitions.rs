@@ -11,8 +11,6 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
-
 use crate::command::{Arg, Command};
 use crate::key::{self, Key};
 use crate::reply::{Reply, View};
@@ -65,8 +63,7 @@ impl Count {
     /// The command whose reply [`read`](Self::read) parses.
     pub(crate) fn query(topic: &str) -> Command {
         let meta = key::meta(topic);
-        let words = ["HMGET", meta.as_str(), "partitions", "version", "partitionCount"];
-        Command::Raw(words.map(|word| Bytes::copy_from_slice(word.as_bytes())).into())
+        Command::words(["HMGET", meta.as_str(), "partitions", "version", "partitionCount"])
     }
 
     /// Reads the reply to [`query`](Self::query).

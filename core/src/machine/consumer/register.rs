@@ -235,8 +235,7 @@ impl Consumer {
             reader.streams.to_type_check().map(|(key, stream)| (key.clone(), stream)).collect();
         reader.registration.type_checks = named.len();
         for (key, stream) in named {
-            let words = ["TYPE", key.as_str()].map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
-            self.command(at, Command::Raw(words.into()), TopicTag::Type(stream), cx);
+            self.command(at, Command::words(["TYPE", key.as_str()]), TopicTag::Type(stream), cx);
         }
     }
 
@@ -305,9 +304,8 @@ impl Consumer {
         else {
             return;
         };
-        let words = ["SET", key::STORE, reader.session.identity().store_id(), "NX"]
-            .map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
-        self.command(at, Command::Raw(words.into()), TopicTag::StoreId, cx);
+        let restore = Command::words(["SET", key::STORE, reader.session.identity().store_id(), "NX"]);
+        self.command(at, restore, TopicTag::StoreId, cx);
     }
 
     /// Registers, first restoring the group's position. If a stream that was read has lost only its group, the group

@@ -159,13 +159,13 @@ impl Links {
             return self.retire(broker, successor, cx);
         }
         if let Some(store) = self.unnamed_successor(broker) {
-            let words = ["SET", key::STORE, &store].map(|word| bytes::Bytes::copy_from_slice(word.as_bytes()));
+            let name = Command::words(["SET", key::STORE, &store]);
             self.links.get_mut(broker).into_iter().for_each(|link| link.succession.held_until = None);
             if let Some(conn) = self.conns.get_mut(id) {
                 conn.facts = None;
                 conn.enter(Phase::ExpectFacts, cx.now.mono);
             }
-            self.emit(id, Command::Raw(words.into()), Route::Discard, cx);
+            self.emit(id, name, Route::Discard, cx);
             return self.ask_facts(id, cx);
         }
         if let Some(at) = self.hold(broker, link, cx).map(|at| at.min(until)).filter(|at| cx.now.mono < *at) {

@@ -10,8 +10,6 @@ use self::homes::Homes;
 pub(crate) use self::homes::KeyChanges;
 use alloc::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::command::Command;
 use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, Table};
@@ -161,9 +159,8 @@ impl Placement {
             return;
         };
         if self.keyed && state.ready {
-            let words =
-                ["SET", crate::key::STORE, &state.store, "NX"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
-            cx.effect(Effect::Command { broker, command: Command::Raw(words.into()), route: Route::Memory });
+            let command = Command::words(["SET", crate::key::STORE, &state.store, "NX"]);
+            cx.effect(Effect::Command { broker, command, route: Route::Memory });
             self.schedule_memory_probe(broker, cx);
         }
         self.change(broker, cx, |state| state.memory = Memory::Probe);

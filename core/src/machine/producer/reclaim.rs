@@ -8,8 +8,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
-
 use super::Producer;
 use crate::command::{By, Command};
 use crate::effect::{Cx, Effect, Route};
@@ -104,8 +102,7 @@ impl Producer {
 
 fn scan(cursor: &str) -> Command {
     let pattern = key::partition_pattern(None);
-    let words = ["SCAN", cursor, "MATCH", &pattern, "COUNT", "1000"];
-    Command::Raw(words.map(|word| Bytes::copy_from_slice(word.as_bytes())).into())
+    Command::words(["SCAN", cursor, "MATCH", &pattern, "COUNT", "1000"])
 }
 
 /// The next cursor, and the partitions and retry streams of one `SCAN` reply.

@@ -278,7 +278,7 @@ impl FastService {
 
     /// Drains the engine's outputs and writes to the sockets, repeating until no write is left to report.
     fn turn(&mut self, k: &mut Kernel, clock: &HostClock, now: Now) {
-        let inputs = self.open_turn.take().unwrap_or(0);
+        let (inputs, before_writes) = (self.open_turn.take().unwrap_or(0), self.recorder.last());
         let time_passed = std::mem::take(&mut self.time_passed);
         let mut outputs = 0;
         let wait = loop {
@@ -302,8 +302,9 @@ impl FastService {
             k.diagnostics.push((self.index, diagnostic));
         }
         (self.open_turn, self.ends_later) = (None, false);
-        // The turn may end a moment after its last input.
+        // The turn may end a moment after its last input. The report of a write is then a later input.
         let last = self.recorder.last();
+        let inputs = inputs + u32::from(last != before_writes);
         k.see(self.host(), What::Turn { now: last, inputs, time_passed, outputs, wait });
         self.turns += 1;
         if let Some(until) = wait {

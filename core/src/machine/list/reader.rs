@@ -456,10 +456,9 @@ impl Consumer {
             }
             ListTag::Renew(number) => drop(reader.renewing.remove(&number)),
             ListTag::Leave => reader.recovery.on_left(),
+            ListTag::Delayed | ListTag::Overdue => reader.sweep.on_check_ended(),
             // These commands are repeated when the broker is ready again.
             ListTag::Due
-            | ListTag::Delayed
-            | ListTag::Overdue
             | ListTag::Notifications
             | ListTag::Heartbeat
             | ListTag::Scan

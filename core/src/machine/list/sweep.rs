@@ -43,6 +43,8 @@ pub(super) struct Sweep {
     pub(super) is_due: bool,
     /// The last check found delayed messages.
     waiting: bool,
+    /// A follower's check is outstanding. More would pile up on a slow connection.
+    is_checking: bool,
     role: Role,
 }
 
@@ -60,6 +62,10 @@ impl Sweep {
     /// Ends the role of a follower, until a heartbeat confirms it.
     pub(super) fn stop_following(&mut self) {
         self.role = Role::Mover;
+    }
+
+    pub(super) fn on_check_ended(&mut self) {
+        self.is_checking = false;
     }
 
     /// Whether there are delayed messages.
@@ -90,9 +96,10 @@ impl Consumer {
 
     /// Looks for due messages.
     pub(super) fn check_due(&mut self, at: u32, cx: &mut Cx<'_>) {
-        let Some(reader) = self.readers.get(at as usize).filter(|reader| reader.session.is_ready()) else { return };
+        let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else { return };
         match reader.sweep.role {
             Role::Mover => return self.move_due(at, cx),
+            Role::Follower { .. } if core::mem::replace(&mut reader.sweep.is_checking, true) => {}
             // A departed broker is forgotten once it is empty, so its messages are counted in every tick.
             Role::Follower { recounts: false } if reader.sweep.waiting && !reader.session.is_departed() => {
                 self.find_overdue(at, cx);
@@ -114,6 +121,7 @@ impl Consumer {
     /// Handles the reply to a follower's check.
     pub(super) fn on_checked(&mut self, at: u32, tag: ListTag, reply: &Reply, cx: &mut Cx<'_>) {
         let Some(sweep) = self.readers.get_mut(at as usize).map(|reader| &mut reader.sweep) else { return };
+        sweep.on_check_ended();
         match (tag, reply.view().as_int(), reply.view().items()) {
             (ListTag::Delayed, Some(count), _) => {
                 sweep.waiting = count > 0;

@@ -19,7 +19,7 @@ const SMALL: u32 = 100;
 /// A server or a client fails.
 pub(super) fn message(bench: &Bench, queue: Queue, workers: u32) -> Outcome<Vec<Figure>> {
     let plans = [4, 16].map(|brokers| Plan::new(bench, queue, workers, brokers));
-    let [four, sixteen] = each(plans, |plans| costs(bench, plans))?;
+    let [four, sixteen] = each(plans, |plans| costs(bench, plans, bench.window))?;
     let title = |fleet| format!("Commands per message, {}, {queue}: {fleet}", plans[0].who());
     let counts = [(four.commands, four.messages)];
     let absolute = Figure::new(title("4 brokers"), Unit::CommandsPerMessage, Some(Aim::AtMost(15.0)), &counts);
@@ -33,7 +33,8 @@ pub(super) fn message(bench: &Bench, queue: Queue, workers: u32) -> Outcome<Vec<
 /// A server or a client fails.
 pub(super) fn call(bench: &Bench) -> Outcome<Vec<Figure>> {
     let plans = [1, 4].map(|brokers| Plan::new(bench, Queue::Service, 50, brokers));
-    let [one, four] = each(plans, |plans| costs(bench, plans))?;
+    // All responders take their census at nearly the same time, about every 4 s. A period must cover many of those.
+    let [one, four] = each(plans, |plans| costs(bench, plans, bench.window * 6))?;
     Ok(vec![compare(format!("Commands per call, {}: 4 brokers against 1", plans[0].who()), 1.5, four, one)])
 }
 
@@ -97,8 +98,9 @@ pub(super) fn capped(bench: &Bench) -> Outcome<Vec<Figure>> {
     let plans = [8, 1].map(|brokers| Plan { cap: Some(CAP), ..Plan::new(bench, TOPIC, 200, brokers) });
     let [eight, one] = plans.map(|plan| {
         let mut crowd = Crowd::start(bench, &[plan])?.remove(0);
-        crowd.keep_in_flight(2 * plan.workers);
-        sleep(bench.window);
+        // Every broker gets the same backlog.
+        crowd.keep_in_flight(2 * plan.workers * u32::try_from(plan.brokers)?);
+        sleep(bench.window * 2);
         crowd.usage()?;
         crowd.take_latencies();
         sleep(bench.window * 2);
@@ -142,14 +144,15 @@ impl Cost {
     }
 }
 
-/// Counts the commands while the crowds are idle, and then for as long while each worker gets a message every 5 s.
-fn costs(bench: &Bench, plans: &[Plan]) -> Outcome<Vec<Cost>> {
+/// Counts the commands while the crowds are idle for four windows, and then for as long while each worker gets a message
+/// every 5 s.
+fn costs(bench: &Bench, plans: &[Plan], window: Duration) -> Outcome<Vec<Cost>> {
     let mut crowds = Crowd::start(bench, plans)?;
-    sleep(bench.window * 4);
+    sleep(window * 4);
     let idle = crowds.iter_mut().map(Crowd::usage).collect::<Outcome<Vec<_>>>()?;
-    let messages = pace(&mut crowds, Duration::from_secs(5) / plans[0].workers, bench.window * 3)?.into();
+    let messages = pace(&mut crowds, Duration::from_secs(5) / plans[0].workers, window * 3)?.into();
     // Acknowledgements and trimming follow the last handler.
-    sleep(bench.window);
+    sleep(window);
     let cost = |(crowd, idle): (&mut Crowd, _)| {
         let commands = crowd.usage()?.above(&idle);
         print_commands(bench, crowd.plan, "per message above idle", &commands, messages);

@@ -146,6 +146,7 @@ mutants! {
     EveryoneWatches, "everyone-watches", [76], "every idle member of a large group waits with XREAD, so each message wakes all";
     EveryoneKeepsHouse, "everyone-keeps-house", [76], "every member of a large group scans, polls and trims by itself";
     WakeUpDropped, "wake-up-dropped", [77], "a watcher without credit does not pass its role to an idle member";
+    ShortageIgnored, "shortage-ignored", [77], "a consumer reads nothing while its free credit does not cover every stream";
     CreditNotReserved, "credit-not-reserved", [29], "a read reserves no credit for the entries that it fetches";
     CreditLeaked, "credit-leaked", [29, 41, 19], "a completed read keeps its reserved credit";
     CreditFreedTwice, "credit-freed-twice", [29, 41], "a verdict frees the credit of two messages";

@@ -17,9 +17,13 @@ struct Started(Arc<Mutex<Vec<String>>>);
 
 impl Started {
     fn add_worker(&self, client: &Client) {
+        self.add_handlers(client, 1);
+    }
+
+    fn add_handlers(&self, client: &Client, handlers: u32) {
         let started = self.clone();
-        let group = client.topic("t").partitions(PARTITIONS).group("g").in_flight(1).handler_timeout(10 * PATIENCE);
-        tokio::spawn(group.claim_after(Duration::from_secs(10)).run(move |job: Job| {
+        let group = client.topic("t").partitions(PARTITIONS).group("g").in_flight(handlers);
+        tokio::spawn(group.handler_timeout(10 * PATIENCE).claim_after(Duration::from_secs(10)).run(move |job: Job| {
             let body = String::from_utf8_lossy(job.body()).into_owned();
             started.0.lock().unwrap().push(body.clone());
             async move {
@@ -81,6 +85,17 @@ async fn a_burst_gives_every_idle_worker_one_message() {
     for client in &clients {
         assert_eq!(client.inspect().await.unwrap().stats.delivered, 1);
     }
+}
+
+#[tokio::test]
+async fn a_backlog_in_one_stream_occupies_every_handler() {
+    require_redis!();
+    let (servers, started) = (Redis::several(2, &[]), Started::default());
+    let (client, handlers) = (client_of(&servers).await, 2 * PARTITIONS);
+    started.add_handlers(&client, handlers);
+    client.topic("t").partitions(PARTITIONS).send_all((0..20).map(|_| Message::new("stuck").key("k"))).await;
+    started.reaches("stuck", handlers as usize).await;
+    assert_eq!(client.inspect().await.unwrap().stats.delivered, u64::from(handlers));
 }
 
 #[tokio::test]

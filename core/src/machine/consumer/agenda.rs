@@ -31,6 +31,8 @@ pub(super) enum Task {
     Trim(u32),
     /// Read the crowd's turn record.
     CheckTurn(u32),
+    /// Only the flush that follows every task.
+    Flush,
 }
 
 impl Consumer {
@@ -73,6 +75,7 @@ impl Consumer {
                     }
                 }
                 Task::Resume(reader) => self.on_resume_time(reader, cx),
+                Task::Flush => {}
             }
         }
     }

@@ -2,8 +2,8 @@
 //! together.
 //!
 //! `COUNT` applies per stream, so a read of `n` streams reserves `n` times its count until the reply arrives. Credit is
-//! *ample* if there is at least one unit for every stream of every broker, and *scarce* otherwise.
-//! [`fetch`](super::fetch) describes how a reader reads in each case.
+//! *ample* if there is at least one unit for every stream of every broker, and *scarce* otherwise, or during a
+//! [`shortage`](super::shortage). [`fetch`](super::fetch) describes how a reader reads in each case.
 
 use super::Consumer;
 use super::fetch::Backlog;
@@ -48,6 +48,7 @@ impl Consumer {
         if active == 0 || (self.paused && !cx.mutant(Mutant::PausedReads)) {
             return;
         }
+        self.update_shortage(cx);
         let scarce = self.is_scarce();
         let had_credit = scarce && self.free() > 0;
         let count = self.readers.len();

@@ -8,7 +8,7 @@
 //! | step | modules |
 //! | --- | --- |
 //! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`] |
-//! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`agenda`] |
+//! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
 //! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`bucket`], [`replies`] |
 //! | deliver messages | [`deliver`], [`dedupe`], [`order`] |
@@ -37,6 +37,7 @@ mod readers;
 mod register;
 mod replies;
 mod scan;
+mod shortage;
 mod stop;
 mod streams;
 mod trim;
@@ -94,6 +95,7 @@ struct Consumer {
     readers: Readers,
     credit: Credit,
     prefetch: Prefetcher,
+    shortage: shortage::Shortage,
     /// The number of [suspects](claim::SUSPECT_FROM) in flight.
     suspects: u32,
     dirty: flush::Dirty,
@@ -505,6 +507,7 @@ impl Consumer {
             readers: Readers::default(),
             credit: Credit::default(),
             prefetch: Prefetcher::default(),
+            shortage: shortage::Shortage::default(),
             suspects: 0,
             dirty: flush::Dirty::default(),
 

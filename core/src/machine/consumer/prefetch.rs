@@ -65,7 +65,7 @@ impl Consumer {
 
     /// Whether there is too little credit for a blocking read on every stream.
     pub(super) fn is_scarce(&self) -> bool {
-        self.total_credit() < self.dirty.streams
+        self.total_credit() < self.dirty.streams || self.shortage.is_lasting()
     }
 
     fn limit(&self, window: &Window) -> u32 {

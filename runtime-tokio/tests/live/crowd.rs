@@ -146,6 +146,17 @@ async fn a_pause_reaches_every_worker() {
 }
 
 #[tokio::test]
+async fn deleting_the_group_deletes_its_turns() {
+    require_redis!();
+    let servers = [Redis::start()];
+    for client in crowd(&servers, 8).await.1 {
+        client.close(PATIENCE).await;
+    }
+    client_of(&servers).await.admin().delete_group("t", "g", true).await.unwrap();
+    assert_eq!(servers[0].count(&["EXISTS", "streaming:mq:lease:t:g:turn", "streaming:mq:lease:t:g:wake"]), 0);
+}
+
+#[tokio::test]
 async fn workers_without_list_commands_say_so_and_work_alone() {
     require_redis!();
     let server = Redis::start();

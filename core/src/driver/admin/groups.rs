@@ -209,6 +209,8 @@ impl Admin {
                 key::lease_members(topic, group),
                 key::lease_rank(topic, group),
                 key::owners(topic, group),
+                key::turn(topic, group),
+                key::wake_ups(topic, group),
             ];
             for partition in &partitions {
                 let (bucket, stream) =

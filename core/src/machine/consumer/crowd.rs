@@ -58,6 +58,8 @@ pub(super) struct Crowd {
     next_check: Option<Mono>,
     /// The end of this member's turn.
     turn_until: Mono,
+    /// A read of the turn record is outstanding. More would pile up on a slow connection, ahead of the acknowledgements.
+    is_checking: bool,
     /// The turn's scan has not raised the alarm yet.
     may_alarm: bool,
     /// The reader works alone until this time, because the broker refused a command.
@@ -85,6 +87,10 @@ impl Consumer {
     /// Handles the consumer `names` that a scan of the first partition listed.
     pub(super) fn on_counted(&mut self, at: u32, names: usize, is_listed: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at).filter(|reader| !reader.exclusive) else { return };
+
+    pub(super) fn on_check_ended(&mut self) {
+        self.is_checking = false;
+    }
         reader.crowd.is_large = names + usize::from(!is_listed) >= CROWD;
         let is_joining = reader.crowd.is_large && reader.crowd.next_check.is_none();
         // Otherwise a consumer would be listed only after its first message.
@@ -110,7 +116,8 @@ impl Consumer {
         if !reader.crowd.is_large || reader.session.is_departed() || reader.is_detached() {
             return self.work_alone(at, cx);
         }
-        if reader.is_live() && self.stop.is_none() && cx.now.mono >= reader.crowd.refused_until {
+        let may_check = reader.is_live() && self.stop.is_none() && cx.now.mono >= reader.crowd.refused_until;
+        if may_check && !core::mem::replace(&mut reader.crowd.is_checking, true) {
             let record = key::turn(self.spec.topic.name(), &self.spec.group);
             self.command(at, Command::words(["GET", record.as_str()]), TopicTag::CheckTurn, cx);
         }
@@ -143,6 +150,7 @@ impl Consumer {
             self.on_record(at, record, cx);
         } else {
             self.send_turn(at, false, cx);
+        self.readers.get_mut(at).into_iter().for_each(|reader| reader.crowd.on_check_ended());
         }
     }
 

@@ -85,6 +85,7 @@ impl Reader {
         self.scan.on_detach();
         self.outbox.on_detach();
         self.buckets.on_detach();
+        self.crowd.on_check_ended();
     }
 
     /// Whether the latest replies show no work left on the broker.

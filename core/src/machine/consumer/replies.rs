@@ -83,11 +83,13 @@ impl Consumer {
                     reader.registration.on_type_orphan();
                 }
             }
+            TopicTag::CheckTurn => {
+                self.readers.get_mut(at).into_iter().for_each(|reader| reader.crowd.on_check_ended())
+            }
             TopicTag::Kill => self.on_killed(at, false, cx),
             TopicTag::Reap
             | TopicTag::Enlist
             | TopicTag::PassOn
-            | TopicTag::CheckTurn
             | TopicTag::Turn
             | TopicTag::Rejoin
             | TopicTag::StoreId

@@ -44,6 +44,8 @@ const TRIM_MS: u64 = 15_000;
 pub(super) const KEY_TTL_MS: u32 = 10_000;
 /// How far a turn may seem to have begun in the future, before the server's clock counts as changed.
 const CLOCK_SLACK_MS: i64 = 500;
+/// How long after the end of its turn a member may still be about to take the next.
+const RENEWING: Duration = Duration::from_millis(200);
 /// How long a consumer works alone after a refusal that is not about the server's state.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
@@ -56,14 +58,24 @@ pub(super) struct Crowd {
     notice: Option<String>,
     /// When the turn record is read next.
     next_check: Option<Mono>,
-    /// The end of this member's turn.
-    turn_until: Mono,
     /// A read of the turn record is outstanding. More would pile up on a slow connection, ahead of the acknowledgements.
     is_checking: bool,
+    /// The end of this member's turn.
+    turn_until: Mono,
     /// The turn's scan has not raised the alarm yet.
     may_alarm: bool,
     /// The reader works alone until this time, because the broker refused a command.
     refused_until: Mono,
+}
+
+/// The reason for running `turn.lua`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    /// Take the next turn if the last is over.
+    Next,
+    /// End the last turn, and take the next.
+    Inherit,
+    Alarm,
 }
 
 impl Crowd {
@@ -74,6 +86,10 @@ impl Crowd {
     /// Whether the reader polls for due messages now: it works alone, or has the turn.
     pub(super) fn is_on_duty(&self, now: Mono) -> bool {
         !self.is_member() || now < self.turn_until
+    }
+
+    pub(super) fn on_check_ended(&mut self) {
+        self.is_checking = false;
     }
 }
 
@@ -87,10 +103,6 @@ impl Consumer {
     /// Handles the consumer `names` that a scan of the first partition listed.
     pub(super) fn on_counted(&mut self, at: u32, names: usize, is_listed: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at).filter(|reader| !reader.exclusive) else { return };
-
-    pub(super) fn on_check_ended(&mut self) {
-        self.is_checking = false;
-    }
         reader.crowd.is_large = names + usize::from(!is_listed) >= CROWD;
         let is_joining = reader.crowd.is_large && reader.crowd.next_check.is_none();
         // Otherwise a consumer would be listed only after its first message.
@@ -138,6 +150,7 @@ impl Consumer {
 
     /// Handles the turn record `BEGAN NUMBER NOTICE`, and tries to take the next turn if the last is over.
     pub(super) fn on_turn_checked(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
+        self.readers.get_mut(at).into_iter().for_each(|reader| reader.crowd.on_check_ended());
         if let Reply::Error(error) = reply {
             return self.on_crowd_refused(at, error, cx);
         }
@@ -149,19 +162,32 @@ impl Consumer {
         if age.is_some_and(|age| (-CLOCK_SLACK_MS..i64::from(self.paced(TURN_MS))).contains(&age)) {
             self.on_record(at, record, cx);
         } else {
-            self.send_turn(at, false, cx);
-        self.readers.get_mut(at).into_iter().for_each(|reader| reader.crowd.on_check_ended());
+            self.send_turn(at, Request::Next, cx);
         }
     }
 
     /// Makes all members scan, if this member's turn has found entries to claim. It may not have the credit for them.
     pub(super) fn raise_alarm(&mut self, at: u32, cx: &mut Cx<'_>) {
         if self.readers.get_mut(at).is_some_and(|reader| core::mem::take(&mut reader.crowd.may_alarm)) {
-            self.send_turn(at, true, cx);
+            self.send_turn(at, Request::Alarm, cx);
         }
     }
 
-    fn send_turn(&mut self, at: u32, alarm: bool, cx: &mut Cx<'_>) {
+    /// Asks an idle member to take over, if this stopping consumer has the turn.
+    pub(super) fn give_up_turn(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let until = self.readers.get_mut(at).map(|reader| core::mem::take(&mut reader.crowd.turn_until));
+        if until.is_some_and(|until| until > Mono(0) && cx.now.mono < until + RENEWING) {
+            self.push_wake_ups(at, &["turn".into()], cx);
+        }
+    }
+
+    /// Takes the turn that a stopping member has given up. If this consumer is stopping too, it gives the turn up again.
+    pub(super) fn inherit_turn(&mut self, at: u32, cx: &mut Cx<'_>) {
+        self.readers.get_mut(at).into_iter().for_each(|reader| reader.crowd.turn_until = cx.now.mono);
+        self.send_turn(at, Request::Inherit, cx);
+    }
+
+    fn send_turn(&mut self, at: u32, request: Request, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get(at).filter(|reader| reader.is_live() && self.stop.is_none()) else {
             return;
         };
@@ -169,7 +195,8 @@ impl Consumer {
         let own = [key::turn(topic, group), key::wake_ups(topic, group)];
         let shared = [key::groups(topic), key::meta(topic), key::DRAINING.into()];
         let keys: Vec<Key> = own.into_iter().chain(shared).chain(reader.streams.retry_keys().cloned()).collect();
-        let numbers = [self.paced(TURN_MS), self.paced(TERM_MS), KEY_TTL_MS, alarm.into()];
+        let turn_ms = if request == Request::Inherit { 0 } else { self.paced(TURN_MS) };
+        let numbers = [turn_ms, self.paced(TERM_MS), KEY_TTL_MS, (request == Request::Alarm).into()];
         let numbers = numbers.map(|number| number.to_string());
         let args: Vec<&str> = [group].into_iter().chain(numbers.iter().map(String::as_str)).collect();
         self.command(at, Command::script(TURN, &keys, &args), TopicTag::Turn, cx);

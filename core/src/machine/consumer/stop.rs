@@ -127,7 +127,10 @@ impl Consumer {
 
     /// Lets each reader leave the group once it has nothing outstanding, and ends the subscription when all have left.
     pub(super) fn advance_stop(&mut self, cx: &mut Cx<'_>) {
-        self.readers.indices().for_each(|at| self.pass_on(at, cx));
+        for at in self.readers.indices() {
+            self.pass_on(at, cx);
+            self.give_up_turn(at, cx);
+        }
         if self.credit.held() > 0 {
             return;
         }

@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `watch DEADLINE [POSITION…]` | [watch](super::watch) all streams until this server time; `-` is an unknown position |
 //! | `read STREAM` | read the stream with this number, to help a watcher with a burst |
+//! | `turn` | none: take the next turn at once, because the member that had the turn is stopping |
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -19,6 +20,7 @@ use core::fmt::Write;
 
 use super::Consumer;
 use super::crowd::{KEY_TTL_MS, TERM_MS};
+use super::reader::Reader;
 use crate::command::Command;
 use crate::command::list::OnList;
 use crate::effect::{Cx, TopicTag};
@@ -80,6 +82,7 @@ impl Consumer {
                 reader.role = Role::Helper;
                 self.open_retry_stream(at, stream, cx);
             }
+            (Some("turn"), _) => self.inherit_turn(at, cx),
             // The wait has ended, or a later release wrote the wake-up.
             _ => {}
         }
@@ -96,12 +99,17 @@ impl Consumer {
             (watcher, helper) = (Some(watch_word(deadline, reader.fetch.watch.positions())), surplus);
         }
         let wake_ups: Vec<String> = watcher.into_iter().chain(helper.map(|stream| format!("read {stream}"))).collect();
-        if wake_ups.is_empty() || !reader.is_live() || cx.mutant(Mutant::WakeUpDropped) {
+        self.push_wake_ups(at, &wake_ups, cx);
+    }
+
+    pub(super) fn push_wake_ups(&mut self, at: u32, wake_ups: &[String], cx: &mut Cx<'_>) {
+        let is_live = self.readers.get(at).is_some_and(Reader::is_live);
+        if wake_ups.is_empty() || !is_live || cx.mutant(Mutant::WakeUpDropped) {
             return;
         }
         let list = key::wake_ups(self.spec.topic.name(), &self.spec.group);
         let ttl_ms = KEY_TTL_MS.to_string();
-        let args: Vec<&str> = [&ttl_ms].into_iter().chain(&wake_ups).map(String::as_str).collect();
+        let args: Vec<&str> = [&ttl_ms].into_iter().chain(wake_ups).map(String::as_str).collect();
         self.command(at, Command::script(WAKE, &[list], &args), TopicTag::PassOn, cx);
     }
 }

@@ -19,7 +19,7 @@ const SMALL: u32 = 100;
 /// A server or a client fails.
 pub(super) fn message(bench: &Bench, queue: Queue, workers: u32) -> Outcome<Vec<Figure>> {
     let plans = [4, 16].map(|brokers| Plan::new(bench, queue, workers, brokers));
-    let [four, sixteen] = each(plans, |plans| costs(bench, plans, bench.window))?;
+    let [four, sixteen] = each(plans, |plans| costs(bench, plans))?;
     let title = |fleet| format!("Commands per message, {}, {queue}: {fleet}", plans[0].who());
     let counts = [(four.commands, four.messages)];
     let absolute = Figure::new(title("4 brokers"), Unit::CommandsPerMessage, Some(Aim::AtMost(15.0)), &counts);
@@ -33,8 +33,7 @@ pub(super) fn message(bench: &Bench, queue: Queue, workers: u32) -> Outcome<Vec<
 /// A server or a client fails.
 pub(super) fn call(bench: &Bench) -> Outcome<Vec<Figure>> {
     let plans = [1, 4].map(|brokers| Plan::new(bench, Queue::Service, 50, brokers));
-    // All responders take their census at nearly the same time, about every 4 s. A period must cover many of those.
-    let [one, four] = each(plans, |plans| costs(bench, plans, bench.window * 6))?;
+    let [one, four] = each(plans, |plans| costs(bench, plans))?;
     Ok(vec![compare(format!("Commands per call, {}: 4 brokers against 1", plans[0].who()), 1.5, four, one)])
 }
 
@@ -144,9 +143,10 @@ impl Cost {
     }
 }
 
-/// Counts the commands while the crowds are idle for four windows, and then for as long while each worker gets a message
-/// every 5 s.
-fn costs(bench: &Bench, plans: &[Plan], window: Duration) -> Outcome<Vec<Cost>> {
+/// Counts the commands while the crowds are idle, and then for as long while each worker gets a message every 5 s.
+fn costs(bench: &Bench, plans: &[Plan]) -> Outcome<Vec<Cost>> {
+    // A small crowd gets so few messages that one more round of trims or heartbeats would outweigh them.
+    let window = bench.window * if plans[0].workers <= SMALL { 6 } else { 1 };
     let mut crowds = Crowd::start(bench, plans)?;
     sleep(window * 4);
     let idle = crowds.iter_mut().map(Crowd::usage).collect::<Outcome<Vec<_>>>()?;

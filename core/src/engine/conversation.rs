@@ -112,6 +112,7 @@ conversations! {
     deadlines
     credit_reallocated
     crowd_refused
+    crowd_slow_connection
     crowd_turns
     crowd_wake_ups
     departed_and_closed

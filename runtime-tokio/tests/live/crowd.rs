@@ -150,7 +150,7 @@ async fn deleting_the_group_deletes_its_turns() {
     require_redis!();
     let servers = [Redis::start()];
     for client in crowd(&servers, 8).await.1 {
-        assert_eq!(client.close(PATIENCE).await.failed, 0);
+        client.close(PATIENCE).await.unwrap();
     }
     client_of(&servers).await.admin().delete_group("t", "g", true).await.unwrap();
     assert_eq!(servers[0].count(&["EXISTS", "streaming:mq:lease:t:g:turn", "streaming:mq:lease:t:g:wake"]), 0);

@@ -401,7 +401,9 @@ impl Engine {
         })
     }
 
-    /// Stops a consumer or server. Running handlers have `grace` to finish, after which their messages are released.
+    /// Stops a consumer or server. Running handlers have `grace` to finish, after which their messages are released. That
+    /// uses no attempt, unless the handler is [overdue](Event::Overdue).
+    ///
     /// Keep driving the engine until [`Event::Unsubscribed`] arrives.
     ///
     /// # Errors
@@ -442,10 +444,11 @@ impl Engine {
         })
     }
 
-    /// Marks all unsettled deliveries of a topic subscription as started, without starting their handler timeouts.
+    /// Makes all unsettled deliveries of a topic subscription use an attempt if [`unsubscribe`](Self::unsubscribe)
+    /// interrupts them.
     ///
-    /// Use it before [`unsubscribe`](Self::unsubscribe) if you cannot tell when handlers start, so that a message whose
-    /// handler never returns counts towards the delivery limit. First release the deliveries that no handler has seen.
+    /// Use it if your handlers have no timeout, so that a message whose handler never returns counts towards the delivery
+    /// limit. First release the deliveries that no handler has seen.
     pub fn all_started(&mut self, now: Now, sub: SubId) {
         self.with(now, |engine, _| engine.consumers.all_started(sub));
     }

@@ -240,7 +240,7 @@ impl Script {
             Self::Release => "56904f4f6465af4154fd7c0d05a97d5526d089bc",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
-            Self::Retry => "e7a6362e20637adbf4898ebf52a9daab3e0ef40b",
+            Self::Retry => "922ee9f88749d9fda463d638de499d1e2417207a",
             Self::Schedule => "56672be246a1692428ccee97a42e7697dd1ac93e",
             Self::Skip => "8a92c6831541c77ca0abecd81beb3b03a1f6d0b9",
             Self::Start => "cca03fc1cc58a1ad7e3c52f744251384615ef97c",

@@ -36,6 +36,7 @@
 //! | `started d0` | Reports that a delivery's handler has started. |
 //! | `settle d0 done tell` | Settles a delivery. `tell` requests an `Event::Settled`. |
 //! | `settle d0 retry after=1s`, `settle d0 reject why`, `settle d0 release` | Settles with another verdict. |
+//! | `snooze d0 1s` | Postpones a delivery without using an attempt. |
 //! | `settle d0 answer 3` | Replies to a request. |
 //! | `unsubscribe s0 5s`, `shutdown 5s` | Ends a subscription or the engine, with this grace period. |
 //!
@@ -288,6 +289,8 @@ conversations! {
     silent_connections
     slow_upload
     stop_after_grace
+    stop_overdue
+    snooze
     stop_of_a_stream
     stop_unanswered
     stop_unconnected

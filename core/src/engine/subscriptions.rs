@@ -1,8 +1,10 @@
 //! Settings and counts that apply to subscriptions of every kind.
 
+use core::time::Duration;
+
 use super::Engine;
-use crate::id::SubId;
-use crate::op::{Prefetch, Stale};
+use crate::id::{DeliveryId, SubId};
+use crate::op::{Prefetch, Stale, Verdict};
 use crate::time::Now;
 
 impl Engine {
@@ -25,6 +27,21 @@ impl Engine {
         })
     }
 
+    /// Postpones a message for `after`, like a retry that uses no attempt. A request cannot wait, so it is released.
+    ///
+    /// If `tell` is `true`, an [`Event::Settled`](crate::output::Event::Settled) later reports the result on the broker.
+    ///
+    /// # Errors
+    ///
+    /// The delivery is already settled, or the engine has released it.
+    pub fn snooze(&mut self, now: Now, delivery: DeliveryId, after: Duration, tell: bool) -> Result<(), Stale> {
+        if self.servers.holds(delivery) {
+            return self.settle(now, delivery, Verdict::Release { started: false }, tell);
+        }
+        self.consumers.waive_attempt(delivery);
+        self.settle(now, delivery, Verdict::Retry { reason: "".into(), after: Some(after) }, tell)
+    }
+
     /// The number of settlements that were still unconfirmed when their subscription ended. Releases are not counted.
     #[must_use]
     pub fn unconfirmed(&self) -> u64 {
@@ -35,7 +52,7 @@ impl Engine {
 #[cfg(feature = "std")]
 impl Engine {
     /// The subscription and the broker of an unsettled delivery.
-    pub(crate) fn origin(&self, delivery: crate::id::DeliveryId) -> Option<(SubId, Option<crate::id::BrokerId>)> {
+    pub(crate) fn origin(&self, delivery: DeliveryId) -> Option<(SubId, Option<crate::id::BrokerId>)> {
         self.consumers
             .origin(delivery)
             .or_else(|| self.lists.origin(delivery))
@@ -52,7 +69,7 @@ impl Engine {
         self.servers.in_flight()
     }
 
-    pub(crate) fn response_timeout(&self) -> core::time::Duration {
+    pub(crate) fn response_timeout(&self) -> Duration {
         self.config.timing.response
     }
 }

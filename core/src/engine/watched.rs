@@ -235,6 +235,12 @@ impl Watched {
     }
 
     #[cfg(test)]
+    pub(super) fn snooze(&mut self, id: DeliveryId, after: Duration) -> (Result<(), Stale>, Vec<Output>) {
+        let result = self.engine.snooze(self.now, id, after, false);
+        self.hand.remove(&id);
+        (result, self.after())
+    }
+
     pub(super) fn all_started(&mut self, sub: SubId) -> Vec<Output> {
         self.engine.all_started(self.now, sub);
         self.after()

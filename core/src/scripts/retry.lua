@@ -1,3 +1,8 @@
+-- Copies pending entries to their retry bucket, and acknowledges them.
+-- KEYS: the stream; the bucket's items, bodies and index; the group's owners.
+-- ARGV: group, consumer, partition, lease token or '', the number of entries. Then for each entry: id, delay in ms, the
+-- number of its next attempt, 1 if it is from the retry stream, and a count of fallback fields, which follow.
+-- Reply: for each entry its due time, 'gone' or 'lost'; or {'fenced'} or {'oom'}.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[5], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 -- A pending entry blocks trimming, so refusing its copy could keep the server full for ever.
 local full = is_full()
@@ -15,12 +20,14 @@ for i = 1, tonumber(ARGV[5]) do
     if not f and nf > 0 then f = {}; for k = 1, nf do f[k] = ARGV[a + 4 + k] end end
     if not f then redis.call('XACK', KEYS[1], ARGV[1], id); out[i] = 'lost'
     else
-      local body, origin = {}, id
+      local body, origin, is_numbered = {}, id, attempt ~= '1'      -- `attempt 1` marks a replay
       for k = 1, #f, 2 do
         if f[k] == 'origin' then origin = f[k + 1]
-        elseif f[k] ~= 'attempt' then body[#body + 1] = f[k]; body[#body + 1] = f[k + 1] end
+        elseif f[k] == 'attempt' then is_numbered = is_numbered or tag == '1'
+        else body[#body + 1] = f[k]; body[#body + 1] = f[k + 1] end
       end
-      for _, v in ipairs({ 'attempt', attempt, 'origin', origin }) do body[#body + 1] = v end
+      if is_numbered then body[#body + 1] = 'attempt'; body[#body + 1] = attempt end
+      body[#body + 1] = 'origin'; body[#body + 1] = origin
       local item, due = tag .. ':' .. id, string.format('%.0f', now + delay)
       local packed = cmsgpack.pack(fold(body))
       local r = redis.pcall('HSET', KEYS[3], item, packed)

@@ -387,9 +387,6 @@ impl Front {
             self.handlers.remove(id);
             release(engine, now, subscriber);
             subscriber.tickets.extend(ticket);
-            // The remaining messages were delivered. Count those deliveries, or a message whose handler never returns
-            // would circulate forever.
-            engine.all_started(now, id);
             // An error means that the subscription is already ending.
             let _ = engine.unsubscribe(now, id, grace);
             return;

@@ -185,6 +185,12 @@ impl Runner {
                 note_stale(result, lines);
                 outputs
             }
+            "snooze" => {
+                let delivery = self.deliveries.find(first);
+                let (result, outputs) = self.watched().snooze(delivery, duration(more));
+                note_stale(result, lines);
+                outputs
+            }
             "all-started" => {
                 let sub = self.subs.find(first);
                 self.watched().all_started(sub)

@@ -332,7 +332,7 @@ impl Consumer {
         if done || expired || cx.mutant(Mutant::CopyInHandAcked) {
             return self.settle(id, &held, Verdict::Done, false, cx);
         }
-        self.postpone(id, &held, Duration::from_millis(wait_ms), cx);
+        self.postpone(id, held, Duration::from_millis(wait_ms), cx);
     }
 
     pub(super) fn expired_meanwhile(&self, delivery: &Delivery, deliveries: &Deliveries, cx: &Cx<'_>) -> bool {

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use super::claim;
 use super::exclusive::Ownership;
 use super::streams::{is_retry_stream, partition_of};
-use super::{Consumer, Deliveries, Held, Location};
+use super::{Charge, Consumer, Deliveries, Held, Location};
 use crate::effect::Cx;
 use crate::mutant::Mutant;
 use crate::output::{Delivery, Event, Warning};
@@ -103,6 +103,7 @@ impl Consumer {
             bytes,
             suspect,
             started: false,
+            charge: Charge::Usual,
             fenced: false,
             queue,
             location: Location::Delivered,

@@ -138,6 +138,7 @@ struct Held {
     bytes: u32,
     suspect: bool,
     started: bool,
+    charge: Charge,
     /// The consumer lost the partition's lease, so the verdict is discarded: another member may have handled the
     /// message since. The message keeps its credit until its handler returns, so that `in_flight` still bounds the
     /// running handlers.
@@ -145,6 +146,17 @@ struct Held {
     /// The message's ordering queue, if it has one.
     queue: Option<QueueId>,
     location: Location,
+}
+
+/// Whether a delivery uses an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Charge {
+    /// A retry uses one, and an interruption by a stop does not.
+    Usual,
+    /// An interruption uses one too. Otherwise a handler that cannot be cancelled would get its message for ever.
+    Always,
+    /// A retry uses none.
+    Waived,
 }
 
 /// The messages in flight of all topic subscriptions.
@@ -222,7 +234,7 @@ impl Consumers {
         Ok(())
     }
 
-    /// Assumes that a handler has started on every message that was delivered to the application.
+    /// Makes an interruption use an attempt, for every message that was delivered to the application.
     pub(crate) fn all_started(&mut self, sub: SubId) {
         for (_, held) in self
             .subs
@@ -230,8 +242,13 @@ impl Consumers {
             .iter_mut()
             .filter(|(_, held)| held.sub == sub && held.location == Location::Delivered)
         {
-            held.started = true;
+            (held.started, held.charge) = (true, Charge::Always);
         }
+    }
+
+    /// Makes the retry of a delivery use no attempt.
+    pub(crate) fn waive_attempt(&mut self, delivery: DeliveryId) {
+        self.subs.deliveries_mut().get_mut(delivery).into_iter().for_each(|held| held.charge = Charge::Waived);
     }
 
     pub(crate) fn settle(
@@ -261,8 +278,8 @@ impl Consumers {
         if redelivery == Redelivery::InQueue {
             consumer.retry_in_queue(id, held, &verdict, confirm, deliveries, cx);
         } else {
-            let verdict =
-                if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started: true } };
+            let started = held.charge != Charge::Waived;
+            let verdict = if redelivery == Redelivery::ViaBroker { verdict } else { Verdict::Release { started } };
             consumer.note_verdict(id, &verdict);
             consumer.settle(id, &held, verdict, confirm, cx);
             consumer.advance_queue(queue, deliveries, cx);
@@ -425,6 +442,7 @@ impl Consumers {
     pub(crate) fn on_handler_timer(&mut self, sub: SubId, cx: &mut Cx<'_>) {
         let Some((consumer, deliveries)) = self.subs.split_mut(sub) else { return };
         while let Some(delivery) = consumer.running.next_overdue(cx.now.mono, |of| deliveries.contains(of)) {
+            deliveries.get_mut(delivery).into_iter().for_each(|held| held.charge = Charge::Always);
             cx.event(Event::Overdue { sub, delivery });
         }
         if let Some(until) = consumer.running.next() {

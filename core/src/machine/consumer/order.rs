@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use super::exclusive::Ownership;
 use super::streams::partition_of;
-use super::{Consumer, Deliveries, Held, Task};
+use super::{Charge, Consumer, Deliveries, Held, Task};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::id::DeliveryId;
@@ -256,7 +256,7 @@ impl Consumer {
         // overtake it.
         let ordered = held.queue.is_some() && self.spec.order != Order::None;
         let back = matches!(verdict, Verdict::Release { .. }) && ordered;
-        let counts = !matches!(verdict, Verdict::Release { started: false });
+        let counts = !matches!(verdict, Verdict::Release { started: false }) && held.charge != Charge::Waived;
         let last = counts && held.attempt >= self.spec.max_deliveries;
         if !(retries || back) || last || held.fenced {
             self.queues.delivered.remove(&id);
@@ -284,7 +284,9 @@ impl Consumer {
     ) {
         let Some(mut delivery) = self.queues.delivered.remove(&id) else { return };
         let (after, counts) = match verdict {
-            Verdict::Retry { after, .. } => (after.unwrap_or_else(|| self.retry_delay(held.attempt)), true),
+            Verdict::Retry { after, .. } => {
+                (after.unwrap_or_else(|| self.retry_delay(held.attempt)), held.charge != Charge::Waived)
+            }
             Verdict::Release { started } => (self.spec.retry_base, *started),
             Verdict::Done | Verdict::Answer(_) | Verdict::Reject { .. } => return,
         };
@@ -296,6 +298,7 @@ impl Consumer {
             deliveries: count,
             attempt,
             started: counts,
+            charge: Charge::Usual,
             location: Location::AwaitingRetry,
             ..held
         });

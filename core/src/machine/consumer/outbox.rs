@@ -19,7 +19,7 @@ use self::dead_letter::DeadLetter;
 use self::release::Releases;
 use self::retry::Retry;
 use super::stop::Membership;
-use super::{Consumer, Held};
+use super::{Charge, Consumer, Held};
 use crate::effect::Cx;
 use crate::id::DeliveryId;
 use crate::mutant::Mutant;
@@ -139,28 +139,14 @@ impl Outbox {
 }
 
 impl Consumer {
+    /// Schedules a retry for a duplicate whose other copy is in flight. It uses no attempt.
+    pub(super) fn postpone(&mut self, id: DeliveryId, held: Held, after: Duration, cx: &mut Cx<'_>) {
+        let verdict = Verdict::Retry { reason: "".into(), after: Some(after) };
+        self.settle(id, &Held { charge: Charge::Waived, ..held }, verdict, false, cx);
+    }
+
     /// Frees a message's credit and queues its settlement. If `confirm` is set, [`Event::Settled`] follows.
     pub(super) fn settle(&mut self, id: DeliveryId, held: &Held, verdict: Verdict, confirm: bool, cx: &mut Cx<'_>) {
-        let limit = self.spec.max_deliveries.saturating_add(u32::from(cx.mutant(Mutant::LimitOffByOne)));
-        self.settle_within(limit, id, held, verdict, confirm, cx);
-    }
-
-    /// Schedules a retry for a duplicate whose other copy is in flight. The delivery limit does not apply.
-    pub(super) fn postpone(&mut self, id: DeliveryId, held: &Held, after: Duration, cx: &mut Cx<'_>) {
-        let verdict = Verdict::Retry { reason: "".into(), after: Some(after) };
-        self.settle_within(u32::MAX, id, held, verdict, false, cx);
-    }
-
-    /// Settles a message. A retry becomes a dead letter once the message has had `limit` attempts.
-    fn settle_within(
-        &mut self,
-        limit: u32,
-        id: DeliveryId,
-        held: &Held,
-        verdict: Verdict,
-        confirm: bool,
-        cx: &mut Cx<'_>,
-    ) {
         self.credit.on_settled_saturating(1 + u32::from(cx.mutant(Mutant::CreditFreedTwice)));
         self.prefetch.on_settled(held.bytes, cx.now.mono);
         if held.suspect {
@@ -183,10 +169,12 @@ impl Consumer {
                 self.resume_suspects(cx)
             };
         }
-        let (stream, entry, attempt) = (held.stream, held.entry, held.attempt);
+        let (stream, entry) = (held.stream, held.entry);
+        let limit = self.spec.max_deliveries.saturating_add(u32::from(cx.mutant(Mutant::LimitOffByOne)));
+        let is_last = held.attempt >= limit && held.charge != Charge::Waived;
         let verdict = match verdict {
             Verdict::Reject { .. } if cx.mutant(Mutant::DeadLetterSkipped) => Verdict::Done,
-            Verdict::Retry { .. } if attempt >= limit && cx.mutant(Mutant::DeadLetterSkipped) => Verdict::Done,
+            Verdict::Retry { .. } if is_last && cx.mutant(Mutant::DeadLetterSkipped) => Verdict::Done,
             Verdict::Release { .. } if cx.mutant(Mutant::ReleaseAcks) => Verdict::Done,
             Verdict::Retry { .. } if cx.mutant(Mutant::RetryAsRelease) => Verdict::Release { started: false },
             verdict => verdict,
@@ -197,7 +185,7 @@ impl Consumer {
                 Some(delivery) => outbox.acks.push_awaited(stream, entry, delivery),
                 None => outbox.acks.push(stream, entry),
             },
-            Verdict::Retry { after, .. } if attempt < limit => {
+            Verdict::Retry { after, .. } if !is_last => {
                 let retry = Retry::new(held, after.unwrap_or(self.spec.retry_base), cx);
                 outbox.retries.push(Queued::new(held, confirm, retry));
             }

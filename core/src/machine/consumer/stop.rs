@@ -3,11 +3,11 @@
 
 use core::time::Duration;
 
-use super::{Consumer, Consumers, Deliveries};
+use super::{Charge, Consumer, Consumers, Deliveries};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, Effect, TopicTag};
 use crate::id::SubId;
-use crate::op::Stale;
+use crate::op::{Stale, Verdict};
 use crate::output::Event;
 use crate::script::Script;
 use crate::session::{FLUSH_TIMEOUT, Stop, deliveries_of};
@@ -118,7 +118,7 @@ impl Consumer {
         cx.timers.arm(self.timers.stop, cx.now.mono + FLUSH_TIMEOUT);
         for id in deliveries_of(deliveries, self.id) {
             if let Some(held) = deliveries.remove(id) {
-                let verdict = crate::op::Verdict::Release { started: held.started };
+                let verdict = Verdict::Release { started: held.charge == Charge::Always };
                 self.note_verdict(id, &verdict);
                 self.settle(id, &held, verdict, false, cx);
             }

@@ -122,8 +122,6 @@ impl Front {
             subscriber.leaving = true;
             release(engine, now, subscriber);
             subscriber.queue.end();
-            // The rest is with handlers. If one never returns, its delivery must count, or the message circulates forever.
-            engine.all_started(now, sub);
             // With no time left, the shutdown ends it, after its handlers have been counted.
             if until > now.mono {
                 // Stale means that the subscription has just ended.

@@ -16,9 +16,8 @@ use super::{Outbox, has_status};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
 use crate::key;
-use crate::machine::consumer::order::Location;
 use crate::machine::consumer::streams::{is_retry_stream, partition_of};
-use crate::machine::consumer::{Consumer, Held, Task};
+use crate::machine::consumer::{Charge, Consumer, Held, Task};
 use crate::mutant::Mutant;
 use crate::op::Settled;
 use crate::output::{Event, Warning};
@@ -36,8 +35,8 @@ pub(super) struct Retry {
     delay_ms: u64,
     /// When the delay ends, counted from the verdict.
     due: Mono,
-    /// Whether a handler received the message; a postponed duplicate reached none.
-    delivered: bool,
+    /// Whether the delivery has used an attempt.
+    counts: bool,
     /// The number of the attempt that the retry will be.
     attempt: u32,
 }
@@ -47,9 +46,10 @@ impl Retry {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).min(MAX_DELAY_MS);
         let delay_ms = delay_ms >> u32::from(cx.mutant(Mutant::BackoffHalved));
         let delay_ms = if cx.mutant(Mutant::RetryNotDue) { 0 } else { delay_ms };
-        let attempt = if cx.mutant(Mutant::AttemptForgotten) { 1 } else { held.attempt + 1 };
+        let counts = held.charge != Charge::Waived;
+        let attempt = if cx.mutant(Mutant::AttemptForgotten) { 1 } else { held.attempt + u32::from(counts) };
         let due = cx.now.mono + Duration::from_millis(delay_ms);
-        Self { delay_ms, due, delivered: held.location != Location::Deduplicating, attempt }
+        Self { delay_ms, due, counts, attempt }
     }
 }
 
@@ -61,7 +61,7 @@ impl Outbox {
         }
         let now = cx.now.mono;
         for retry in self.retries.extract_unsent(|retry| retry.due <= now) {
-            self.releases.push(retry.stream, retry.id, retry.detail.delivered);
+            self.releases.push(retry.stream, retry.id, retry.detail.counts);
         }
     }
 }

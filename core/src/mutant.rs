@@ -146,6 +146,7 @@ mutants! {
     EveryoneWatches, "everyone-watches", [76], "every idle member of a large group waits with XREAD, so each message wakes all";
     EveryoneKeepsHouse, "everyone-keeps-house", [76], "every member of a large group scans, polls and trims by itself";
     WakeUpDropped, "wake-up-dropped", [77], "a watcher without credit does not pass its role to an idle member";
+    ReleaseUnnoticed, "release-unnoticed", [77], "a released entry waits for the next claim scan";
     ShortageIgnored, "shortage-ignored", [77], "a consumer reads nothing while its free credit does not cover every stream";
     CreditNotReserved, "credit-not-reserved", [29], "a read reserves no credit for the entries that it fetches";
     CreditLeaked, "credit-leaked", [29, 41, 19], "a completed read keeps its reserved credit";

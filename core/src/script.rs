@@ -180,7 +180,7 @@ impl Script {
             Self::Put => include_str!("scripts/put.lua"),
             Self::Reap => include_str!("scripts/reap.lua"),
             Self::Rejoin => include_str!("scripts/rejoin.lua"),
-            Self::Release => include_str!("scripts/release.lua"),
+            Self::Release => concat!(include_str!("scripts/lib/turn_record.lua"), include_str!("scripts/release.lua")),
             Self::Renew => include_str!("scripts/renew.lua"),
             Self::Replay => include_str!("scripts/replay.lua"),
             Self::Retry => concat!(
@@ -237,7 +237,7 @@ impl Script {
             Self::Put => "cdebfb8d884e1942b217282f45a3f9d7fc2a4095",
             Self::Reap => "30c9b16370be8dc223ccde008926dea5449a85e0",
             Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
-            Self::Release => "56904f4f6465af4154fd7c0d05a97d5526d089bc",
+            Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
             Self::Retry => "922ee9f88749d9fda463d638de499d1e2417207a",

@@ -150,6 +150,7 @@ conversations! {
     exclusive_trimmed
     unlimited_timeouts
     released_in_order
+    released_marks
     list_lease_renewed_clock_back
     list_without_run_id
     lost_claim_in_order

@@ -47,6 +47,8 @@ pub(super) struct Runner {
     due_shown: bool,
     /// Scans for streams to trim on a full broker are shown, and answered by the conversation.
     reclaim_shown: bool,
+    /// Reads of the turn record are shown, and answered by the conversation.
+    turns_shown: bool,
 }
 
 impl Runner {
@@ -77,10 +79,11 @@ impl Runner {
 
     /// Answers and hides the routine commands that a conversation is not about.
     fn answer_routine(&mut self, outputs: &mut Vec<Output>) {
-        let (due_shown, reclaim_shown) = (self.due_shown, self.reclaim_shown);
+        let (due_shown, reclaim_shown, turns_shown) = (self.due_shown, self.reclaim_shown, self.turns_shown);
         let answer = |command: &Command| {
             let due = (!due_shown && is_due(command)).then_some("[[:-1 []] [:-1 []] [] \"1 live 0\"]");
             let due = due.or(is_list_leave(command).then_some("_")).or(is_enlisting(command).then_some(":1"));
+            let due = due.or((!turns_shown && is_turn_check(command)).then_some("_"));
             due.or((!reclaim_shown && is_stream_scan(command)).then_some("[\"0\" []]"))
         };
         let asked = |(conn, wire): (&ConnId, &Wire)| Some((*conn, answer(wire.unanswered.front()?)?));
@@ -238,6 +241,7 @@ impl Runner {
                 "strict" => config.placement = Placement::Strict,
                 "due" => self.due_shown = value == "shown",
                 "reclaim" => self.reclaim_shown = value == "shown",
+                "turns" => self.turns_shown = value == "shown",
                 "seed" => self.seed = value.parse().expect("a number"),
                 "login" => {
                     let (user, password) = value.split_once(':').expect("USER:PASSWORD");
@@ -543,9 +547,14 @@ fn is_due(command: &Command) -> bool {
     matches!(command, Command::Eval(eval, _) if eval.script == Script::Due)
 }
 
-/// A poll for due messages between two claim scans, which checks no retry streams. If it is hidden, `wait` continues.
+/// A read of the turn record, or a poll for due messages that checks no retry streams. If it is hidden, `wait` continues.
 fn is_idle_poll(output: &Output) -> bool {
-    matches!(output, Output::Send { command: command @ Command::Eval(eval, _), .. } if is_due(command) && eval.keys.len() == 3)
+    let Output::Send { command, .. } = output else { return false };
+    is_turn_check(command) || matches!(command, Command::Eval(eval, _) if is_due(command) && eval.keys.len() == 3)
+}
+
+fn is_turn_check(command: &Command) -> bool {
+    matches!(command, Command::Raw(words) if matches!(&**words, [get, key] if get == "GET" && key.ends_with(b":turn")))
 }
 
 fn is_list_leave(command: &Command) -> bool {

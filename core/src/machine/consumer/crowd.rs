@@ -5,8 +5,9 @@
 //! tries again after 1.5 s, so the group keeps the pace of a single consumer. Nothing depends on the number of members, which
 //! would be out of date after a mass crash.
 //!
-//! The record ends with a *notice*: the numbers of partitions and retry streams, the group's registry entry, and the time of
-//! the last *alarm*, which a scan raises if there are entries to claim. When the notice changes, every member does one round of its own.
+//! The record has a *notice*: the numbers of partitions and retry streams, the group's registry entry, and the time of the last
+//! *alarm*, which a scan raises if there are entries to claim. When the notice changes, every member does one round of its own.
+//! The record ends with the marks of [released](super::released) entries, so consumers outside a crowd read it too.
 //!
 //! A consumer works alone on a broker that is draining, has left the fleet, or refuses any of these commands. So do the
 //! consumers of an exclusive group, which share no streams, and those of earlier releases.
@@ -16,6 +17,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::reader::Reader;
 use super::streams::partition_of;
 use super::{Consumer, Task};
 use crate::command::Command;
@@ -27,15 +29,20 @@ use crate::name::fnv1a;
 use crate::reply::{ErrorClass, ErrorReply, Reply, View};
 use crate::time::Mono;
 
-const TURN: &str = include_str!("../../scripts/turn.lua");
+const TURN: &str =
+    concat!("-- turn\n", include_str!("../../scripts/lib/turn_record.lua"), include_str!("../../scripts/turn.lua"));
 /// A group is a crowd from this many consumer names on.
 const CROWD: usize = 5;
 /// The length of a turn, after which any member may take the next.
 const TURN_MS: u32 = 1_300;
 /// The time after which the member that has the turn tries to take the next.
 const RENEW_MS: u32 = 1_500;
-/// The time between a member's reads of the turn record.
+/// The longest time between a member's reads of the turn record.
 const CHECK_MS: u32 = 2_000;
+/// The shortest, which applies outside a crowd. A released entry then moves on within a second.
+const SHORT_CHECK_MS: u32 = 800;
+/// The time between a member's reads, for each member. Together they read so often that one of them soon sees a release.
+const CHECK_MS_PER_MEMBER: u32 = 160;
 /// The length of a watcher's term.
 pub(super) const TERM_MS: u32 = 2_000;
 /// The time between two trims of a stream.
@@ -52,8 +59,8 @@ const REFUSED_FOR: Duration = Duration::from_secs(60);
 /// One reader's part in the crowd on its broker.
 #[derive(Debug, Default)]
 pub(super) struct Crowd {
-    /// The last scan listed at least [`CROWD`] consumers.
-    is_large: bool,
+    /// The consumers that the last scan listed, including this one. Zero with exclusive partitions.
+    size: usize,
     /// The last notice. `None` while the reader works alone.
     notice: Option<String>,
     /// When the turn record is read next.
@@ -79,6 +86,10 @@ enum Request {
 }
 
 impl Crowd {
+    fn is_large(&self) -> bool {
+        self.size >= CROWD
+    }
+
     pub(super) fn is_member(&self) -> bool {
         self.notice.is_some()
     }
@@ -103,8 +114,9 @@ impl Consumer {
     /// Handles the consumer `names` that a scan of the first partition listed.
     pub(super) fn on_counted(&mut self, at: u32, names: usize, is_listed: bool, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at).filter(|reader| !reader.exclusive) else { return };
-        reader.crowd.is_large = names + usize::from(!is_listed) >= CROWD;
-        let is_joining = reader.crowd.is_large && reader.crowd.next_check.is_none();
+        let was_large = reader.crowd.is_large();
+        reader.crowd.size = names + usize::from(!is_listed);
+        let is_joining = reader.crowd.is_large() && !was_large;
         // Otherwise a consumer would be listed only after its first message.
         if let Some(stream) = reader.streams.key(0).filter(|_| !is_listed && self.stop.is_none()) {
             let create = Command::words(["XGROUP", "CREATECONSUMER", stream.as_str(), &self.spec.group, &self.name]);
@@ -124,17 +136,34 @@ impl Consumer {
     /// Reads the turn record, and plans the next read.
     fn check_turn(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
-        reader.crowd.next_check = None;
-        if !reader.crowd.is_large || reader.session.is_departed() || reader.is_detached() {
+        if reader.is_detached() {
             return self.work_alone(at, cx);
         }
+        let is_alone = !reader.crowd.is_large() || reader.session.is_departed();
         let may_check = reader.is_live() && self.stop.is_none() && cx.now.mono >= reader.crowd.refused_until;
         if may_check && !core::mem::replace(&mut reader.crowd.is_checking, true) {
             let record = key::turn(self.spec.topic.name(), &self.spec.group);
             self.command(at, Command::words(["GET", record.as_str()]), TopicTag::CheckTurn, cx);
         }
+        if is_alone {
+            self.work_alone(at, cx);
+        }
+        self.plan_next_check(at, cx);
+    }
+
+    /// Plans the next read of the turn record.
+    pub(super) fn plan_next_check(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(crowd) = self.readers.get(at).map(|reader| &reader.crowd) else { return };
+        let period_ms = if crowd.is_large() {
+            let members = u32::try_from(crowd.size).unwrap_or(u32::MAX);
+            u64::from(self.paced(members.saturating_mul(CHECK_MS_PER_MEMBER).min(CHECK_MS)))
+        } else {
+            // A `claim_period` above the default lowers the load of an idle consumer here too.
+            let claim_period_ms = u32::try_from(self.spec.claim_period.as_millis()).unwrap_or(u32::MAX);
+            u64::from(SHORT_CHECK_MS) * u64::from(claim_period_ms.max(5_000)) / 5_000
+        };
         // The phase depends on the name, so that members take turns, and a member's reads on all brokers share a wake-up.
-        let period = u64::from(self.paced(CHECK_MS)) * 1_000;
+        let period = period_ms * 1_000;
         let phase = fnv1a(self.name.as_bytes()).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32) % period;
         let wait = period - (cx.now.mono.0 % period + phase) % period;
         self.plan_check(at, cx.now.mono + Duration::from_micros(wait), cx);
@@ -148,14 +177,17 @@ impl Consumer {
         self.plan(when, Task::CheckTurn(at), cx);
     }
 
-    /// Handles the turn record `BEGAN NUMBER NOTICE`, and tries to take the next turn if the last is over.
+    /// Handles the turn record `BEGAN NUMBER NOTICE|MARK…`, and tries to take the next turn if the last is over.
     pub(super) fn on_turn_checked(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         self.readers.get_mut(at).into_iter().for_each(|reader| reader.crowd.on_check_ended());
         if let Reply::Error(error) = reply {
             return self.on_crowd_refused(at, error, cx);
         }
-        let Some(reader) = self.readers.get(at) else { return };
         let record = reply.view().as_str().unwrap_or_default();
+        let (record, marks) = record.split_once('|').unwrap_or((record, ""));
+        self.on_marks(at, marks, cx);
+        let in_crowd = |reader: &&Reader| reader.crowd.is_large() && !reader.session.is_departed();
+        let Some(reader) = self.readers.get(at).filter(in_crowd) else { return };
         let began = record.split(' ').next().and_then(|ms| ms.parse::<i64>().ok());
         let age = began.map(|began| reader.session.server_ms(cx.now.mono).saturating_sub(began));
         // After a change of the server's clock, the script's reply corrects the reader's estimate.
@@ -261,7 +293,9 @@ impl Consumer {
             error.class(),
             ErrorClass::NoPerm | ErrorClass::WrongType | ErrorClass::UnknownCommand | ErrorClass::Other
         );
-        if is_lasting && core::mem::replace(&mut reader.crowd.refused_until, cx.now.mono + REFUSED_FOR) == Mono(0) {
+        let is_first =
+            is_lasting && core::mem::replace(&mut reader.crowd.refused_until, cx.now.mono + REFUSED_FOR) == Mono(0);
+        if is_first && reader.crowd.is_large() {
             let (topic, group, error) = (self.spec.topic.name(), &self.spec.group, error.text());
             let message = format!(
                 "each consumer of topic {topic} for group {group} polls by itself, which loads the broker: {error}"

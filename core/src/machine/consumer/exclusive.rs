@@ -151,6 +151,14 @@ impl Reader {
         }
     }
 
+    /// Asks the server for this member's share and partitions now.
+    pub(super) fn tick_now(&mut self, now: Mono) {
+        if let Some(leases) = &mut self.leases {
+            leases.lease.on_fenced(now);
+            leases.wake_lease();
+        }
+    }
+
     /// How much longer the lease is valid, if the member owns any partition.
     pub(super) fn lease_left(&self, now: Mono) -> Option<Duration> {
         let ends = self.leases.as_ref()?.lease.belief_ends()?;

@@ -10,7 +10,7 @@
 //! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`] |
 //! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
-//! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`bucket`], [`replies`] |
+//! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`released`], [`bucket`], [`replies`] |
 //! | deliver messages | [`deliver`], [`dedupe`], [`order`] |
 //! | settle and clean up | [`outbox`], [`trim`], [`stop`] |
 
@@ -35,6 +35,7 @@ mod prefetch;
 mod reader;
 mod readers;
 mod register;
+mod released;
 mod replies;
 mod scan;
 mod shortage;

@@ -7,6 +7,7 @@ use super::exclusive::Leases;
 use super::fetch::Fetch;
 use super::outbox::Outbox;
 use super::register::Registration;
+use super::released::Marks;
 use super::scan::Scan;
 use super::stop::Membership;
 use super::streams::Streams;
@@ -34,6 +35,7 @@ pub(super) struct Reader {
     pub(super) crowd: Crowd,
     pub(super) role: Role,
     pub(super) claims: Claims,
+    pub(super) marks: Marks,
     pub(super) buckets: Buckets,
     pub(super) scan: Scan,
     /// The number of messages in flight that came from this store.
@@ -58,6 +60,7 @@ impl Reader {
             crowd: Crowd::default(),
             role: Role::None,
             claims: Claims::default(),
+            marks: Marks::default(),
             buckets: Buckets::default(),
             scan: Scan::default(),
             held: 0,

@@ -174,6 +174,7 @@ impl Consumer {
         // A takeover that became due during the registration would otherwise wait for the next lease renewal.
         reader.wake_lease();
         self.join_sharing(at, cx);
+        self.plan_next_check(at, cx);
         self.scan(at, cx);
         self.poll_due(at, cx);
     }

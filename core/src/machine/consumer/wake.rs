@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `watch DEADLINE [POSITION…]` | [watch](super::watch) all streams until this server time; `-` is an unknown position |
 //! | `read STREAM` | read the stream with this number, to help a watcher with a burst |
+//! | `claim STREAM` | none: claim the entries that a member has [released](super::released) in this stream |
 //! | `turn` | none: take the next turn at once, because the member that had the turn is stopping |
 
 use alloc::format;
@@ -81,6 +82,9 @@ impl Consumer {
                 reader.fetch.watch.add_hit(stream);
                 reader.role = Role::Helper;
                 self.open_retry_stream(at, stream, cx);
+            }
+            (Some("claim"), Some(stream)) => {
+                u16::try_from(stream).into_iter().for_each(|of| self.claim_released(at, of, cx))
             }
             (Some("turn"), _) => self.inherit_turn(at, cx),
             // The wait has ended, or a later release wrote the wake-up.

@@ -112,8 +112,10 @@ impl Consumer {
             args.push(entry.id.into());
             args.push(if entry.started { "1" } else { "0" }.into());
         }
+        args.push(u32::from(stream).into());
         reader.outbox.releases.sent = Some((stream, entries));
-        let keys = alloc::vec![source, key::owners(self.spec.topic.name(), &self.spec.group)];
+        let (topic, group) = (self.spec.topic.name(), &self.spec.group);
+        let keys = alloc::vec![source, key::owners(topic, group), key::turn(topic, group)];
         let eval = Eval { script: Script::Release, keys, args };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Release, cx);
     }
@@ -131,6 +133,8 @@ impl Consumer {
         if reader.outbox.overdrawn {
             // These may be retries that are due: claim them without waiting for the next claim scan.
             self.scan_stream(at, stream, cx);
+        } else {
+            self.wake_for_released(at, stream, released, cx);
         }
     }
 

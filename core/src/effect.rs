@@ -63,7 +63,7 @@ pub(crate) enum Effect {
     Joined(BrokerId),
     /// A departed member is announced again.
     Rejoined(BrokerId),
-    /// A new announcer vouches for an unready member: connect now, without waiting for the backoff.
+    /// A new announcer vouches for an unready member, or its messages need renewing: connect now, without waiting for the backoff.
     RedialEarly(BrokerId),
     /// A member left. It gets no more sends, but is still read.
     Left(BrokerId),

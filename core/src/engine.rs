@@ -48,7 +48,7 @@ use crate::call::{Ask, Serve};
 use crate::config::{self, Config, ConfigError, Endpoint};
 use crate::diagnostic;
 use crate::effect::{Effect, Route, Timer};
-use crate::id::{BrokerId, CallId, ConnId, DeliveryId, ListenerId, OpId, SubId};
+use crate::id::{BrokerId, CallId, ConnId, DeliveryId, ListenerId, OpId, SubId, Table};
 use crate::list::ListSub;
 use crate::machine::announcer::Announcer;
 use crate::machine::broadcast::Broadcasts;
@@ -121,6 +121,8 @@ struct Brokers {
     departures: Departures,
     draining: Draining,
     duplicates: Duplicates,
+    /// Since when each unavailable broker has been so.
+    down_since: Table<BrokerId, Mono>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,6 +210,7 @@ impl Engine {
                 departures: Departures::default(),
                 draining: Draining::default(),
                 duplicates: Duplicates::new(client_name(service, who.0).into()),
+                down_since: Table::default(),
             },
             caller: Caller::new(seed, &client_name(service, who.0), &mut timers),
             servers: Servers::new(seed, consumer_name.clone()),

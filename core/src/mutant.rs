@@ -122,6 +122,7 @@ mutants! {
     RoomForgotten, "room-forgotten", [18, 16], "a connection that has capacity again does not return to the rotation";
     // ---- consuming ----
     ClaimNever, "claim-never", [19], "entries that other consumers left pending are never claimed";
+    OutageIsSilence, "outage-is-silence", [78], "entries are claimed before their owners can reconnect after an outage";
     ReaderNotRedialled, "reader-not-redialled", [19], "a lost read connection is not reopened";
     GroupPerProcess, "group-per-process", [20, 19], "each process reads with its own consumer group";
     ClaimOwnInHand, "claim-own-in-hand", [20, 29], "recovery after a lost read reclaims entries that are in flight or already done";

@@ -12,7 +12,7 @@ use crate::machine::producer::SessionId;
 use crate::mutant::Mutant;
 use crate::output::Unready;
 use crate::reply::{ErrorClass, Reply};
-use crate::session::{Contact, Identity};
+use crate::session::{Contact, Identity, Outage};
 
 /// The maximum number of effects that one input may cause. Every effect makes progress, so reaching this limit means
 /// that a bug has created a cycle.
@@ -235,6 +235,7 @@ impl Engine {
     fn on_ready(&mut self, broker: BrokerId) {
         let Some(facts) = self.brokers.links.facts(broker).cloned() else { return };
         let Some(at) = self.brokers.links.endpoint(broker).cloned() else { return };
+        let uptime = facts.uptime(self.now.mono);
         let mut identity = Identity::new(facts.store, facts.run_id.clone(), at.clone());
         let (fleet, mut cx) = self.lend_fleet();
         if !fleet.on_ready(broker, &facts.run_id, &mut cx) {
@@ -261,7 +262,9 @@ impl Engine {
         self.caller.on_broker_ready(broker, at);
         let (broadcasts, mut cx) = self.lend_broadcasts();
         broadcasts.on_broker_ready(broker, identity.clone(), &mut cx);
+        let outage = Outage::new(self.now.mono, self.brokers.down_since.remove(broker), uptime);
         let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.aof_enabled)
+            .after(outage)
             .with_key_prefix(self.key_prefix.clone());
         contact.set_departed(self.brokers.fleet.is_leaving(broker));
         let (consumers, mut cx) = self.lend_consumers();
@@ -308,6 +311,9 @@ impl Engine {
     }
 
     fn on_unready(&mut self, broker: BrokerId, why: Unready) {
+        if self.brokers.down_since.get(broker).is_none() {
+            self.brokers.down_since.insert(broker, self.now.mono);
+        }
         if !(self.brokers.links.is_connected(broker) && self.config.is_mutant(Mutant::RefusingKept)) {
             let (placement, mut cx) = self.lend_placement();
             placement.on_unready(broker, &mut cx);

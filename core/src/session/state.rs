@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::Identity;
+use super::{Identity, Outage};
 use crate::config::Endpoint;
 use crate::effect::Client;
 use crate::time::Mono;
@@ -20,6 +20,7 @@ pub(crate) struct Contact {
     /// When the server process started, by its own clock.
     started_ms: i64,
     aof_enabled: bool,
+    outage: Outage,
     /// The broker has left the fleet but is still read.
     departed: bool,
     /// The namespace and its colon, if the client has one.
@@ -28,7 +29,19 @@ pub(crate) struct Contact {
 
 impl Contact {
     pub(crate) fn new(identity: Identity, clock_offset_ms: i64, started_ms: i64, aof_enabled: bool) -> Self {
-        Self { identity, clock_offset_ms, started_ms, aof_enabled, departed: false, key_prefix: None }
+        Self {
+            identity,
+            clock_offset_ms,
+            started_ms,
+            aof_enabled,
+            outage: Outage::default(),
+            departed: false,
+            key_prefix: None,
+        }
+    }
+
+    pub(crate) fn after(self, outage: Outage) -> Self {
+        Self { outage, ..self }
     }
 
     pub(crate) fn with_key_prefix(self, key_prefix: Option<Arc<str>>) -> Self {
@@ -73,7 +86,14 @@ impl Session {
 
     pub(crate) fn on_ready(&mut self, contact: &Contact) {
         self.contact = contact.clone();
-        self.command_up = true;
+        if !core::mem::replace(&mut self.command_up, true) && self.down_since > Mono(0) {
+            self.contact.outage = contact.outage.began(self.down_since);
+        }
+    }
+
+    /// Until when the broker's last outage may explain why another consumer has been silent for `limit`.
+    pub(crate) fn excuses_silence_until(&self, limit: Duration) -> Mono {
+        self.contact.outage.excuses_until(limit)
     }
 
     pub(crate) fn on_unready(&mut self, now: Mono) {

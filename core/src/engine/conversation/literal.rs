@@ -57,6 +57,7 @@ fn info(text: &str) -> String {
     for (name, value) in facts {
         let name = match name {
             "run" => "run_id",
+            "uptime" => "uptime_in_seconds",
             "version" => "redis_version",
             other => other,
         };

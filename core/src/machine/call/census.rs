@@ -160,6 +160,9 @@ impl Server {
     /// Requeues the requests of dead servers, unless earlier takeovers are in progress.
     pub(super) fn take_over<'a>(&mut self, at: usize, dead: impl Iterator<Item = &'a str>, cx: &mut Cx<'_>) {
         let Some(state) = self.sessions.get_mut(at).filter(|state| state.census.takeovers == 0) else { return };
+        if cx.now.mono < state.session.excuses_silence_until(DEAD_AFTER) {
+            return;
+        }
         // This server's own deadline passes while it cannot read.
         for name in dead.filter(|name| !name.is_empty() && **name != *state.name) {
             state.census.takeovers += 1;

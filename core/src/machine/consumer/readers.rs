@@ -130,6 +130,7 @@ impl Consumer {
         self.readers.by_broker.insert(broker, at);
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.broker = Some(broker);
+        let has_missed_renewal = cx.now.mono.since(reader.session.down_since()) >= self.spec.claim_idle / 3;
         reader.session.on_ready(contact);
         reader.membership.on_broker_ready();
         reader.fetch.restart();
@@ -141,6 +142,9 @@ impl Consumer {
             cx.effect(Effect::OpenReader { sub: self.id, broker, name });
         }
         self.register(at, deliveries, cx);
+        if has_missed_renewal {
+            self.renew_at(at, deliveries, cx);
+        }
     }
 
     /// Detaches the reader of a broker that was removed or has a different store now. Outstanding commands count as

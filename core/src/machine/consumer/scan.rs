@@ -112,6 +112,8 @@ impl Consumer {
         let exclusive = self.is_exclusive();
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.scan.on_command_ended();
+        let is_excused = cx.now.mono < reader.session.excuses_silence_until(self.spec.claim_idle)
+            && !cx.mutant(Mutant::OutageIsSilence);
         if let Reply::Error(error) = reply {
             if error.class() == ErrorClass::NoGroup {
                 self.rejoin(at, deliveries, cx);
@@ -138,8 +140,8 @@ impl Consumer {
                 _ if cx.mutant(Mutant::ClaimAlive) => 0,
                 // This member owns the partition. A former owner's read arrived after its lease had expired.
                 _ if exclusive => 0,
-                // The consumer has read or renewed recently, so it is alive.
-                _ if u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => continue,
+                // The consumer has read or renewed recently, or has not had the time to reconnect.
+                _ if is_excused || u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => continue,
                 _ => claim_idle_ms,
             };
             if !cx.mutant(Mutant::ClaimNever) {

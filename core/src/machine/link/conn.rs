@@ -117,6 +117,15 @@ pub(crate) struct Facts {
     pub(crate) saved_s: Option<i64>,
 }
 
+impl Facts {
+    /// How long the server has been running at `now`, unless `INFO` is forbidden.
+    pub(crate) fn uptime(&self, now: Mono) -> Option<Duration> {
+        let server_ms = self.clock_offset_ms.saturating_add(i64::try_from(now.0 / 1_000).ok()?);
+        let uptime_ms = u64::try_from(server_ms.saturating_sub(self.started_ms)).ok()?;
+        (!self.run_id.is_empty()).then(|| Duration::from_millis(uptime_ms))
+    }
+}
+
 #[derive(Debug)]
 struct Slot {
     route: Route,

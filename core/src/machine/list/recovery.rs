@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::consumer::{Consumer, Task};
-use super::lease::{LEASE, held_until};
+use super::lease::{LEASE, RENEW_INTERVAL, held_until};
 use super::sweep::raw;
 use crate::command::{By, Command, Eval};
 use crate::effect::{Cx, Effect, ListTag, Route};
@@ -35,6 +35,8 @@ const GRACE_MS: i64 = 1_000;
 /// A full scan waits for the leases that expire within this time. The margin allows for the owner's estimate of the
 /// server's clock.
 const HORIZON_MS: i64 = LEASE.as_millis() as i64 + 10_000;
+/// After an outage, the time that a consumer has to renew its leases, beyond its longest backoff.
+const LATE_RENEWAL: Duration = Duration::from_secs(5);
 /// The maximum number of leases that one command requeues.
 const MAX_REQUEUE: usize = 256;
 
@@ -55,6 +57,8 @@ pub(super) struct Recovery {
     expiring: BTreeMap<String, i64>,
     /// The latest turn found leases, or consumers that report some.
     found_leases: bool,
+    /// The registry last showed consumers that hold messages. Unlike other clients, they renew their leases.
+    has_holders: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -157,6 +161,7 @@ impl Consumer {
         }
         let cursor = parts.next().and_then(parse_cursor);
         let others_hold = parts.next().and_then(View::as_int).is_some_and(|held| held > 0);
+        recovery.has_holders = others_hold || (recovery.has_holders && cursor.is_none());
         if recovery.scan.is_some() {
             return;
         }
@@ -196,13 +201,16 @@ impl Consumer {
             return;
         };
         let horizon_ms = now_ms.saturating_add(if scan == Scan::Full { HORIZON_MS } else { 0 });
+        let excused = reader.session.excuses_silence_until(RENEW_INTERVAL + LATE_RENEWAL).since(cx.now.mono);
+        let excused_ms = if recovery.has_holders { i64::try_from(excused.as_millis()).unwrap_or(0) } else { 0 };
+        let earliest_ms = now_ms.saturating_add(excused_ms);
         let known = recovery.expiring.len();
         for key in keys.filter_map(View::as_str) {
             let Some(until_ms) = held_until(key, self.spec.list.queue()) else { continue };
             recovery.found_leases = true;
             // A live consumer renames or deletes the key in time, and requeueing it then has no effect.
             if until_ms < horizon_ms && !cx.mutant(Mutant::ListSweepNever) {
-                recovery.expiring.entry(key.to_string()).or_insert(until_ms.max(now_ms).saturating_add(GRACE_MS));
+                recovery.expiring.entry(key.to_string()).or_insert(until_ms.max(earliest_ms).saturating_add(GRACE_MS));
             }
         }
         let has_more = recovery.expiring.len() > known;

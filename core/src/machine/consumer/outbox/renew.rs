@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 
 use crate::command::{Arg, By, Command, Eval};
-use crate::effect::{Cx, TopicTag};
+use crate::effect::{Cx, Effect, TopicTag};
+use crate::machine::consumer::reader::Reader;
 use crate::machine::consumer::{Consumer, Deliveries};
 use crate::reply::{Reply, StreamId};
 use crate::script::Script;
@@ -14,28 +15,33 @@ const BATCH_IDS: usize = 500;
 impl Consumer {
     /// Renews every message in flight, whether or not its handler has started, and every unsent retry and dead letter.
     pub(in crate::machine::consumer) fn renew(&mut self, deliveries: &Deliveries, cx: &mut Cx<'_>) {
-        if self.is_exclusive() {
-            // The lease protects the entries: only the partition's owner can claim.
-            return;
-        }
         for at in self.readers.indices() {
             let Some(reader) = self.readers.get(at) else { continue };
-            if !reader.session.is_ready() || reader.outbox.renewals > 0 {
-                continue;
+            // After an outage, other consumers wait only for `claim_idle`, which can be shorter than the backoff.
+            let is_awaited = !reader.session.is_ready() && (reader.held > 0 || !reader.outbox.is_empty());
+            if let Some(broker) = reader.broker.filter(|_| is_awaited) {
+                cx.effect(Effect::RedialEarly(broker));
             }
-            let mut streams = Vec::new();
-            streams.resize_with(reader.streams.len(), Vec::new);
-            let ours = deliveries.iter().filter(|(_, held)| held.sub == self.id && held.reader == at);
-            let unsent = reader.outbox.retries.unsent().chain(reader.outbox.dead_letters.unsent());
-            for (stream, id) in ours.map(|(_, held)| (held.stream, held.entry)).chain(unsent) {
-                if let Some(ids) = streams.get_mut(stream as usize) {
-                    ids.push(id);
-                }
+            self.renew_at(at, deliveries, cx);
+        }
+    }
+
+    pub(in crate::machine::consumer) fn renew_at(&mut self, at: u32, deliveries: &Deliveries, cx: &mut Cx<'_>) {
+        // With exclusive partitions, the lease protects the entries.
+        let is_due = |reader: &&Reader| !reader.exclusive && reader.session.is_ready() && reader.outbox.renewals == 0;
+        let Some(reader) = self.readers.get(at).filter(is_due) else { return };
+        let mut streams = Vec::new();
+        streams.resize_with(reader.streams.len(), Vec::new);
+        let ours = deliveries.iter().filter(|(_, held)| held.sub == self.id && held.reader == at);
+        let unsent = reader.outbox.retries.unsent().chain(reader.outbox.dead_letters.unsent());
+        for (stream, id) in ours.map(|(_, held)| (held.stream, held.entry)).chain(unsent) {
+            if let Some(ids) = streams.get_mut(stream as usize) {
+                ids.push(id);
             }
-            for (ids, stream) in streams.iter().zip(0u16..) {
-                for chunk in ids.chunks(BATCH_IDS) {
-                    self.send_renewal(at, stream, chunk, cx);
-                }
+        }
+        for (ids, stream) in streams.iter().zip(0u16..) {
+            for chunk in ids.chunks(BATCH_IDS) {
+                self.send_renewal(at, stream, chunk, cx);
             }
         }
     }

@@ -221,7 +221,7 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "4624270bf163e7f94508de537cfda8d8ea756e88",
-            Self::Claim => "7dd0353612ec03c14b2b5e6aea476f8e4a13c59c",
+            Self::Claim => "7fb15fdbd828a792e0702d67b33c3f2571fda80e",
             Self::Dead => "3907b947faa7a710e67a8f51a86bccdf2ee26dce",
             Self::Due => "84ee6642bdebfb95fdbab203953be98b26dfcd94",
             Self::Ensure => "7175e27a9a2bd67614a00ac9c8f7b43684aba2df",

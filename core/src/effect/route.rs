@@ -116,6 +116,8 @@ pub(crate) enum TopicTag {
     Renew,
     /// `XINFO CONSUMERS` on this stream, for the claim scan.
     Scan(u16),
+    /// The summary form of `XPENDING` on this stream, which shows entries that have no owner.
+    Unowned(u16),
     /// `TYPE` on this stream.
     Type(u16),
     /// Trims this stream.

@@ -105,6 +105,7 @@ conversations! {
     broker_command_not_repeated
     clock_set_back
     claims
+    claims_unowned
     claims_after_restart
     cold_start
     store_moved

@@ -265,6 +265,7 @@ impl Engine {
         let outage = Outage::new(self.now.mono, self.brokers.down_since.remove(broker), uptime);
         let mut contact = Contact::new(identity, facts.clock_offset_ms, facts.started_ms, facts.aof_enabled)
             .after(outage)
+            .with_version(&facts.version)
             .with_key_prefix(self.key_prefix.clone());
         contact.set_departed(self.brokers.fleet.is_leaving(broker));
         let (consumers, mut cx) = self.lend_consumers();

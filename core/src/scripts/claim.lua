@@ -1,16 +1,22 @@
+-- Claims a page of pending entries, and dead-letters those that have reached the delivery limit.
+-- KEYS: the stream, the dead letters, the group's owners.
+-- ARGV: group, consumer, partition, lease token or ''; the consumer to claim from, '' for all or '@none' for entries
+-- without an owner; the least idle time in ms, cursor, page size, delivery limit; the deliveries that make an entry a
+-- suspect, the most suspects to return, 1 if no entry may be passed; then the ids to skip.
+-- Reply: {cursor, {{id, deliveries, fields}...}, {dead-lettered ids}, {trimmed ids}}, or {'fenced'}.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 local g, me, from, page = ARGV[1], ARGV[2], ARGV[5], tonumber(ARGV[8])
 local hand = {}
 for i = 13, #ARGV do hand[ARGV[i]] = true end
-local list = from == '' and redis.call('XPENDING', KEYS[1], g, ARGV[7], '+', page)
+local list = (from == '' or from == '@none') and redis.call('XPENDING', KEYS[1], g, ARGV[7], '+', page)
   or redis.call('XPENDING', KEYS[1], g, ARGV[7], '+', page, from)
 local cursor = #list == page and '(' .. list[page][1] or ''
 local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] == '1'
 local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
 for i, p in ipairs(list) do
   if bytes > 8388608 then cursor = '(' .. list[i - 1][1]; break end    -- keeps the reply within the client's limits
-  local id, n = p[1], p[4]
-  if not hand[id] and p[3] >= tonumber(ARGV[6]) then
+  local id, n = p[1], math.min(p[4], 2147483647)                       -- XNACK FATAL sets the largest count
+  if not hand[id] and math.max(p[3], 0) >= tonumber(ARGV[6]) and (from ~= '@none' or p[2] == '') then
     local e = redis.call('XRANGE', KEYS[1], id, id)[1]
     for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end
     local f = escape_foreign(KEYS[1], e and e[2]) or {}

@@ -21,6 +21,7 @@ pub(crate) struct Contact {
     started_ms: i64,
     aof_enabled: bool,
     outage: Outage,
+    has_xnack: bool,
     /// The broker has left the fleet but is still read.
     departed: bool,
     /// The namespace and its colon, if the client has one.
@@ -35,6 +36,7 @@ impl Contact {
             started_ms,
             aof_enabled,
             outage: Outage::default(),
+            has_xnack: false,
             departed: false,
             key_prefix: None,
         }
@@ -42,6 +44,12 @@ impl Contact {
 
     pub(crate) fn after(self, outage: Outage) -> Self {
         Self { outage, ..self }
+    }
+
+    /// Sets the `redis_version` that the server reports.
+    pub(crate) fn with_version(self, version: &str) -> Self {
+        let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
+        Self { has_xnack: (numbers.next(), numbers.next()) >= (Some(8), Some(8)), ..self }
     }
 
     pub(crate) fn with_key_prefix(self, key_prefix: Option<Arc<str>>) -> Self {
@@ -177,6 +185,11 @@ impl Session {
 
     pub(crate) fn started_ms(&self) -> i64 {
         self.contact.started_ms
+    }
+
+    /// Whether pending entries can lack an owner on this server.
+    pub(crate) fn has_xnack(&self) -> bool {
+        self.contact.has_xnack
     }
 
     pub(crate) fn aof_enabled(&self) -> bool {

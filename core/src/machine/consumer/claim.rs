@@ -56,6 +56,8 @@ pub(super) struct Job {
 
 /// The consumer name that makes the script claim from all consumers.
 const ANY_CONSUMER: &str = "";
+/// The consumer name that makes the script claim the entries that have no owner.
+const NO_CONSUMER: &str = "@none";
 
 impl Job {
     /// Claims the entries of consumer `from` that have been idle for at least `min_idle_ms`.
@@ -76,6 +78,11 @@ impl Job {
     /// Claims all pending entries of a stream, regardless of idle time, after this member has acquired its partition.
     pub(super) fn takeover(stream: u16) -> Self {
         Self::new(stream, ANY_CONSUMER.into(), 0)
+    }
+
+    /// Claims the entries that `XNACK` has left without an owner.
+    pub(super) fn unowned(stream: u16) -> Self {
+        Self::new(stream, NO_CONSUMER.into(), 0)
     }
 
     pub(super) fn stream(&self) -> u16 {

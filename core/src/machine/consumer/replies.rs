@@ -33,6 +33,7 @@ impl Consumer {
             TopicTag::LeasedAcks(batches) => self.on_leased_acks(at, batches, reply, cx),
             TopicTag::Renew => self.on_renewed(at, reply, cx),
             TopicTag::Scan(stream) => self.on_scanned(at, stream, reply, deliveries, cx),
+            TopicTag::Unowned(stream) => self.on_pending_counted(at, stream, reply, cx),
             TopicTag::Type(stream) => self.on_type(at, stream, reply, cx),
             TopicTag::Trim(stream) => self.on_trimmed(at, stream, reply, cx),
             TopicTag::Claim => self.on_claimed(at, reply, deliveries, cx),
@@ -88,6 +89,7 @@ impl Consumer {
             }
             TopicTag::Kill => self.on_killed(at, false, cx),
             TopicTag::Reap
+            | TopicTag::Unowned(_)
             | TopicTag::Enlist
             | TopicTag::PassOn
             | TopicTag::Turn

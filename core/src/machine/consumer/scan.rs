@@ -2,7 +2,7 @@
 //!
 //! The reply lists the group's consumers with their pending counts and idle times. The scan queues a claim for each
 //! consumer that seems dead, notices entries that are orphaned under this consumer's own name, and deletes long unused
-//! names.
+//! names. It does not show the entries that `XNACK` has left without an owner, so `XPENDING` follows on a server that has it.
 
 use alloc::vec::Vec;
 
@@ -87,10 +87,8 @@ impl Consumer {
         if !reader.is_live() || reader.scan.outstanding > 0 || self.stop.is_some() {
             return;
         }
-        let streams: Vec<_> = reader.readable().map(|(key, stream)| (key.clone(), stream)).collect();
-        reader.scan.outstanding = u32::try_from(streams.len()).unwrap_or(u32::MAX);
-        for (key, stream) in streams {
-            self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Scan(stream), cx);
+        for stream in reader.readable().map(|(_, stream)| stream).collect::<Vec<_>>() {
+            self.scan_stream(at, stream, cx);
         }
         self.refresh_partition_count(at, cx);
     }
@@ -103,7 +101,23 @@ impl Consumer {
         }
         let Some(key) = reader.streams.key(stream).cloned() else { return };
         reader.scan.outstanding = reader.scan.outstanding.saturating_add(1);
+        let count = reader.session.has_xnack().then(|| Command::words(["XPENDING", key.as_str(), &self.spec.group]));
         self.command(at, Command::Consumers(key, self.spec.group.clone()), TopicTag::Scan(stream), cx);
+        if let Some(count) = count {
+            self.command(at, count, TopicTag::Unowned(stream), cx);
+        }
+    }
+
+    /// Handles the reply `{pending entries, lowest id, highest id, {{consumer, its pending entries}…}}`.
+    pub(super) fn on_pending_counted(&mut self, at: u32, stream: u16, reply: &Reply, cx: &mut Cx<'_>) {
+        let mut parts = reply.view().items().into_iter().flatten();
+        let Some(pending) = parts.next().and_then(View::as_int) else { return };
+        let owners = parts.nth(2).and_then(View::items).into_iter().flatten();
+        let owned = owners.filter_map(|owner| owner.items()?.nth(1)?.as_str()?.parse::<i64>().ok());
+        if let Some(reader) = self.readers.get_mut(at).filter(|_| pending > owned.fold(0, i64::saturating_add)) {
+            reader.claims.enqueue(Job::unowned(stream));
+            self.raise_alarm(at, cx);
+        }
     }
 
     pub(super) fn on_scanned(&mut self, at: u32, stream: u16, reply: &Reply, deliveries: &Deliveries, cx: &mut Cx<'_>) {

@@ -49,10 +49,10 @@ local function note(id, group, deliveries)
 end
 for _, group in ipairs(groups) do
   for _, held in ipairs(group.held) do
-    local id, owner = held[1], held[2]
-    if by_id[id] and (owner == me or owner == '@free' or held[3] >= tonumber(ARGV[5])) then
-      redis.call('XCLAIM', stream, group.name, me, 0, id, 'RETRYCOUNT', held[4], 'JUSTID')
-      note(id, group, held[4])
+    local id, owner, deliveries = held[1], held[2], math.min(held[4], 2147483647)  -- XNACK can set the largest count
+    if by_id[id] and (owner == me or owner == '@free' or owner == '' or held[3] >= tonumber(ARGV[5])) then
+      redis.call('XCLAIM', stream, group.name, me, 0, id, 'RETRYCOUNT', deliveries, 'JUSTID')
+      note(id, group, deliveries)
     end
   end
   local position, unread = padded(group['last-delivered-id']), {}

@@ -306,6 +306,7 @@ conversations! {
     poison_suspects_of_two_pages
     trim
     unblocked
+    verdict_ignored
 }
 
 fn directory() -> PathBuf {

@@ -26,6 +26,7 @@ use crate::mutant::Mutant;
 use crate::op::{Settled, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
+use crate::session::Ignored;
 
 /// This many retries may wait in place on one broker before they reduce its credit. The client keeps only their ids.
 const RETRIES_IN_PLACE: usize = 1_000;
@@ -43,6 +44,7 @@ pub(super) struct Outbox {
     renewals: usize,
     /// Deliveries whose verdicts were dropped with a lost partition, and which await [`Settled::Fenced`].
     fenced: Vec<DeliveryId>,
+    ignored: Ignored,
 }
 
 impl Outbox {
@@ -161,6 +163,7 @@ impl Consumer {
         reader.wake_lease();
         if held.fenced {
             cx.stats.fenced += 1;
+            reader.outbox.ignored.add((confirm.is_none() && !matches!(verdict, Verdict::Release { .. })).into());
             if let Some(delivery) = confirm {
                 let result = if cx.mutant(Mutant::FencedIsTold) { Settled::Ok } else { Settled::Fenced };
                 cx.event(Event::Settled { delivery, result });
@@ -238,8 +241,18 @@ impl Consumer {
         }
     }
 
+    /// Passes the result of a retry or dead letter to the application if it waits for it, or else counts a fenced one.
+    fn conclude(&mut self, at: u32, confirm: Option<DeliveryId>, result: Settled, cx: &mut Cx<'_>) {
+        match (confirm, self.readers.get_mut(at)) {
+            (Some(delivery), _) => cx.event(Event::Settled { delivery, result }),
+            (None, Some(reader)) => reader.outbox.ignored.add((result == Settled::Fenced).into()),
+            (None, None) => {}
+        }
+    }
+
     fn report_fenced(&mut self, at: u32, cx: &mut Cx<'_>) {
         let Some(reader) = self.readers.get_mut(at) else { return };
+        reader.outbox.ignored.report(self.spec.topic.name(), reader.session.endpoint(), cx);
         for delivery in reader.outbox.fenced.drain(..) {
             cx.event(Event::Settled { delivery, result: Settled::Fenced });
         }

@@ -29,7 +29,7 @@ use crate::op::Settled;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::{Entries, ErrorClass, ErrorReply, Reply};
 use crate::script::Script;
-use crate::session::{Contact, Offer, Session, Share, StoreMatch, Window};
+use crate::session::{Contact, Ignored, Offer, Session, Share, StoreMatch, Window};
 use crate::time::Mono;
 
 /// The maximum number of messages in one reply, and its approximate maximum size.
@@ -65,6 +65,7 @@ pub(super) struct Reader {
     pub(super) renewing: BTreeMap<u32, Vec<(DeliveryId, Lease)>>,
     pub(super) sweep: Sweep,
     pub(super) recovery: Recovery,
+    pub(super) ignored: Ignored,
 }
 
 /// How the previous read ended.
@@ -109,6 +110,7 @@ impl Reader {
             held: 0,
             settlements: VecDeque::new(),
             unconfirmed: BTreeMap::new(),
+            ignored: Ignored::default(),
             commands: 0,
             renewing: BTreeMap::new(),
             sweep: Sweep::default(),

@@ -84,7 +84,10 @@ impl Consumer {
         *counter += 1;
         let confirm = confirm.then_some(id);
         let result = match held.location {
-            Location::Lost => Settled::Fenced,
+            Location::Lost => {
+                reader.ignored.add((confirm.is_none() && what != Action::Release).into());
+                Settled::Fenced
+            }
             Location::Local(_) if what == Action::Done => {
                 self.tally.add(Counted::Acknowledged, 1);
                 Settled::Ok
@@ -140,6 +143,7 @@ impl Consumer {
             let Some(reader) = self.readers.get_mut(at as usize).filter(|reader| reader.session.is_ready()) else {
                 continue;
             };
+            reader.ignored.report(self.spec.list.name(), reader.session.endpoint(), cx);
             // Kill a hanging read first. It must not move a message to a lease key after that key was released.
             if let (Some(lost), Some(broker)) = (reader.session.take_stale_client(), reader.broker)
                 && lost.is_of(reader.session.identity().run_id())
@@ -227,6 +231,8 @@ impl Consumer {
             if let Some(outcome) = settlement.action.outcome().filter(|_| is_done || result == Settled::Ok) {
                 self.tally.add(outcome, 1);
             }
+            let is_ignored = !is_done && result == Settled::Fenced && settlement.action != Action::Release;
+            reader.ignored.add((is_ignored && settlement.confirm.is_none()).into());
             confirm_settlement(settlement.confirm, if is_done { Settled::Ok } else { result.clone() }, cx);
         }
     }

@@ -246,6 +246,8 @@ impl Consumer {
         if let Some(delivery) = batch.confirm {
             let result = if acked == sent { Settled::Ok } else { Settled::Fenced };
             cx.event(Event::Settled { delivery, result });
+        } else {
+            reader.outbox.ignored.add(sent - acked);
         }
         reader.wake_lease();
         self.note_acked(at, batch.stream, acked, cx);

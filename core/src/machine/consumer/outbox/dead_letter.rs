@@ -100,9 +100,7 @@ impl Consumer {
                 }
             };
             cx.stats.fenced += u64::from(result == Settled::Fenced);
-            if let Some(delivery) = entry.confirm {
-                cx.event(Event::Settled { delivery, result });
-            }
+            self.conclude(at, entry.confirm, result, cx);
         }
         cx.stats.dead += u64::from(dead);
         self.tally.add(Counted::DeadLettered, u64::from(dead));

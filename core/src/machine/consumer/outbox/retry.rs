@@ -142,9 +142,7 @@ impl Consumer {
                     Settled::Fenced
                 }
             };
-            if let Some(delivery) = retry.confirm {
-                cx.event(Event::Settled { delivery, result });
-            }
+            self.conclude(at, retry.confirm, result, cx);
         }
         self.tally.add(Counted::Retried, done);
         self.note_acked(at, source, done, cx);

@@ -231,6 +231,7 @@ mutants! {
     GlobalCounter, "global-counter", [43], "a process-wide counter affects the connect timeout";
     // ---- the driver ----
     DriverDropsDelivery, "driver-drops-delivery", [44, 19], "the driver passes on only the last delivery of a burst";
+    FailingWorkerKeepsSpeed, "failing-worker-keeps-speed", [78], "a worker that fails every message fetches at full speed";
     DriverSentUnreported, "driver-sent-unreported", [6, 2, 44], "the driver does not report the commands that it has written";
     // ---- permanent faults ----
     OutageKeepsCredit, "outage-keeps-credit", [66], "a verdict for an unavailable broker takes up all credit of its subscription";
@@ -301,7 +302,7 @@ impl Mutant {
     /// Returns whether the mutant is in the driver, so that only a full-fidelity run can catch it.
     #[must_use]
     pub const fn is_in_driver(self) -> bool {
-        matches!(self, Self::DriverDropsDelivery | Self::DriverSentUnreported)
+        matches!(self, Self::DriverDropsDelivery | Self::DriverSentUnreported | Self::FailingWorkerKeepsSpeed)
             || ((self as u8) >= (Self::TakenIsGone as u8) && (self as u8) <= (Self::DrainSkipsReorder as u8))
     }
 }

@@ -55,6 +55,8 @@ pub(crate) struct Settings {
     #[cfg(feature = "std")]
     pub(crate) max_poll_interval: Duration,
     #[cfg(feature = "std")]
+    pub(crate) slow_when_failing: bool,
+    #[cfg(feature = "std")]
     pub(crate) connection: Connection,
 }
 
@@ -73,6 +75,8 @@ impl Options {
             spans: None,
             #[cfg(feature = "std")]
             max_poll_interval: Duration::from_secs(300),
+            #[cfg(feature = "std")]
+            slow_when_failing: true,
             #[cfg(feature = "std")]
             connection: Connection::default(),
         };
@@ -100,6 +104,14 @@ impl Options {
     #[cfg(feature = "std")]
     pub fn max_poll_interval(mut self, interval: Duration) -> Self {
         self.settings.max_poll_interval = interval;
+        self
+    }
+
+    /// Sets whether a subscription fetches more slowly once it has failed many different messages in a row, so that
+    /// other workers get the retries. The default is `true`.
+    #[cfg(feature = "std")]
+    pub fn slow_when_failing(mut self, enabled: bool) -> Self {
+        self.settings.slow_when_failing = enabled;
         self
     }
 

@@ -50,7 +50,7 @@ pub struct Health {
 pub enum HealthStatus {
     /// Nothing blocks the client.
     Healthy,
-    /// Some brokers cannot be used, and the client works with the others.
+    /// The client works, but some brokers cannot be used, or a handler fails every message.
     Degraded,
     /// The client cannot do its work, and a restart would not help: for example, no broker is available.
     NotReady,

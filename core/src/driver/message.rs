@@ -39,10 +39,12 @@ pub(crate) enum Message {
     /// Answered with `Answered` or `Rejected`.
     Ask { ask: Box<Ask>, trace: Option<Box<Trace>>, ticket: Ticket },
     /// Settles a delivery. With a ticket, it is answered with `Settled`, which reports a delivery that this process no
-    /// longer owns as fenced.
-    Settle { delivery: DeliveryId, verdict: Verdict, ticket: Option<Ticket> },
-    /// Settles a batch of deliveries, without results.
+    /// longer owns as fenced. `in_runner` names the topic, list or service if a runner's handler has the job.
+    Settle { delivery: DeliveryId, decision: Decision, in_runner: Option<Arc<str>>, ticket: Option<Ticket> },
+    /// A runner settles deliveries that no handler has any more. There are no results.
     SettleAll(Vec<(DeliveryId, Verdict)>),
+    /// Answered with `Resumed` when the subscription is not paused.
+    AwaitResume { queue: Arc<Queue>, ticket: Ticket },
     /// Handlers of these deliveries are running.
     Started(Vec<DeliveryId>),
     /// Answered with `Subscribed` or `Rejected`. Deliveries go to the queue.
@@ -88,6 +90,15 @@ pub(crate) enum Message {
     Inspect(Ticket),
     /// Answered with `Closed` when the engine has stopped.
     Close { grace: Duration, ticket: Ticket },
+}
+
+/// How the application settles a delivery. [`Verdict`] is closed, and cannot gain variants.
+#[derive(Debug)]
+pub(crate) enum Decision {
+    Verdict(Verdict),
+    Snooze(Duration),
+    /// Release the message, and pause the subscription for this reason.
+    Pause(Arc<str>),
 }
 
 /// The topic, list queue or service that a subscription consumes.
@@ -142,6 +153,8 @@ pub(crate) enum Completion {
     Settled(Settled),
     /// The subscription has started.
     Subscribed,
+    /// The subscription is not paused.
+    Resumed,
     /// The subscription has ended.
     Unsubscribed,
     /// Settlements that ended subscriptions left unconfirmed.

@@ -5,6 +5,7 @@ use core::time::Duration;
 use super::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::op::{Prefetch, Stale, Verdict};
+use crate::session::{Circumstances, Throttle};
 use crate::time::Now;
 
 impl Engine {
@@ -38,14 +39,43 @@ impl Engine {
         if self.servers.holds(delivery) {
             return self.settle(now, delivery, Verdict::Release { started: false }, tell);
         }
-        self.consumers.waive_attempt(delivery);
+        self.waive_attempt(delivery);
         self.settle(now, delivery, Verdict::Retry { reason: "".into(), after: Some(after) }, tell)
+    }
+
+    /// Makes the retry of a delivery use no attempt.
+    pub(crate) fn waive_attempt(&mut self, delivery: DeliveryId) {
+        self.consumers.waive_attempt(delivery);
     }
 
     /// The number of settlements that were still unconfirmed when their subscription ended. Releases are not counted.
     #[must_use]
     pub fn unconfirmed(&self) -> u64 {
         self.consumers.unconfirmed() + self.lists.unconfirmed() + self.servers.unconfirmed()
+    }
+}
+
+#[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver slows a subscription"))]
+impl Engine {
+    /// Slows or pauses a subscription that has [prefetch settings](Self::set_prefetch).
+    pub(crate) fn throttle(&mut self, now: Now, sub: SubId, throttle: Throttle) {
+        self.with(now, |engine, _| {
+            if engine.lists.has(sub) {
+                engine.lists.throttle(sub, throttle);
+            } else if engine.servers.has(sub) {
+                engine.servers.throttle(sub, throttle);
+            } else {
+                let (consumers, mut cx) = engine.lend_consumers();
+                consumers.throttle(sub, throttle, &mut cx);
+            }
+        });
+    }
+
+    pub(crate) fn circumstances(&self, delivery: DeliveryId) -> Option<Circumstances> {
+        self.consumers
+            .circumstances(delivery)
+            .or_else(|| self.lists.circumstances(delivery))
+            .or_else(|| self.servers.circumstances(delivery))
     }
 }
 

@@ -14,6 +14,7 @@ mod state;
 mod stop;
 mod subscriptions;
 mod tally;
+mod throttle;
 mod trim;
 mod window;
 
@@ -32,5 +33,6 @@ pub(crate) use subscriptions::{InFlight, Subscriptions, deliveries_of};
 #[cfg(feature = "metrics")]
 pub(crate) use tally::Holdings;
 pub(crate) use tally::{Counted, Tally};
+pub(crate) use throttle::{Circumstances, Throttle};
 pub(crate) use trim::report_trim;
 pub(crate) use window::Window;

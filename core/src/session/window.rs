@@ -3,6 +3,7 @@
 //! A message that waits for a handler is unavailable to other workers, takes memory, and counts as delivered if the process
 //! crashes. So the window covers the handlers, plus the messages that they finish in [`HORIZON_US`], within a byte budget.
 
+use super::Throttle;
 use crate::op::Prefetch;
 use crate::time::Mono;
 
@@ -19,6 +20,7 @@ const FIRST_READ: u64 = 4;
 #[derive(Debug)]
 pub(crate) struct Window {
     settings: Prefetch,
+    throttle: Throttle,
     /// Messages in flight, and their size.
     held: u32,
     bytes: u64,
@@ -43,6 +45,7 @@ impl Window {
     pub(crate) fn configure(window: &mut Option<Self>, settings: Prefetch, held: u32, now: Mono) {
         let window = window.get_or_insert(Self {
             settings,
+            throttle: Throttle::NONE,
             held,
             bytes: 0,
             fetched: 0,
@@ -57,6 +60,11 @@ impl Window {
         });
         window.settings = settings;
         window.update(now);
+    }
+
+    /// Replaces the throttle, and returns whether that ends a pause.
+    pub(crate) fn throttle(&mut self, throttle: Throttle) -> bool {
+        core::mem::replace(&mut self.throttle, throttle).most == 0 && throttle.most > 0
     }
 
     pub(crate) fn on_fetched(&mut self, bytes: u64, now: Mono) {
@@ -110,6 +118,7 @@ impl Window {
     /// The most messages in flight or requested. `blocked` of those in flight cannot take a handler yet.
     pub(crate) fn limit(&self, blocked: u32) -> u32 {
         let limit = self.by_rate.saturating_add(blocked).min(self.by_size).max(self.settings.handlers);
+        let limit = if self.throttle.most == 0 { 0 } else { limit.min(self.throttle.most.saturating_add(blocked)) };
         if self.settings.ahead == u32::MAX {
             return limit;
         }
@@ -125,7 +134,8 @@ impl Window {
     /// The limit to plan reads with: unlike [`limit`](Self::limit), it disregards the slow start.
     pub(crate) fn expected_limit(&self) -> u32 {
         let by_size = if self.size.is_some() { self.by_size } else { u32::MAX };
-        self.by_rate.max(self.by_speed).min(by_size).max(self.settings.handlers).min(self.settings.ahead.max(1))
+        let ahead = self.settings.ahead.min(self.throttle.most);
+        self.by_rate.max(self.by_speed).min(by_size).max(self.settings.handlers).min(ahead.max(1))
     }
 
     fn count_busy_time(&mut self, now: Mono) {

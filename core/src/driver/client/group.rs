@@ -40,7 +40,8 @@ use crate::sync::Arc;
 /// | --- | --- |
 /// | an async handler | [`run`](Self::run) |
 /// | a handler for JSON values | `run_json` (feature `serde`) |
-/// | a CPU-bound handler on several cores | [`run_on`](Self::run_on) |
+/// | a handler that computes or blocks | [`run_blocking`](Self::run_blocking), or `run_blocking_json` |
+/// | an async handler in its own task | [`run_on`](Self::run_on) |
 /// | a handler for batches | [`run_batch`](Self::run_batch) |
 /// | your own loop | [`subscribe`](Self::subscribe) |
 ///
@@ -113,7 +114,8 @@ impl Group {
         self
     }
 
-    /// Sets how many handlers run at once, at least 1. Default: `in_flight` if set, otherwise 256; 1 for batches.
+    /// Sets how many handlers run at once, at least 1. Default: `in_flight` if set, otherwise 256; 1 for batches, and the
+    /// number of cores for [`run_blocking`](Self::run_blocking).
     ///
     /// For [`subscribe`](Self::subscribe), this is how many jobs your loop is expected to hold at once. The default is
     /// 1, and it grows when the loop asks for more.
@@ -303,6 +305,10 @@ impl Group {
         self.plan(self.capacity.for_run())
     }
 
+    pub(super) fn blocking_plan(&self) -> Plan {
+        self.plan(self.capacity.for_threads())
+    }
+
     /// The size of a full batch, given the application's maximum.
     pub(super) fn batch_size(&self, max: usize) -> usize {
         let max = max.max(1);
@@ -324,16 +330,12 @@ impl Group {
     }
 
     fn origin(&self) -> Arc<Origin> {
-        Arc::new(Origin {
-            inbox: Arc::clone(self.topic.client().inbox()),
-            topic: Arc::clone(self.topic.shared_name()),
-            group: Arc::clone(&self.name),
-        })
+        Origin::new(self.topic.client().inbox(), self.topic.shared_name(), Arc::clone(&self.name))
     }
 }
 
 /// The settings that a runner starts with.
-pub(super) struct Plan {
+pub(in crate::driver) struct Plan {
     pub(crate) client: crate::driver::Client,
     pub(crate) source: Result<Source, Error>,
     pub(super) bounds: Bounds,
@@ -356,9 +358,11 @@ impl Subscription {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Waits until the [rate limit](Group::rate) allows the next job, or the client is closed. [`next`](Self::next) waits
-    /// for this too; call it first if a timeout on `next` should measure only the time without messages.
+    /// Waits until the [rate limit](Group::rate) allows the next job and any pause after failures is over, or the client
+    /// is closed. [`next`](Self::next) waits for this too; call it first if a timeout on `next` should measure only the time
+    /// without messages.
     pub async fn ready(&mut self) {
+        self.jobs.resumed().await;
         poll_fn(|cx| self.jobs.poll_ready(cx)).await;
     }
 

@@ -5,6 +5,7 @@ use core::fmt;
 use core::future::Future;
 use core::mem;
 use core::pin::Pin;
+use core::sync::atomic::{AtomicU32, Ordering};
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
@@ -14,7 +15,7 @@ use tracing::Span;
 use super::Stopped;
 use super::verdict::{Reject, retry};
 use crate::driver::inbox;
-use crate::driver::message::{Completion, Mailbox, Message};
+use crate::driver::message::{Completion, Decision, Mailbox, Message};
 use crate::driver::telemetry::Handling;
 use crate::id::BrokerId;
 use crate::name::MessageId;
@@ -30,6 +31,18 @@ pub(crate) struct Origin {
     pub(crate) inbox: Arc<Mailbox>,
     pub(crate) topic: Arc<str>,
     pub(crate) group: Arc<str>,
+    /// Counts the decisions that can pause the subscription. It wraps around.
+    failures: AtomicU32,
+}
+
+impl Origin {
+    pub(super) fn new(inbox: &Arc<Mailbox>, topic: &Arc<str>, group: Arc<str>) -> Arc<Self> {
+        Arc::new(Self { inbox: Arc::clone(inbox), topic: Arc::clone(topic), group, failures: AtomicU32::new(0) })
+    }
+
+    pub(in crate::driver) fn failures(&self) -> u32 {
+        self.failures.load(Ordering::Acquire)
+    }
 }
 
 /// A message delivered to a consumer.
@@ -39,7 +52,10 @@ pub(crate) struct Origin {
 ///
 /// In a loop over a [`Subscription`](crate::driver::Subscription), settle each job with [`done`](Self::done),
 /// [`retry`](Self::retry) or [`reject`](Self::reject). A job that is dropped unsettled is retried with the reason
-/// `dropped without a verdict`. Handlers may call these methods too; the first verdict wins.
+/// `dropped without a verdict`.
+///
+/// Handlers may call these methods too, and the first verdict wins. The handler then keeps its slot and its grace period, and
+/// its timeout starts again.
 ///
 /// ```
 /// # use flota_core::driver::Job;
@@ -67,7 +83,9 @@ pub struct Job {
 enum OnDrop {
     /// The application's own loop dropped the job without settling it.
     Retry,
-    /// A runner settles the job, or it is already settled.
+    /// A runner settles the job.
+    Supervised,
+    /// The job is already settled.
     Nothing,
 }
 
@@ -79,7 +97,7 @@ impl Job {
 
     /// Creates a job that a runner settles from the handler's result.
     pub(super) fn supervised(delivery: Delivery, origin: &Arc<Origin>) -> Self {
-        Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Nothing, handling: Handling::default() }
+        Self { delivery, origin: Arc::clone(origin), on_drop: OnDrop::Supervised, handling: Handling::default() }
     }
 
     /// Returns the body.
@@ -290,6 +308,25 @@ impl Job {
         self.settle(Verdict::Retry { reason: reason.as_ref().into(), after: Some(after) })
     }
 
+    /// Postpones the message for `after` without using an attempt, for example when an API asks you to come back later.
+    ///
+    /// The message waits on its broker like a retry, so [`on_retry`](crate::driver::Group::on_retry) decides whether later
+    /// messages overtake it. There is no limit on snoozes, except the message's expiry.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use flota_core::driver::Job;
+    /// # async fn post(_: &[u8]) -> u16 { 429 }
+    /// async fn handle(job: Job) {
+    ///     if post(job.body()).await == 429 {
+    ///         job.snooze(Duration::from_secs(30));
+    ///     }
+    /// }
+    /// ```
+    pub fn snooze(self, after: Duration) -> Receipt {
+        self.decide(Decision::Snooze(after))
+    }
+
     /// Dead-letters the message immediately, with the reason `why`.
     pub fn reject(self, why: impl AsRef<str>) -> Receipt {
         self.settle(Verdict::Reject { reason: why.as_ref().into() })
@@ -301,12 +338,48 @@ impl Job {
         self.settle(Verdict::Release { started: false })
     }
 
-    fn settle(mut self, verdict: Verdict) -> Receipt {
-        self.on_drop = OnDrop::Nothing;
-        self.handling.finish(&verdict);
+    /// [Releases](Self::release) the message because this worker cannot handle any now, for example without its database.
+    ///
+    /// The subscription reports `worker_paused` with `reason`, and the client is [not ready](crate::driver::Client::health). It
+    /// takes one message after each pause, which doubles from 100 ms to 30 s. Any other verdict ends this.
+    pub fn release_and_pause(self, reason: impl AsRef<str>) -> Receipt {
+        self.decide(Decision::Pause(reason.as_ref().into()))
+    }
+
+    /// Returns a function that does what [`release_and_pause`](Self::release_and_pause) does, after the job is gone.
+    pub(super) fn pauser(&self) -> impl FnOnce(&str) + Send + use<> {
+        let (inbox, delivery) = (Arc::clone(&self.origin.inbox), self.delivery.delivery);
+        // If the driver has stopped, other consumers get the message anyway.
+        move |reason| {
+            drop(inbox.push(Message::Settle {
+                delivery,
+                decision: Decision::Pause(reason.into()),
+                in_runner: None,
+                ticket: None,
+            }))
+        }
+    }
+
+    fn settle(self, verdict: Verdict) -> Receipt {
+        self.decide(Decision::Verdict(verdict))
+    }
+
+    fn decide(mut self, decision: Decision) -> Receipt {
+        let in_runner = (mem::replace(&mut self.on_drop, OnDrop::Nothing) == OnDrop::Supervised)
+            .then(|| Arc::clone(&self.origin.topic));
+        let may_pause = matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Retry { .. }));
+        self.handling.finish(if let Decision::Verdict(verdict) = &decision {
+            verdict
+        } else {
+            &Verdict::Release { started: false }
+        });
         let delivery = self.delivery.delivery;
-        let settle = |ticket| Message::Settle { delivery, verdict, ticket: Some(ticket) };
-        Receipt(self.origin.inbox.push_with_ticket(settle))
+        let settle = |ticket| Message::Settle { delivery, decision, in_runner, ticket: Some(ticket) };
+        let receipt = Receipt(self.origin.inbox.push_with_ticket(settle));
+        if may_pause {
+            self.origin.failures.fetch_add(1, Ordering::Release);
+        }
+        receipt
     }
 
     fn index(&self) -> usize {
@@ -323,9 +396,11 @@ impl Drop for Job {
         if mem::replace(&mut self.on_drop, OnDrop::Nothing) == OnDrop::Retry {
             let verdict = retry("dropped without a verdict");
             self.handling.finish(&verdict);
-            let settle = Message::Settle { delivery: self.delivery.delivery, verdict, ticket: None };
+            let (delivery, decision) = (self.delivery.delivery, Decision::Verdict(verdict));
+            let settle = Message::Settle { delivery, decision, in_runner: None, ticket: None };
             // If the driver has stopped, other consumers get the message anyway.
             let _ = self.origin.inbox.push(settle);
+            self.origin.failures.fetch_add(1, Ordering::Release);
         }
     }
 }

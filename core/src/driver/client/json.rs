@@ -15,7 +15,8 @@ use super::Error;
 use super::broadcast::{Broadcast, Published};
 use super::group::Group;
 use super::job::Job;
-use super::run::{Each, Run};
+use super::run::capacity::Capacity;
+use super::run::{Each, Run, Spawned};
 use super::service::{Request, Service};
 use super::topic::Topic;
 use super::verdict::{IntoVerdict, Reject, failed};
@@ -103,6 +104,22 @@ impl Group {
                 Err(reject) => Typed(Err(reject)),
             }),
         )
+    }
+
+    /// Like [`run_blocking`](Self::run_blocking), but deserializes each body first, as [`run_json`](Self::run_json) does.
+    pub fn run_blocking_json<T, H, R>(
+        &self,
+        handler: H,
+    ) -> Run<Each<impl FnMut(Job) -> Spawned + use<T, H, R>>, Spawned>
+    where
+        T: DeserializeOwned,
+        H: Fn(T, Job) -> R + Send + Sync + 'static,
+        R: IntoVerdict,
+    {
+        self.run_blocking(move |job: Job| match job.json() {
+            Ok(value) => handler(value, job).into_verdict(),
+            Err(reject) => failed(&reject),
+        })
     }
 }
 
@@ -217,7 +234,7 @@ impl Service {
         F: Future<Output = Result<R, E>>,
     {
         Run::new(
-            self.plan(),
+            self.plan(Capacity::for_run),
             Each(move |job: Job| {
                 let request = Request::new(job);
                 AnsweringJson(request.json().map(|value| Box::pin(handler(value, request))))

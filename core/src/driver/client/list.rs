@@ -18,8 +18,9 @@ use serde::Serialize;
 pub use self::mail::Mail;
 use super::group::Plan;
 use super::job::{Job, Origin};
-use super::run::capacity::{Capacity, Jobs};
-use super::run::{Each, Run};
+use super::run::capacity::{Bounds, Capacity, Jobs};
+use super::run::spawned::on_threads;
+use super::run::{Each, Run, Spawned};
 use super::sends::Sends;
 use super::verdict::IntoVerdict;
 use super::{Client, Error, Stopped, stored};
@@ -284,15 +285,27 @@ impl List {
         H: FnMut(Mail) -> F,
         F: Future<Output: IntoVerdict>,
     {
-        let bounds = self.capacity.for_run();
-        let plan = Plan {
+        Run::new(self.plan(self.capacity.for_run()), Each(move |job: Job| handler(Mail::new(job))))
+    }
+
+    /// Like [`run`](Self::run), for a plain function that computes or blocks; see
+    /// [`Group::run_blocking`](crate::driver::Group::run_blocking).
+    pub fn run_blocking<H, R>(&self, handler: H) -> Run<Each<impl FnMut(Job) -> Spawned + use<H, R>>, Spawned>
+    where
+        H: Fn(Mail) -> R + Send + Sync + 'static,
+        R: IntoVerdict,
+    {
+        on_threads(self.plan(self.capacity.for_threads()), move |job| handler(Mail::new(job)).into_verdict())
+    }
+
+    fn plan(&self, bounds: Bounds) -> Plan {
+        Plan {
             client: self.client.clone(),
             source: self.sub(bounds.in_flight).map(Source::List),
             bounds,
             grace: self.grace,
             origin: self.origin(),
-        };
-        Run::new(plan, Each(move |job: Job| handler(Mail::new(job))))
+        }
     }
 
     /// Returns the number of queued messages on all ready brokers. In-flight and delayed messages are not counted.
@@ -340,7 +353,7 @@ impl List {
     }
 
     fn origin(&self) -> Arc<Origin> {
-        Arc::new(Origin { inbox: Arc::clone(self.client.inbox()), topic: Arc::clone(&self.name), group: "".into() })
+        Origin::new(self.client.inbox(), &self.name, "".into())
     }
 }
 

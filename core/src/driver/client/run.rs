@@ -7,7 +7,7 @@ mod batch;
 pub(crate) mod capacity;
 mod handlers;
 pub(crate) mod rate;
-mod spawned;
+pub(super) mod spawned;
 mod stop;
 #[cfg(all(test, not(loom)))]
 mod tests;
@@ -21,8 +21,6 @@ use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
-
-use tracing::{Instrument, Span};
 
 use super::group::{Group, Plan};
 use super::job::{Job, Origin};
@@ -78,14 +76,14 @@ impl Group {
         Run::new(self.run_plan(), Each(handler))
     }
 
-    /// Like [`run`](Self::run), but spawns a task for each message, so that CPU-bound handlers can use every core.
+    /// Like [`run`](Self::run), but spawns a task for each message, so that handlers can use every core.
     ///
     /// `spawn` passes a future to your runtime. For I/O-bound handlers, prefer `run`, which has a fifth of the
     /// overhead.
     ///
-    /// Run computation that takes more than a few milliseconds on a dedicated thread; on tokio, use
-    /// `spawn_blocking(move || runtime.block_on(task))`. While a task blocks a tokio worker, another ready task may
-    /// have to wait for it even though other cores are idle. If that is Flota's driver, all deliveries and sends wait.
+    /// For computation that takes more than a few milliseconds, use [`run_blocking`](Self::run_blocking). While a task
+    /// blocks a tokio worker, another ready task may have to wait for it even though other cores are idle. If that is
+    /// Flota's driver, all deliveries and sends wait.
     ///
     /// ```
     /// # use std::{future::Future, pin::Pin};
@@ -98,27 +96,36 @@ impl Group {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn run_on<S, H, F>(
-        &self,
-        mut spawn: S,
-        mut handler: H,
-    ) -> Run<Each<impl FnMut(Job) -> Spawned + use<S, H, F>>, Spawned>
+    pub fn run_on<S, H, F>(&self, spawn: S, handler: H) -> Run<Each<impl FnMut(Job) -> Spawned + use<S, H, F>>, Spawned>
     where
         S: FnMut(Pin<Box<dyn Future<Output = ()> + Send>>),
         H: FnMut(Job) -> F,
         F: Future<Output: IntoVerdict> + Send + 'static,
     {
-        let plan = self.run_plan();
-        let has_spans = plan.client.spans.is_some();
-        Run::new(
-            plan,
-            Each(move |job| {
-                let (task, spawned) = spawned::split(handler(job));
-                // The runner has entered the handler's span.
-                spawn(if has_spans { Box::pin(task.instrument(Span::current())) } else { task });
-                spawned
-            }),
-        )
+        spawned::on_tasks(self.run_plan(), spawn, handler)
+    }
+
+    /// Like [`run`](Self::run), for a plain function that computes or blocks. Each call has its own thread, outside your
+    /// async runtime. By default, as many run at once as the machine has cores.
+    ///
+    /// A thread cannot be cancelled. After [`handler_timeout`](Self::handler_timeout), the handler therefore keeps its slot,
+    /// its message and its key, and its result still counts. If it has not returned after a second timeout plus 5 s, the
+    /// client's [health](Client::health) asks for a restart.
+    ///
+    /// ```
+    /// # use flota_core::driver::{Client, Error, Job};
+    /// # fn resize(_: &[u8]) -> Result<(), std::io::Error> { Ok(()) }
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.topic("images").group("resize").run_blocking(|job: Job| resize(job.body())).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn run_blocking<H, R>(&self, handler: H) -> Run<Each<impl FnMut(Job) -> Spawned + use<H, R>>, Spawned>
+    where
+        H: Fn(Job) -> R + Send + Sync + 'static,
+        R: IntoVerdict,
+    {
+        spawned::on_threads(self.blocking_plan(), move |job| handler(job).into_verdict())
     }
 
     /// Like [`run`](Self::run), but passes batches of up to `max` messages. A batch is delivered when it is full, or
@@ -225,7 +232,7 @@ impl<H: FnMut(Job) -> F, F> Dispatch<F> for Each<H> {
 ///
 /// After [`Stopper::stop`], it resolves with `Ok` once the handlers have finished or their grace period has ended, and
 /// the settlements have been flushed. Dropping it instead cancels the handlers immediately and releases their messages
-/// to other consumers.
+/// to other consumers. In both cases, an interrupted message uses no attempt.
 ///
 /// # Errors
 ///
@@ -352,7 +359,7 @@ impl<W, F> Run<W, F> {
 
     /// Warns about the handlers that are still running after the grace period.
     fn report_interrupted(&mut self) {
-        let messages = self.handlers.ids().count();
+        let messages = self.handlers.deliveries().count();
         if messages > 0 {
             self.outbox.push(Message::Report(Diagnostic::handlers_interrupted(messages).into()));
             self.flush();
@@ -545,8 +552,8 @@ impl<W, F> Unpin for Run<W, F> {}
 impl<W, F> Drop for Run<W, F> {
     fn drop(&mut self) {
         let Some(mut feed) = self.feed.take() else { return };
-        for id in self.handlers.ids() {
-            self.verdicts.push((id, Verdict::Release { started: true }));
+        for (id, is_overdue) in self.handlers.deliveries() {
+            self.verdicts.push((id, Verdict::Release { started: is_overdue }));
         }
         self.handlers.clear();
         self.release_waiting();

@@ -9,9 +9,10 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::group::Plan;
-use super::job::{Job, Origin};
-use super::run::capacity::Capacity;
-use super::run::{Each, Run};
+use super::job::{Job, Origin, Receipt};
+use super::run::capacity::{Bounds, Capacity};
+use super::run::spawned::on_threads;
+use super::run::{Each, Run, Spawned};
 use super::verdict::failed;
 use super::{Client, Error};
 use crate::call::{self, Answer, Ask, BadServiceName, Content, Serve};
@@ -173,19 +174,28 @@ impl Service {
         H: FnMut(Request) -> F,
         F: Future<Output: IntoAnswer>,
     {
-        Run::new(self.plan(), Each(move |job: Job| Answering(Box::pin(handler(Request::new(job))))))
+        Run::new(self.plan(Capacity::for_run), Each(move |job: Job| Answering(Box::pin(handler(Request::new(job))))))
     }
 
-    pub(super) fn plan(&self) -> Plan {
-        let bounds = self.capacity.for_run();
+    /// Like [`serve`](Self::serve), for a plain function that computes or blocks; see
+    /// [`Group::run_blocking`](crate::driver::Group::run_blocking).
+    pub fn serve_blocking<H, R>(&self, handler: H) -> Run<Each<impl FnMut(Job) -> Spawned + use<H, R>>, Spawned>
+    where
+        H: Fn(Request) -> R + Send + Sync + 'static,
+        R: IntoAnswer,
+    {
+        on_threads(self.plan(Capacity::for_threads), move |job| handler(Request::new(job)).into_answer())
+    }
+
+    pub(super) fn plan(&self, bounds: fn(Capacity) -> Bounds) -> Plan {
+        let bounds = bounds(self.capacity);
         let serve = |service| Serve { service, in_flight: bounds.in_flight, handler_timeout: self.handler_timeout };
-        let (inbox, topic) = (Arc::clone(self.client.inbox()), Arc::clone(&self.name));
         Plan {
             client: self.client.clone(),
             source: self.spec.clone().map(serve).map(Source::Service).map_err(Error::ServiceName),
             bounds,
             grace: self.grace,
-            origin: Arc::new(Origin { inbox, topic, group: "".into() }),
+            origin: Origin::new(self.client.inbox(), &self.name, "".into()),
         }
     }
 }
@@ -266,6 +276,12 @@ impl Request {
     #[must_use]
     pub fn broker(&self) -> BrokerId {
         self.0.broker()
+    }
+
+    /// Leaves the request to another server because this one cannot handle any now, as
+    /// [`Job::release_and_pause`] does for a message. Pauses last at most 2 s. The handler's result is then ignored.
+    pub fn release_and_pause(self, reason: impl AsRef<str>) -> Receipt {
+        self.0.release_and_pause(reason)
     }
 }
 

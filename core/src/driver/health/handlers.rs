@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Health, HealthStatus};
+use super::HealthStatus;
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::{Queue, Unattended};
 use crate::engine::Engine;
@@ -19,6 +19,10 @@ use crate::time::Mono;
 const TIMEOUTS: u32 = 3;
 /// Added to a handler timeout, for the time between two handlers.
 const MARGIN: Duration = Duration::from_secs(5);
+/// The shortest time between two warnings about a subscription's timeouts.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+const TIMEOUT_REMEDY: &str = "check the services that the handler calls, raise `handler_timeout`, or lower `concurrency` if \
+    handlers wait for one another";
 
 /// The progress of the handlers of all subscriptions.
 pub(in crate::driver) struct HandlerWatch {
@@ -35,6 +39,9 @@ struct Watched {
     limit: Duration,
     /// The queue's poll count, and when a check first saw the queue unattended with that count.
     unattended: Option<(u32, Mono)>,
+    /// The timeouts since the last warning, whether or not other handlers succeeded.
+    unreported: u32,
+    next_warning: Mono,
 }
 
 struct Timeouts {
@@ -50,7 +57,14 @@ impl HandlerWatch {
 
     pub(in crate::driver) fn add(&mut self, sub: SubId, source: &str, queue: &Arc<Queue>, handler_timeout: Duration) {
         let limit = handler_timeout.saturating_add(MARGIN);
-        let watched = Watched { source: source.into(), queue: Arc::clone(queue), limit, unattended: None };
+        let watched = Watched {
+            source: source.into(),
+            queue: Arc::clone(queue),
+            limit,
+            unattended: None,
+            unreported: 0,
+            next_warning: Mono(0),
+        };
         self.subscriptions.insert(sub, watched);
     }
 
@@ -60,11 +74,18 @@ impl HandlerWatch {
         self.timeouts.remove(&sub);
     }
 
-    pub(in crate::driver) fn on_timeout(&mut self, sub: SubId, now: Mono) {
-        if self.subscriptions.contains_key(&sub) {
-            let timeouts = self.timeouts.entry(sub).or_insert(Timeouts { count: 0, last: now });
-            *timeouts = Timeouts { count: timeouts.count.saturating_add(1), last: now };
-        }
+    /// Records a timeout. Returns a warning if there have been several.
+    pub(in crate::driver) fn on_timeout(&mut self, sub: SubId, now: Mono) -> Option<Diagnostic> {
+        let watched = self.subscriptions.get_mut(&sub)?;
+        let timeouts = self.timeouts.entry(sub).or_insert(Timeouts { count: 0, last: now });
+        *timeouts = Timeouts { count: timeouts.count.saturating_add(1), last: now };
+        watched.unreported = watched.unreported.saturating_add(1);
+        (watched.unreported >= TIMEOUTS && now >= watched.next_warning).then(|| {
+            watched.next_warning = now + WARNING_PAUSE;
+            let message =
+                format!("{} handlers of {} timed out", core::mem::take(&mut watched.unreported), watched.source);
+            Diagnostic::warning("handler_timeouts", message).with_remedy(TIMEOUT_REMEDY)
+        })
     }
 
     /// Call it before the engine settles the delivery.
@@ -75,19 +96,22 @@ impl HandlerWatch {
         }
     }
 
-    pub(in crate::driver) fn health(&mut self, engine: &Engine, now: Mono, is_closing: bool) -> Health {
+    /// Why handlers are not healthy. `timed_out` gives the earliest timeout of a subscription's running handlers.
+    pub(in crate::driver) fn reasons(
+        &mut self,
+        now: Mono,
+        timed_out: impl Fn(SubId) -> Option<Mono>,
+    ) -> Vec<(HealthStatus, Diagnostic)> {
         let mut reasons = Vec::new();
-        if is_closing {
-            reasons.push((HealthStatus::NotReady, Diagnostic::info("shutting_down", "the client is closing")));
-        }
         for (sub, watched) in &mut self.subscriptions {
             let unattended = watched.check_attended(self.max_poll_interval, now);
+            let unattended = unattended.or_else(|| watched.check_returned(timed_out(*sub)?, now));
             reasons.extend(unattended.map(|reason| (HealthStatus::Failed, reason)));
             // The cause is often a dependency of the handler, so a restart may not help.
             let stuck = self.timeouts.get(sub).and_then(|timeouts| watched.check_timeouts(timeouts, now));
             reasons.extend(stuck.map(|reason| (HealthStatus::NotReady, reason)));
         }
-        Health::new(engine.obstacles(now), reasons)
+        reasons
     }
 
     #[cold]
@@ -115,12 +139,22 @@ impl Watched {
         })
     }
 
+    /// A handler on a blocking thread cannot be cancelled, and keeps its message.
+    fn check_returned(&self, timed_out: Mono, now: Mono) -> Option<Diagnostic> {
+        let overdue = now.since(timed_out);
+        (overdue > self.limit).then(|| {
+            let message =
+                format!("a handler of {} has not returned {} s after its timeout", self.source, overdue.as_secs());
+            Diagnostic::warning("consumer_stuck", message)
+                .with_remedy("restart the process, and find the call that blocks")
+        })
+    }
+
     /// Without a recent timeout, no handler is known to be running, so the subscription may be merely idle.
     fn check_timeouts(&self, timeouts: &Timeouts, now: Mono) -> Option<Diagnostic> {
         (timeouts.count >= TIMEOUTS && now.since(timeouts.last) <= self.limit).then(|| {
             let message = format!("{} handlers of {} timed out, and none succeeded since", timeouts.count, self.source);
-            Diagnostic::warning("handlers_stuck", message)
-                .with_remedy("check the services that the handler calls, or raise the handler timeout")
+            Diagnostic::warning("handlers_stuck", message).with_remedy(TIMEOUT_REMEDY)
         })
     }
 }

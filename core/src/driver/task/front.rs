@@ -1,10 +1,15 @@
 //! The application-facing side of the driver: passes requests to the engine, and routes its events back to the handles.
 
+mod brake;
 mod closing;
 mod failures;
+mod lingering;
 mod receipts;
+mod subscribers;
 #[cfg(all(test, not(loom)))]
 mod tests;
+mod trouble;
+mod verdicts;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -15,22 +20,26 @@ use core::time::Duration;
 
 use self::closing::Closing;
 use self::failures::Failures;
-use self::receipts::{Receipts, Target};
+use self::lingering::Lingering;
+use self::receipts::Receipts;
+use self::subscribers::Subscriber;
+use self::trouble::Troubles;
 use super::routes::Routes;
 use crate::call::Ask;
+use crate::diagnostic::Diagnostic;
 use crate::driver::client::broadcast::ListenerQueue;
 use crate::driver::client::{BrokerInfo, Client, Inspection};
 use crate::driver::diagnostics::Reporter;
-use crate::driver::health::HandlerWatch;
+use crate::driver::health::{HandlerWatch, Health, HealthStatus};
 use crate::driver::inbox::{Completions, Taken, Ticket};
-use crate::driver::message::{Completion, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
+use crate::driver::message::{Completion, FleetEvent, FleetView, Mailbox, Message, Watcher};
 use crate::driver::sockets::Gauge;
 use crate::driver::telemetry::{Metrics, Started};
 use crate::engine::Engine;
-use crate::id::{CallId, DeliveryId, ListenerId, OpId, SubId};
-use crate::mutant::Mutant;
-use crate::op::{Listen, Op, Prefetch, Reject, Settled, Verdict};
-use crate::output::{Delivery, Event};
+use crate::id::{CallId, ListenerId, OpId, SubId};
+use crate::op::{Listen, Op, Reject};
+use crate::options::Options;
+use crate::output::Event;
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
 use crate::topic::Trace;
@@ -44,7 +53,11 @@ pub(super) struct Front {
     receipts: Receipts,
     failures: Failures,
     handlers: HandlerWatch,
+    lingering: Lingering,
+    troubles: Troubles,
     subscribers: Routes<SubId, Subscriber>,
+    /// The subscriptions that the engine has ended while handlers linger, with the end of their grace period.
+    ending: Vec<(Mono, SubId)>,
     listeners: Routes<ListenerId, ListenerState>,
     /// The timers that handles requested, by deadline.
     timers: BTreeSet<(Mono, Ticket)>,
@@ -69,18 +82,6 @@ struct Pending {
     calls: Routes<CallId, (Ticket, Started)>,
 }
 
-struct Subscriber {
-    /// The description of the topic, list or service, for diagnostics.
-    source: Arc<str>,
-    is_service: bool,
-    queue: Arc<Queue>,
-    deliveries: Vec<Delivery>,
-    overdue: Vec<DeliveryId>,
-    /// The subscription is ending, and the application no longer reads the queue.
-    leaving: bool,
-    tickets: Vec<Ticket>,
-}
-
 /// A broadcast subscriber's queue, and its ticket until the subscription is established.
 struct ListenerState {
     queue: Arc<ListenerQueue>,
@@ -88,7 +89,7 @@ struct ListenerState {
 }
 
 impl Front {
-    pub(crate) fn new(client: &Client, reporter: Reporter, handlers: HandlerWatch) -> Self {
+    pub(crate) fn new(client: &Client, options: &Options) -> Self {
         Self {
             inbox: Arc::clone(client.inbox()),
             fleet: Arc::clone(client.view()),
@@ -96,14 +97,17 @@ impl Front {
             pending: Pending { ops: Routes::new(), calls: Routes::new() },
             receipts: Receipts::new(),
             failures: Failures::default(),
-            handlers,
+            handlers: HandlerWatch::new(options),
+            lingering: Lingering::default(),
+            troubles: Troubles::new(options.settings().slow_when_failing),
+            ending: Vec::new(),
             subscribers: Routes::new(),
             listeners: Routes::new(),
             timers: BTreeSet::new(),
             timer_prune_threshold: 0,
             touched: Vec::new(),
             watchers: Vec::new(),
-            reporter,
+            reporter: Reporter::new(options.settings().tracing),
             metrics: Metrics::new(),
             completions: Completions::new(),
             fleet_changed: true,
@@ -146,15 +150,11 @@ impl Front {
         match message {
             Message::Submit { op, ticket } => self.submit(engine, now, op, ticket),
             Message::Ask { ask, trace, ticket } => self.ask(engine, now, *ask, trace, ticket),
-            Message::Settle { delivery, verdict, ticket } => self.settle(engine, now, delivery, verdict, ticket),
-            Message::SettleAll(verdicts) => {
-                for (delivery, verdict) in verdicts {
-                    if let Verdict::Retry { reason, after: None } | Verdict::Reject { reason } = &verdict {
-                        self.handler_failed(engine, now.mono, delivery, reason);
-                    }
-                    self.settle(engine, now, delivery, verdict, None);
-                }
+            Message::Settle { delivery, decision, in_runner, ticket } => {
+                self.on_decision(engine, now, (delivery, decision), in_runner, ticket)
             }
+            Message::SettleAll(verdicts) => self.on_results(engine, now, verdicts),
+            Message::AwaitResume { queue, ticket } => self.await_resume(&queue, ticket),
             // An error means that the engine has since dropped the delivery. Its verdict will be stale too.
             Message::Started(deliveries) => {
                 for delivery in deliveries {
@@ -197,7 +197,7 @@ impl Front {
             Message::Report(diagnostic) => self.reporter.report(&diagnostic),
             Message::AnnounceTo(to) => engine.set_announce_destinations(now, to),
             Message::Health(ticket) => {
-                let health = self.handlers.health(engine, now.mono, self.closing.is_some());
+                let health = self.health(engine, now.mono);
                 self.completions.push(ticket, Completion::Health(health));
             }
             Message::Stalls(ticket) => {
@@ -245,46 +245,28 @@ impl Front {
         self.completions.push(ticket, Completion::Rejected(why));
     }
 
-    fn settle(
-        &mut self,
-        engine: &mut Engine,
-        now: Now,
-        delivery: DeliveryId,
-        verdict: Verdict,
-        ticket: Option<Ticket>,
-    ) {
-        self.handlers.on_verdict(engine, delivery, &verdict);
-        // Most receipts are dropped immediately. Without a receipt, the settlement can be batched with others.
-        let Some(ticket) = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket)) else {
-            let _ = engine.settle(now, delivery, verdict, false);
-            return;
-        };
-        let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &verdict);
-        let waits = !self.receipts.is_stalled(target);
-        match engine.settle(now, delivery, verdict, waits) {
-            Ok(()) if waits => self.receipts.insert(delivery, target, ticket, now.mono + engine.response_timeout()),
-            Ok(()) => self.completions.push(ticket, Completion::Settled(Settled::unconfirmed())),
-            Err(_) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
-        }
-    }
-
-    fn handler_failed(&mut self, engine: &Engine, now: Mono, delivery: DeliveryId, reason: &Arc<str>) {
-        let subscriber = engine.origin(delivery).and_then(|(sub, _)| self.subscribers.get_mut(sub));
-        if let Some(diagnostic) = subscriber.and_then(|of| self.failures.note(&of.source, reason, now)) {
-            self.reporter.report(&diagnostic);
-        }
-    }
-
-    fn summarise_failures(&mut self) {
-        self.failures.summarise().for_each(|summary| self.reporter.report(&summary));
-    }
-
     /// Handles expired deadlines. Call it after reading the replies that have arrived.
-    pub(super) fn expire(&mut self, now: Mono) {
-        self.receipts.expire(now, &mut self.completions);
-        if self.failures.deadline().is_some_and(|at| at <= now) {
+    pub(super) fn expire(&mut self, engine: &mut Engine, now: Now) {
+        self.receipts.expire(now.mono, &mut self.completions);
+        if self.failures.deadline().is_some_and(|at| at <= now.mono) {
             self.summarise_failures();
         }
+        self.end_pauses(engine, now);
+        while let Some((sub, delivery)) = self.lingering.next_overdue(now.mono) {
+            self.on_overdue(sub, delivery, now.mono);
+        }
+        for (_, sub) in self.ending.clone() {
+            self.end_if_finished(sub, now.mono);
+        }
+    }
+
+    fn health(&mut self, engine: &Engine, now: Mono) -> Health {
+        let mut reasons = self.handlers.reasons(now, |sub| self.lingering.earliest_of(sub));
+        reasons.extend(self.troubles.reasons(now));
+        if self.closing.is_some() {
+            reasons.insert(0, (HealthStatus::NotReady, Diagnostic::info("shutting_down", "the client is closing")));
+        }
+        Health::new(engine.obstacles(now), reasons)
     }
 
     fn wake_at(&mut self, at: Mono, ticket: Ticket) {
@@ -305,7 +287,9 @@ impl Front {
     pub(super) fn next_timer(&self) -> Option<Mono> {
         let (timer, grace) =
             (self.timers.first().map(|(at, _)| *at), self.closing.as_ref().and_then(Closing::deadline));
-        [timer, grace, self.receipts.deadline(), self.failures.deadline()].into_iter().flatten().min()
+        let ending = self.ending.iter().map(|(grace_end, _)| *grace_end).min();
+        let handlers = [self.failures.deadline(), self.troubles.deadline(), self.lingering.deadline(), ending];
+        [timer, grace, self.receipts.deadline()].into_iter().chain(handlers).flatten().min()
     }
 
     /// Completes the timers that are due. Their results are sent by the next [`publish`](Self::publish).
@@ -313,48 +297,6 @@ impl Front {
         while let Some(due) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.timers.remove(&due);
             self.completions.push(due.1, Completion::Timer(due.0));
-        }
-    }
-
-    fn subscribe(
-        &mut self,
-        engine: &mut Engine,
-        now: Now,
-        source: Source,
-        prefetch: Prefetch,
-        queue: Arc<Queue>,
-        ticket: Ticket,
-    ) {
-        let (name, is_service) = (source.describe(), matches!(source, Source::Service(_)));
-        let result = match source.clone() {
-            _ if self.closing.as_ref().is_some_and(Closing::has_begun) => Err(Reject::Stopping),
-            Source::Topic(sub) => engine.subscribe(now, sub).map_err(|rejected| rejected.why),
-            Source::List(sub) => engine.subscribe_list(now, sub).map_err(|rejected| rejected.why),
-            Source::Service(serve) => engine.serve(now, serve).map_err(|rejected| rejected.why),
-        };
-        match result {
-            Ok(id) => {
-                // Not stale: it has just been created.
-                let _ = engine.set_prefetch(now, id, prefetch);
-                self.metrics.subscribed(engine, id, &source, queue.meter());
-                queue.opened(id);
-                self.handlers.add(id, &name, &queue, source.handler_timeout());
-                let subscriber = Subscriber {
-                    source: name.into(),
-                    is_service,
-                    queue,
-                    deliveries: Vec::new(),
-                    overdue: Vec::new(),
-                    leaving: false,
-                    tickets: Vec::new(),
-                };
-                self.subscribers.insert(id, subscriber);
-                self.completions.push(ticket, Completion::Subscribed);
-            }
-            Err(why) => {
-                queue.end();
-                self.completions.push(ticket, Completion::Rejected(why));
-            }
         }
     }
 
@@ -370,31 +312,6 @@ impl Front {
                 heard.end();
                 self.completions.push(ticket, Completion::Rejected(rejected.why));
             }
-        }
-    }
-
-    fn unsubscribe(
-        &mut self,
-        engine: &mut Engine,
-        now: Now,
-        queue: &Arc<Queue>,
-        grace: Duration,
-        ticket: Option<Ticket>,
-    ) {
-        let id = queue.sub();
-        if let Some((id, subscriber)) = id.and_then(|id| Some((id, self.subscribers.get_mut(id)?))) {
-            subscriber.leaving = true;
-            self.handlers.remove(id);
-            release(engine, now, subscriber);
-            subscriber.tickets.extend(ticket);
-            // An error means that the subscription is already ending.
-            let _ = engine.unsubscribe(now, id, grace);
-            return;
-        }
-        // The subscription was never accepted, or has already ended.
-        queue.end();
-        if let Some(ticket) = ticket {
-            self.completions.push(ticket, Completion::Unsubscribed);
         }
     }
 
@@ -425,16 +342,10 @@ impl Front {
                     self.completions.push(ticket, Completion::Settled(result));
                 }
             }
-            Event::Overdue { sub, delivery } => {
-                self.handlers.on_timeout(sub, now.mono);
-                if let Some(subscriber) = self.subscribers.get_mut(sub) {
-                    subscriber.overdue.push(delivery);
-                    self.touched.push(sub);
-                }
-            }
+            Event::Overdue { sub, delivery } => self.on_overdue(sub, delivery, now.mono),
             Event::Fenced { sub, delivery } => self.fenced(engine, now, sub, delivery),
             Event::Partition(change) => self.emit(engine, now, &FleetEvent::Partition((*change).into())),
-            Event::Unsubscribed { sub } => self.unsubscribed(sub),
+            Event::Unsubscribed { sub } => self.unsubscribed(sub, now.mono),
             Event::Broker(change) => {
                 self.fleet_changed = true;
                 self.emit(engine, now, &FleetEvent::Broker((*change).into()));
@@ -466,47 +377,6 @@ impl Front {
         }
     }
 
-    fn deliver(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) {
-        match self.subscribers.get_mut(delivery.sub) {
-            Some(subscriber) if !subscriber.leaving => {
-                if subscriber.deliveries.is_empty() {
-                    self.touched.push(delivery.sub);
-                }
-                if engine.is_mutant(Mutant::DriverDropsDelivery) {
-                    subscriber.deliveries.clear();
-                }
-                subscriber.deliveries.push(delivery);
-            }
-            // The subscription ended while this delivery was in transit, so release it.
-            _ => {
-                let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
-            }
-        }
-    }
-
-    /// Releases a fenced delivery, unless its handler may have started.
-    fn fenced(&mut self, engine: &mut Engine, now: Now, sub: SubId, delivery: DeliveryId) {
-        let Some(subscriber) = self.subscribers.get_mut(sub) else { return };
-        let unpublished = subscriber.deliveries.iter().position(|of| of.delivery == delivery);
-        if let Some(at) = unpublished {
-            subscriber.deliveries.remove(at);
-        }
-        if unpublished.is_some() || subscriber.queue.retract(delivery) {
-            let _ = engine.settle(now, delivery, UNSTARTED, false);
-        }
-    }
-
-    fn unsubscribed(&mut self, sub: SubId) {
-        self.metrics.unsubscribed(sub);
-        self.handlers.remove(sub);
-        if let Some(subscriber) = self.subscribers.remove(sub) {
-            subscriber.queue.end();
-            for ticket in subscriber.tickets {
-                self.completions.push(ticket, Completion::Unsubscribed);
-            }
-        }
-    }
-
     /// Passes on the engine's diagnostics.
     pub(crate) fn report(&mut self, engine: &mut Engine) {
         while let Some(diagnostic) = engine.poll_diagnostic() {
@@ -528,7 +398,7 @@ impl Front {
     /// Whether a single delivery waits for the next [`publish`](Self::publish).
     pub(super) fn has_single_delivery(&mut self) -> bool {
         let [sub] = *self.touched else { return false };
-        self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.deliveries.len() == 1)
+        self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.has_single_delivery())
     }
 
     /// Publishes the collected results and deliveries, with one lock for all results and one per queue. Returns the
@@ -539,7 +409,7 @@ impl Front {
         }
         for sub in self.touched.drain(..) {
             if let Some(subscriber) = self.subscribers.get_mut(sub) {
-                subscriber.queue.push(&mut subscriber.deliveries, &mut subscriber.overdue);
+                subscriber.publish();
             }
         }
         if self.stopped {
@@ -563,19 +433,9 @@ impl Drop for Front {
                 _ => {}
             }
         }
-        self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.queue.end());
+        self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.end_queue());
         self.listeners.iter_mut().for_each(|(_, state)| state.queue.end());
         self.fleet.end();
-    }
-}
-
-const UNSTARTED: Verdict = Verdict::Release { started: false };
-
-/// Releases the deliveries that the application has not yet taken.
-fn release(engine: &mut Engine, now: Now, subscriber: &mut Subscriber) {
-    let unpublished = mem::take(&mut subscriber.deliveries);
-    for delivery in subscriber.queue.reclaim().into_iter().chain(unpublished) {
-        let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
     }
 }
 

@@ -25,8 +25,6 @@ use super::password::PasswordFile;
 use super::resolver::Resolver;
 use crate::config::{Config, ConfigError};
 use crate::driver::client::{BACKGROUND_GRACE, Client};
-use crate::driver::diagnostics::Reporter;
-use crate::driver::health::HandlerWatch;
 use crate::driver::net::{Alarm, Net};
 use crate::driver::sockets::{Gauge, SpareSockets};
 use crate::engine::{Engine, Incarnation};
@@ -134,7 +132,7 @@ impl<N: Net> Driver<N> {
         let key_file = KeyFile::open(&mut options)?;
         let client = Client::new(&options, seed);
         let dialler = Dialler::new(net, &options, &client)?;
-        let front = Front::new(&client, Reporter::new(options.settings().tracing), HandlerWatch::new(&options));
+        let front = Front::new(&client, &options);
         let now = dialler.net.now();
         let resolver = Resolver::new(&options, seed, now.mono);
         let engine = Engine::with_options(options, incarnation, seed, now)?;
@@ -220,7 +218,7 @@ impl<N: Net> Driver<N> {
         self.drain(now);
         if late {
             self.engine.handle_timeout(now);
-            self.front.expire(now.mono);
+            self.front.expire(&mut self.engine, now);
             self.drain(now);
             moved = true;
         }

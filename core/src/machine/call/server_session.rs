@@ -456,7 +456,7 @@ impl Server {
         // As headers, so that the trace context of a request is read like that of a message.
         let trace = [("h:traceparent", &envelope.traceparent), ("h:tracestate", &envelope.tracestate)];
         let fields = fields.chain(trace.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
-        let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono);
+        let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono, !fresh);
         self.credit.on_delivered();
         self.held_bytes += held.request.len();
         if let Some(window) = &mut self.window {

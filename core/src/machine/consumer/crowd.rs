@@ -90,6 +90,11 @@ impl Crowd {
         self.size >= CROWD
     }
 
+    /// Whether the last scan listed no other consumer.
+    pub(super) fn is_lone(&self) -> bool {
+        self.size == 1
+    }
+
     pub(super) fn is_member(&self) -> bool {
         self.notice.is_some()
     }

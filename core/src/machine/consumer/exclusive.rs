@@ -181,6 +181,11 @@ impl Reader {
         self.leases.as_ref().map_or(self.exclusive, |leases| leases.partitions.is_empty())
     }
 
+    /// Whether another member takes a share of the exclusive partitions.
+    pub(super) fn shares_partitions(&self) -> bool {
+        self.leases.as_ref().is_some_and(|leases| leases.lease.sharing().2 > 1)
+    }
+
     /// Handles a command that the server refused because the token does not match the partition's owner.
     pub(super) fn on_fenced(&mut self, stream: u16, now: Mono) {
         let reads = self.fetch.last_read();
@@ -459,6 +464,14 @@ impl Consumer {
     pub(super) fn leave_sharing(&mut self, now: Mono) {
         for leases in self.readers.iter_mut().filter_map(|reader| reader.leases.as_mut()) {
             leases.lease.leave(now);
+            leases.wake_lease();
+        }
+    }
+
+    /// Cancels [`leave_sharing`](Self::leave_sharing).
+    pub(super) fn rejoin_sharing(&mut self, now: Mono) {
+        for leases in self.readers.iter_mut().filter_map(|reader| reader.leases.as_mut()) {
+            leases.lease.rejoin(now);
             leases.wake_lease();
         }
     }

@@ -8,7 +8,7 @@
 //! | step | modules |
 //! | --- | --- |
 //! | attach to a broker | [`readers`], [`register`], [`streams`], [`group_state`], [`exclusive`] |
-//! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`agenda`] |
+//! | decide what to send | [`flush`], [`credit`], [`prefetch`], [`shortage`], [`throttle`], [`agenda`] |
 //! | share the work in a large group | [`crowd`], [`wake`] |
 //! | get entries | [`fetch`], [`watch`], [`scan`], [`claim`], [`released`], [`bucket`], [`replies`] |
 //! | deliver messages | [`deliver`], [`dedupe`], [`order`] |
@@ -41,6 +41,7 @@ mod scan;
 mod shortage;
 mod stop;
 mod streams;
+mod throttle;
 mod trim;
 mod wake;
 mod watch;
@@ -129,6 +130,10 @@ struct Held {
     reader: u32,
     stream: u16,
     entry: StreamId,
+    /// A hash of the id of the message's first entry.
+    origin: u64,
+    /// The entry had been on the broker for [`WAITED_MS`](throttle::WAITED_MS) when it was fetched.
+    had_waited: bool,
     /// How often this stream entry has been delivered.
     deliveries: u32,
     /// How often the message has been delivered to this group, including its entries before a retry. Handlers, the

@@ -3,7 +3,7 @@
 use super::{Consumer, Consumers};
 use crate::id::SubId;
 use crate::op::{Prefetch, Stale};
-use crate::session::Window;
+use crate::session::{Throttle, Window};
 use crate::time::Mono;
 
 /// One subscription's prefetch state.
@@ -26,6 +26,11 @@ impl Prefetcher {
         if let Some(window) = &mut self.window {
             window.on_settled(bytes.into(), now);
         }
+    }
+
+    /// Returns whether this ends a pause.
+    pub(super) fn throttle(&mut self, throttle: Throttle) -> bool {
+        self.window.as_mut().is_some_and(|window| window.throttle(throttle))
     }
 
     /// Suspends prefetch until a flush finds no claim running.

@@ -5,6 +5,7 @@
 //! names. It does not show the entries that `XNACK` has left without an owner, so `XPENDING` follows on a server that has it.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::claim::Job;
 use super::{Consumer, Deliveries};
@@ -13,6 +14,7 @@ use crate::effect::{Cx, TopicTag};
 use crate::mutant::Mutant;
 use crate::reply::{ErrorClass, Reply, View};
 use crate::script::{FREE, Script};
+use crate::time::Mono;
 
 /// A consumer with no pending entries is deleted from the group after this idle time.
 const REAP_AFTER_MS: i64 = 3_600_000;
@@ -26,6 +28,8 @@ pub(super) struct Scan {
     outstanding: u32,
     /// The number of entries read or claimed so far.
     fetched: u64,
+    /// When all streams were last scanned.
+    began: Mono,
     streams: Vec<Findings>,
 }
 
@@ -34,6 +38,8 @@ pub(super) struct Scan {
 struct Findings {
     /// Entries pending with other consumers.
     elsewhere: u64,
+    /// Some of them are with a consumer that seems alive.
+    is_any_busy: bool,
     /// Entries pending with this consumer that it did not know of, and [`Scan::fetched`] at that time.
     unexplained: (u64, u64),
 }
@@ -59,6 +65,14 @@ impl Scan {
     /// Whether entries may be orphaned under this consumer's name, which only its own next scan can tell.
     fn has_unexplained(&self) -> bool {
         self.streams.iter().any(|found| found.unexplained.0 > 0)
+    }
+
+    pub(super) fn age(&self, now: Mono) -> Duration {
+        now.since(self.began)
+    }
+
+    pub(super) fn found_busy_consumer(&self) -> bool {
+        self.streams.iter().any(|found| found.is_any_busy)
     }
 
     pub(super) fn found_pending_elsewhere(&self) -> bool {
@@ -87,6 +101,7 @@ impl Consumer {
         if !reader.is_live() || reader.scan.outstanding > 0 || self.stop.is_some() {
             return;
         }
+        reader.scan.began = cx.now.mono;
         for stream in reader.readable().map(|(_, stream)| stream).collect::<Vec<_>>() {
             self.scan_stream(at, stream, cx);
         }
@@ -135,7 +150,7 @@ impl Consumer {
             return;
         }
         let (mut reap, mut claims, mut names, mut is_listed) = (false, false, 0, false);
-        let (mut elsewhere, mut own_pending) = (0, 0);
+        let (mut elsewhere, mut own_pending, mut is_any_busy) = (0, 0, false);
         for consumer in reply.view().items().into_iter().flatten() {
             let Some((name, pending, idle_ms)) = read_consumer(consumer) else { continue };
             // Names such as `@free` are placeholders.
@@ -155,7 +170,10 @@ impl Consumer {
                 // This member owns the partition. A former owner's read arrived after its lease had expired.
                 _ if exclusive => 0,
                 // The consumer has read or renewed recently, or has not had the time to reconnect.
-                _ if is_excused || u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => continue,
+                _ if is_excused || u64::try_from(idle_ms).unwrap_or(0) < claim_idle_ms => {
+                    is_any_busy = true;
+                    continue;
+                }
                 _ => claim_idle_ms,
             };
             if !cx.mutant(Mutant::ClaimNever) {
@@ -164,7 +182,7 @@ impl Consumer {
             }
         }
         if let Some(found) = reader.scan.streams.get_mut(stream as usize) {
-            found.elsewhere = elsewhere;
+            (found.elsewhere, found.is_any_busy) = (elsewhere, is_any_busy);
         }
         if claims {
             self.raise_alarm(at, cx);

@@ -383,11 +383,12 @@ impl Consumer {
             }
             reader.held += 1;
             self.credit.on_delivered();
-            let bytes = batch.field(index, b"").map_or(0, |value| value.len() as u64);
+            let value = batch.field(index, b"").unwrap_or_default();
+            let held = Held::new(self.id, at, location, value, read.kind == ReadKind::Takes);
             if let Some(window) = &mut self.window {
-                window.on_fetched(bytes, cx.now.mono);
+                window.on_fetched(held.bytes, cx.now.mono);
             }
-            let delivery = deliveries.insert(Held::new(self.id, at, location, bytes));
+            let delivery = deliveries.insert(held);
             cx.stats.delivered += 1;
             cx.event(Event::Delivery(Delivery {
                 delivery,

@@ -94,6 +94,12 @@ impl Mail {
         self.job.retry_after("", after)
     }
 
+    /// Postpones the message for `after`. Unlike [`retry_after`](Self::retry_after), this does not count as a failure of
+    /// this worker.
+    pub fn snooze(self, after: Duration) -> Receipt {
+        self.job.snooze(after)
+    }
+
     /// Moves the message to the queue's [`rejected`](super::List::rejected) list on its broker.
     pub fn reject(self) -> Receipt {
         self.job.reject("")
@@ -102,6 +108,11 @@ impl Mail {
     /// Returns the message unprocessed. Another consumer can receive it immediately.
     pub fn release(self) -> Receipt {
         self.job.release()
+    }
+
+    /// Releases the message because this worker cannot handle any now; see [`Job::release_and_pause`].
+    pub fn release_and_pause(self, reason: impl AsRef<str>) -> Receipt {
+        self.job.release_and_pause(reason)
     }
 }
 

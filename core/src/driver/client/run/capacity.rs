@@ -6,7 +6,7 @@ use core::task::{Context, Poll, ready};
 use super::rate::{Pace, Pacer, Rate, update_prefetch};
 use crate::driver::client::job::{Job, Origin};
 use crate::driver::client::{Client, Error, Feed};
-use crate::driver::message::Source;
+use crate::driver::message::{Message, Source};
 use crate::op::Prefetch;
 use crate::sync::Arc;
 
@@ -41,6 +41,12 @@ impl Capacity {
             // The application did not ask for this many handlers, so the byte budget limits them too.
             None => self.complete(RUN_IN_FLIGHT, RUN_IN_FLIGHT, Prefetch::eager(1), 1),
         }
+    }
+
+    /// Bounds for one thread per message.
+    pub(in crate::driver) fn for_threads(self) -> Bounds {
+        let cores = || std::thread::available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(1));
+        self.bounds(self.concurrency.or(self.in_flight).unwrap_or_else(cores), 1, RUN_IN_FLIGHT)
     }
 
     /// Bounds for batches of `max` messages. A whole batch always fits.
@@ -78,6 +84,8 @@ pub(in crate::driver) struct Jobs {
     pub(in crate::driver) origin: Arc<Origin>,
     prefetch: Prefetch,
     pacer: Option<Pacer>,
+    /// The origin's count of failures when the subscription was last known not to be paused.
+    failures: u32,
 }
 
 impl Jobs {
@@ -88,7 +96,13 @@ impl Jobs {
         origin: Arc<Origin>,
     ) -> Result<Self, Error> {
         let pacer = bounds.pace.map(|pace| Pacer::new(pace, &origin.inbox));
-        Ok(Self { feed: client.feed(source, bounds.prefetch).await?, origin, prefetch: bounds.prefetch, pacer })
+        Ok(Self {
+            feed: client.feed(source, bounds.prefetch).await?,
+            origin,
+            prefetch: bounds.prefetch,
+            pacer,
+            failures: 0,
+        })
     }
 
     pub(in crate::driver) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Job>> {
@@ -110,6 +124,17 @@ impl Jobs {
             update_prefetch(&mut self.prefetch, prefetch, self.feed.queue(), &self.origin.inbox);
         }
         Poll::Ready(job)
+    }
+
+    /// Waits for the end of a pause that the verdicts so far have caused.
+    pub(in crate::driver) async fn resumed(&mut self) {
+        let failures = self.origin.failures();
+        if failures != self.failures {
+            let queue = Arc::clone(self.feed.queue());
+            // The receipt also resolves if the driver has stopped.
+            let _ = self.origin.inbox.push_with_ticket(|ticket| Message::AwaitResume { queue, ticket }).await;
+            self.failures = failures;
+        }
     }
 
     /// Resolves when the rate limit allows the next job, or the subscription has ended.

@@ -30,6 +30,8 @@ pub(super) struct Handlers<F> {
     woken: Vec<u32>,
     /// Slots that were woken but not yet polled, possibly because an earlier turn ran out of budget.
     to_poll: VecDeque<u32>,
+    /// Set if dropping a future does not end its handler. The future then resolves once the handler has ended.
+    cancel: Option<fn(&F, Verdict)>,
 }
 
 struct Slot<F> {
@@ -37,6 +39,7 @@ struct Slot<F> {
     ids: Ids,
     handler: Pin<Box<Option<F>>>,
     handling: Handling,
+    is_overdue: bool,
 }
 
 impl<F> Handlers<F> {
@@ -48,7 +51,12 @@ impl<F> Handlers<F> {
             running: 0,
             woken: Vec::new(),
             to_poll: VecDeque::new(),
+            cancel: None,
         }
+    }
+
+    pub(super) fn cancel_with(&mut self, cancel: fn(&F, Verdict)) {
+        self.cancel = Some(cancel);
     }
 
     /// Returns the number of running handlers.
@@ -62,9 +70,9 @@ impl<F> Handlers<F> {
         self.to_poll.extend(self.woken.drain(..));
     }
 
-    /// Iterates over the deliveries of all running handlers.
-    pub(super) fn ids(&self) -> impl Iterator<Item = DeliveryId> {
-        self.slots.iter().flat_map(|slot| slot.ids.iter().copied())
+    /// Iterates over the deliveries of all running handlers, each with whether its handler has timed out.
+    pub(super) fn deliveries(&self) -> impl Iterator<Item = (DeliveryId, bool)> {
+        self.slots.iter().flat_map(|slot| slot.ids.iter().map(|id| (*id, slot.is_overdue)))
     }
 
     /// Drops all handlers.
@@ -77,10 +85,14 @@ impl<F> Handlers<F> {
         self.to_poll.clear();
     }
 
-    /// Drops the handler of `delivery`, if it is still running, and settles all its deliveries with `verdict`.
+    /// Cancels the handler of `delivery`, if it is still running. When it has ended, `verdict` settles all its deliveries.
     pub(super) fn abort(&mut self, delivery: DeliveryId, verdict: &Verdict, verdicts: &mut Vec<(DeliveryId, Verdict)>) {
         let found = self.slots.iter_mut().zip(0u32..).find(|(slot, _)| slot.ids.contains(&delivery));
-        if let Some((slot, index)) = found {
+        let Some((slot, index)) = found else { return };
+        if let Some((cancel, handler)) = self.cancel.zip(slot.handler.as_ref().get_ref().as_ref()) {
+            slot.is_overdue = true;
+            cancel(handler, verdict.clone());
+        } else {
             slot.handling.finish(verdict);
             settle(&mut slot.ids, verdict.clone(), verdicts);
             slot.clear();
@@ -93,7 +105,13 @@ impl<F> Handlers<F> {
         self.free.pop().unwrap_or_else(|| {
             let index = self.slots.len() as u32;
             let waker = self.ready.waker(index);
-            self.slots.push(Slot { waker, ids: Ids::new(), handler: Box::pin(None), handling: Handling::default() });
+            self.slots.push(Slot {
+                waker,
+                ids: Ids::new(),
+                handler: Box::pin(None),
+                handling: Handling::default(),
+                is_overdue: false,
+            });
             index
         })
     }
@@ -111,7 +129,7 @@ impl<F: Future<Output: IntoVerdict>> Handlers<F> {
     ) {
         let index = self.free_slot();
         let Some(slot) = self.slots.get_mut(index as usize) else { return };
-        slot.ids = ids;
+        (slot.ids, slot.is_overdue) = (ids, false);
         slot.handling = handling;
         self.running += 1;
         // A panic can leave only the handler's own state inconsistent, not the runner's.

@@ -1,4 +1,7 @@
-//! Handlers that run in their own tasks.
+//! Handlers that run in their own tasks or threads.
+//!
+//! The runner can only ask such a handler to stop, and one that blocks its thread does not see that. So a handler keeps its
+//! slot and its message until its task has ended.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -7,65 +10,129 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::driver::client::verdict::{IntoVerdict, panicked, retry};
+use tracing::{Instrument, Span};
+
+use super::{Each, Run};
+use crate::driver::client::group::Plan;
+use crate::driver::client::job::Job;
+use crate::driver::client::verdict::{IntoVerdict, panicked};
 use crate::driver::inbox::{refresh, wake};
 use crate::op::Verdict;
 use crate::sync::{Arc, Mutex};
 
-/// The future for one [`Group::run_on`](crate::driver::Group::run_on) handler. Dropping it cancels the handler in its
-/// task. It appears only in that method's return type.
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+const UNSTARTED: Verdict = Verdict::Release { started: false };
+
+/// Returns a runner that passes each handler to `spawn`.
+pub(in crate::driver) fn on_tasks<S, H, F>(
+    plan: Plan,
+    mut spawn: S,
+    mut handler: H,
+) -> Run<Each<impl FnMut(Job) -> Spawned + use<S, H, F>>, Spawned>
+where
+    S: FnMut(Task),
+    H: FnMut(Job) -> F,
+    F: Future<Output: IntoVerdict> + Send + 'static,
+{
+    let has_spans = plan.client.spans.is_some();
+    let dispatch = Each(move |job: Job| {
+        let pause = job.pauser();
+        let (task, spawned) = split(handler(job), pause);
+        // The runner has entered the handler's span.
+        spawn(if has_spans { Box::pin(task.instrument(Span::current())) } else { task });
+        spawned
+    });
+    let mut run = Run::new(plan, dispatch);
+    run.handlers.cancel_with(Spawned::cancel);
+    run
+}
+
+/// Returns a runner that calls `handler` on a new thread for each message.
+pub(in crate::driver) fn on_threads<H>(
+    plan: Plan,
+    handler: H,
+) -> Run<Each<impl FnMut(Job) -> Spawned + use<H>>, Spawned>
+where
+    H: Fn(Job) -> Verdict + Send + Sync + 'static,
+{
+    let handler = Arc::new(handler);
+    let spawn = |mut task: Task| {
+        // The task never waits. If no thread can be started, dropping the task pauses the subscription.
+        let run = move || _ = task.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        drop(std::thread::Builder::new().name("flota-handler".into()).spawn(run));
+    };
+    on_tasks(plan, spawn, move |job| {
+        let handler = Arc::clone(&handler);
+        async move { handler(job) }
+    })
+}
+
+/// The future for one handler that has its own task or thread, as with [`Group::run_on`](crate::driver::Group::run_on).
+/// Dropping it cancels the handler in its task. It appears only in return types.
 pub struct Spawned(Arc<Mutex<Shared>>);
 
 #[derive(Default)]
 struct Shared {
     verdict: Option<Verdict>,
-    /// The runner has cancelled the handler.
-    aborted: bool,
+    /// The runner has cancelled the handler. This is the verdict unless the handler returns first.
+    cancelled: Option<Verdict>,
+    has_started: bool,
     runner: Option<Waker>,
     task: Option<Waker>,
 }
 
 /// Returns the task to spawn, and the future with which the runner awaits its verdict.
-pub(super) fn split<F>(handler: F) -> (Pin<Box<dyn Future<Output = ()> + Send>>, Spawned)
+fn split<F>(handler: F, pause: impl FnOnce(&str) + Send + 'static) -> (Task, Spawned)
 where
     F: Future<Output: IntoVerdict> + Send + 'static,
 {
     let shared = Arc::new(Mutex::new(Shared::default()));
-    let guard = TaskGuard(Arc::clone(&shared));
+    let guard = TaskGuard { shared: Arc::clone(&shared), result: None, pause: Some(pause) };
     let task = async move {
-        let guard = guard;
+        // Declared first, so that the handler is dropped before the runner learns of its end.
+        let mut guard = guard;
         let mut handler = pin!(handler);
         let verdict = poll_fn(|cx| {
-            if guard.is_aborted(cx.waker()) {
+            if !guard.may_continue(cx.waker()) {
                 return Poll::Ready(None);
             }
             let handler = handler.as_mut();
             let polled = catch_unwind(AssertUnwindSafe(|| handler.poll(cx).map(IntoVerdict::into_verdict)));
             polled.unwrap_or_else(|payload| Poll::Ready(panicked(&*payload))).map(Some)
         });
-        if let Some(verdict) = verdict.await {
-            guard.finish(verdict);
-        }
+        guard.result = verdict.await;
     };
     (Box::pin(task), Spawned(shared))
 }
 
-/// The task's side of the shared state. If it is dropped before the handler finishes, the message is retried.
-struct TaskGuard(Arc<Mutex<Shared>>);
+/// The task's side of the shared state. Dropping it passes the verdict to the runner.
+struct TaskGuard<P: FnOnce(&str)> {
+    shared: Arc<Mutex<Shared>>,
+    result: Option<Verdict>,
+    pause: Option<P>,
+}
 
-impl TaskGuard {
-    fn is_aborted(&self, task: &Waker) -> bool {
-        let mut shared = self.0.lock();
+impl<P: FnOnce(&str)> TaskGuard<P> {
+    fn may_continue(&mut self, task: &Waker) -> bool {
+        let mut shared = self.shared.lock();
         let replaced = refresh(&mut shared.task, task);
-        let aborted = shared.aborted;
+        shared.has_started = true;
+        let is_cancelled = shared.cancelled.is_some();
         drop(shared);
         drop(replaced);
-        aborted
+        !is_cancelled
     }
+}
 
-    fn finish(&self, verdict: Verdict) {
-        let mut shared = self.0.lock();
-        shared.verdict.get_or_insert(verdict);
+impl<P: FnOnce(&str)> Drop for TaskGuard<P> {
+    fn drop(&mut self) {
+        let verdict = self.result.take().or_else(|| self.shared.lock().cancelled.clone());
+        if let Some(pause) = self.pause.take().filter(|_| verdict.is_none()) {
+            pause("the handler's thread could not be started, or its runtime dropped its task");
+        }
+        let mut shared = self.shared.lock();
+        shared.verdict.get_or_insert(verdict.unwrap_or(UNSTARTED));
         let runner = shared.runner.take();
         // The task has finished, so its waker is no longer needed.
         let task = shared.task.take();
@@ -75,9 +142,18 @@ impl TaskGuard {
     }
 }
 
-impl Drop for TaskGuard {
-    fn drop(&mut self) {
-        self.finish(retry("the handler's task was dropped by its runtime"));
+impl Spawned {
+    /// Asks the handler to stop. One whose task has not started yet is released at once.
+    fn cancel(&self, verdict: Verdict) {
+        let mut shared = self.0.lock();
+        shared.cancelled.get_or_insert(verdict);
+        if !shared.has_started {
+            shared.verdict.get_or_insert(UNSTARTED);
+        }
+        let (runner, task) = (shared.runner.take(), shared.task.take());
+        drop(shared);
+        wake(task);
+        wake(runner);
     }
 }
 
@@ -99,7 +175,7 @@ impl Future for Spawned {
 impl Drop for Spawned {
     fn drop(&mut self) {
         let mut shared = self.0.lock();
-        shared.aborted = true;
+        shared.cancelled.get_or_insert(UNSTARTED);
         let task = shared.task.take();
         drop(shared);
         wake(task);

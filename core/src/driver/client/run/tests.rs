@@ -11,7 +11,7 @@ use super::*;
 use crate::config::Config;
 use crate::driver::client::verdict::Reject;
 use crate::driver::inbox::{Completions, Ticket};
-use crate::driver::message::Queue as Deliveries;
+use crate::driver::message::{Decision, Queue as Deliveries};
 use crate::driver::testing::fake::Wakes;
 use crate::id::{BrokerId, Id, SubId};
 use crate::op;
@@ -88,8 +88,11 @@ impl Script {
                 Message::SettleAll(verdicts) => {
                     self.settled.push(verdicts.into_iter().map(|(id, verdict)| text(id, &verdict)).collect());
                 }
-                Message::Settle { delivery, verdict, ticket } => {
-                    self.settled.push(vec![text(delivery, &verdict)]);
+                Message::Settle { delivery, decision, ticket, .. } => {
+                    self.settled.push(vec![match decision {
+                        Decision::Verdict(verdict) => text(delivery, &verdict),
+                        other => format!("{} {other:?}", delivery.index()),
+                    }]);
                     if let Some(ticket) = ticket {
                         self.complete(ticket, Completion::Settled(op::Settled::Ok));
                     }
@@ -380,7 +383,8 @@ fn a_dropped_run_loses_no_message() {
     script.hear();
     // One handler was running. The poll budget ran out before two others started.
     let [running, first, second] = [0, 1, 2].map(|n| n + POLL_BUDGET as u32 - 1);
-    let rest = [format!("{running} release true"), format!("{first} release false"), format!("{second} release false")];
+    let rest =
+        [format!("{running} release false"), format!("{first} release false"), format!("{second} release false")];
     assert_eq!(script.take_settled(), [rest]);
     assert_eq!(script.leaving.len(), 1);
     assert_eq!(script.leaving[0].0, Duration::ZERO);
@@ -583,15 +587,20 @@ fn spawned_handlers_settle_through_the_run() {
     assert!(late.as_mut().poll(&mut cx).is_pending());
     drop(spawned);
     assert!(script.poll(&mut run).is_pending());
-    let lost = "4 retry None the handler's task was dropped by its runtime";
-    let all = ["0 done", "1 retry None later", "2 retry None handler panicked: oh", lost];
-    assert_eq!(script.take_settled(), [all]);
+    let settled = script.take_settled();
+    assert!(settled[0][0].starts_with("4 Pause("), "{settled:?}");
+    assert_eq!(
+        settled[1..],
+        [["0 done", "1 retry None later", "2 retry None handler panicked: oh", "4 release false"]]
+    );
     assert_eq!(wakes.take(), 0);
     script.overdue(3);
     assert!(script.poll(&mut run).is_pending());
-    assert_eq!(script.take_settled(), [["3 retry None handler timeout after 25 s"]]);
-    assert_eq!(wakes.take(), 1, "the task hears that nobody waits for it");
+    assert!(script.take_settled().is_empty(), "the handler keeps its message until its task ends");
+    assert_eq!(wakes.take(), 1, "the task is woken to end");
     assert!(late.as_mut().poll(&mut cx).is_ready());
+    assert!(script.poll(&mut run).is_pending());
+    assert_eq!(script.take_settled(), [["3 retry None handler timeout after 25 s"]]);
 }
 
 fn poll<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {

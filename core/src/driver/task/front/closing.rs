@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Front, release};
+use super::Front;
+use super::subscribers::Kind;
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::CloseReport;
 use crate::driver::client::resends::SendReport;
@@ -92,7 +93,7 @@ impl Front {
             stage = Stage::Consumers(until);
         }
         if let Stage::Consumers(until) = stage
-            && (engine.messages_in_flight() == 0 || until <= now.mono)
+            && (engine.messages_in_flight() + self.lingering.settled() == 0 || until <= now.mono)
         {
             self.end_subscriptions(engine, now, until, true);
             stage = Stage::Services(until);
@@ -100,7 +101,7 @@ impl Front {
         if let Stage::Services(until) = stage
             && (engine.requests_in_flight() == 0 || until <= now.mono)
         {
-            self.note_interrupted(engine.messages_in_flight() + engine.requests_in_flight());
+            self.note_interrupted(engine.messages_in_flight() + engine.requests_in_flight() + self.lingering.settled());
             self.listeners.iter_mut().for_each(|(_, state)| state.queue.end());
             engine.verify_sends(now);
             stage = Stage::Sends { until, next: now.mono };
@@ -118,10 +119,10 @@ impl Front {
     }
 
     fn end_subscriptions(&mut self, engine: &mut Engine, now: Now, until: Mono, services: bool) {
-        for (sub, subscriber) in self.subscribers.iter_mut().filter(|(_, of)| of.is_service == services) {
-            subscriber.leaving = true;
-            release(engine, now, subscriber);
-            subscriber.queue.end();
+        let ending = self.subscribers.iter_mut().filter(|(_, of)| (of.kind() == Kind::Service) == services);
+        for sub in ending.map(|(sub, _)| sub).collect::<Vec<_>>() {
+            self.leave(engine, now, sub, until);
+            self.subscribers.get_mut(sub).into_iter().for_each(|subscriber| subscriber.end_queue());
             // With no time left, the shutdown ends it, after its handlers have been counted.
             if until > now.mono {
                 // Stale means that the subscription has just ended.

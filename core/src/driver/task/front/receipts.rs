@@ -7,7 +7,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::driver::inbox::{Completions, Ticket};
-use crate::driver::message::Completion;
+use crate::driver::message::{Completion, Decision};
 use crate::driver::task::routes::Routes;
 use crate::id::{BrokerId, DeliveryId};
 use crate::op::{Settled, Verdict};
@@ -21,8 +21,10 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn new(broker: Option<BrokerId>, verdict: &Verdict) -> Self {
-        Self { broker, needs_memory: matches!(verdict, Verdict::Retry { .. } | Verdict::Reject { .. }) }
+    pub(super) fn new(broker: Option<BrokerId>, decision: &Decision) -> Self {
+        let needs_memory =
+            matches!(decision, Decision::Verdict(Verdict::Retry { .. } | Verdict::Reject { .. }) | Decision::Snooze(_));
+        Self { broker, needs_memory }
     }
 }
 

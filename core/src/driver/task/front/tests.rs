@@ -6,7 +6,7 @@ use crate::rng::Seed;
 fn abandoned_timers_do_not_accumulate() {
     let options = Config::discover().into();
     let client = Client::new(&options, Seed::from_u64(1));
-    let mut front = Front::new(&client, Reporter::new(false), HandlerWatch::new(&options));
+    let mut front = Front::new(&client, &options);
     for n in 0..100 {
         let after = Duration::from_secs(1);
         drop(client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));

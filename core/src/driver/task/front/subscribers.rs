@@ -1,0 +1,228 @@
+//! The subscriptions of topics, lists and services: their queues, from the start to the last handler's return.
+
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use super::Front;
+use super::closing::Closing;
+use crate::driver::inbox::Ticket;
+use crate::driver::message::{Completion, Queue, Source};
+use crate::engine::Engine;
+use crate::id::{DeliveryId, SubId};
+use crate::mutant::Mutant;
+use crate::op::{Order, Prefetch, Reject, Verdict};
+use crate::output::Delivery;
+use crate::sync::Arc;
+use crate::time::{Mono, Now};
+
+pub(super) const UNSTARTED: Verdict = Verdict::Release { started: false };
+
+pub(super) struct Subscriber {
+    /// The description of the topic, list or service, for diagnostics.
+    source: Arc<str>,
+    kind: Kind,
+    handler_timeout: Duration,
+    queue: Arc<Queue>,
+    deliveries: Vec<Delivery>,
+    overdue: Vec<DeliveryId>,
+    /// Set once the subscription is ending, and the application no longer reads the queue.
+    grace_end: Option<Mono>,
+    tickets: Vec<Ticket>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Topic,
+    /// A released message stays with this consumer.
+    OrderedTopic,
+    List,
+    Service,
+}
+
+impl Subscriber {
+    pub(super) fn source(&self) -> &Arc<str> {
+        &self.source
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    pub(super) fn handler_timeout(&self) -> Duration {
+        self.handler_timeout
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.grace_end.is_some()
+    }
+
+    pub(super) fn has_single_delivery(&self) -> bool {
+        self.deliveries.len() == 1
+    }
+
+    pub(super) fn publish(&mut self) {
+        self.queue.push(&mut self.deliveries, &mut self.overdue);
+    }
+
+    pub(super) fn end_queue(&self) {
+        self.queue.end();
+    }
+}
+
+impl Front {
+    pub(super) fn subscribe(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        source: Source,
+        prefetch: Prefetch,
+        queue: Arc<Queue>,
+        ticket: Ticket,
+    ) {
+        let result = match source.clone() {
+            _ if self.closing.as_ref().is_some_and(Closing::has_begun) => Err(Reject::Stopping),
+            Source::Topic(sub) => engine.subscribe(now, sub).map_err(|rejected| rejected.why),
+            Source::List(sub) => engine.subscribe_list(now, sub).map_err(|rejected| rejected.why),
+            Source::Service(serve) => engine.serve(now, serve).map_err(|rejected| rejected.why),
+        };
+        let id = match result {
+            Ok(id) => id,
+            Err(why) => {
+                queue.end();
+                return self.completions.push(ticket, Completion::Rejected(why));
+            }
+        };
+        // Not stale: it has just been created.
+        let _ = engine.set_prefetch(now, id, prefetch);
+        self.metrics.subscribed(engine, id, &source, queue.meter());
+        queue.opened(id);
+        let (name, handler_timeout) = (source.describe(), source.handler_timeout());
+        self.handlers.add(id, &name, &queue, handler_timeout);
+        let kind = match source {
+            Source::Topic(sub) if sub.order == Order::None => Kind::Topic,
+            Source::Topic(_) => Kind::OrderedTopic,
+            Source::List(_) => Kind::List,
+            Source::Service(_) => Kind::Service,
+        };
+        let subscriber = Subscriber {
+            source: name.into(),
+            kind,
+            handler_timeout,
+            queue,
+            deliveries: Vec::new(),
+            overdue: Vec::new(),
+            grace_end: None,
+            tickets: Vec::new(),
+        };
+        self.subscribers.insert(id, subscriber);
+        self.completions.push(ticket, Completion::Subscribed);
+    }
+
+    pub(super) fn unsubscribe(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        queue: &Arc<Queue>,
+        grace: Duration,
+        ticket: Option<Ticket>,
+    ) {
+        let id = queue.sub();
+        if let Some((id, subscriber)) = id.and_then(|id| Some((id, self.subscribers.get_mut(id)?))) {
+            subscriber.tickets.extend(ticket);
+            self.handlers.remove(id);
+            self.leave(engine, now, id, now.mono + grace);
+            // An error means that the subscription is already ending.
+            let _ = engine.unsubscribe(now, id, grace);
+            return;
+        }
+        // The subscription was never accepted, or has already ended.
+        queue.end();
+        if let Some(ticket) = ticket {
+            self.completions.push(ticket, Completion::Unsubscribed);
+        }
+    }
+
+    /// Stops passing deliveries to the application. The first call sets the end of the grace period.
+    pub(super) fn leave(&mut self, engine: &mut Engine, now: Now, sub: SubId, grace_end: Mono) {
+        self.forget_trouble(sub);
+        if let Some(subscriber) = self.subscribers.get_mut(sub) {
+            subscriber.grace_end.get_or_insert(grace_end);
+            release(engine, now, subscriber);
+        }
+    }
+
+    pub(super) fn deliver(&mut self, engine: &mut Engine, now: Now, delivery: Delivery) {
+        let takes = |of: &&mut Subscriber| {
+            !of.is_leaving() && (of.kind == Kind::OrderedTopic || !self.troubles.is_paused(delivery.sub))
+        };
+        let Some(subscriber) = self.subscribers.get_mut(delivery.sub).filter(takes) else {
+            // The subscription ended or paused while this delivery was in transit.
+            let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
+            return;
+        };
+        if subscriber.deliveries.is_empty() {
+            self.touched.push(delivery.sub);
+        }
+        if engine.is_mutant(Mutant::DriverDropsDelivery) {
+            subscriber.deliveries.clear();
+        }
+        subscriber.deliveries.push(delivery);
+    }
+
+    /// Tells the runner to cancel a handler.
+    pub(super) fn on_overdue(&mut self, sub: SubId, delivery: DeliveryId, now: Mono) {
+        self.handlers.on_timeout(sub, now).iter().for_each(|warning| self.reporter.report(warning));
+        if let Some(subscriber) = self.subscribers.get_mut(sub) {
+            self.lingering.on_overdue(sub, delivery, now);
+            subscriber.overdue.push(delivery);
+            self.touched.push(sub);
+        }
+    }
+
+    /// Releases a fenced delivery, unless its handler may have started.
+    pub(super) fn fenced(&mut self, engine: &mut Engine, now: Now, sub: SubId, delivery: DeliveryId) {
+        let Some(subscriber) = self.subscribers.get_mut(sub) else { return };
+        let unpublished = subscriber.deliveries.iter().position(|of| of.delivery == delivery);
+        if let Some(at) = unpublished {
+            subscriber.deliveries.remove(at);
+        }
+        if unpublished.is_some() || subscriber.queue.retract(delivery) {
+            let _ = engine.settle(now, delivery, UNSTARTED, false);
+        }
+    }
+
+    pub(super) fn unsubscribed(&mut self, sub: SubId, now: Mono) {
+        self.metrics.unsubscribed(sub);
+        self.handlers.remove(sub);
+        self.forget_trouble(sub);
+        if let Some(subscriber) = self.subscribers.get_mut(sub) {
+            self.ending.push((subscriber.grace_end.unwrap_or(now), sub));
+            self.end_if_finished(sub, now);
+        }
+    }
+
+    /// Removes a subscriber that the engine has ended, once its handlers have returned or used up their grace period.
+    pub(super) fn end_if_finished(&mut self, sub: SubId, now: Mono) {
+        let Some(at) = self.ending.iter().position(|(_, of)| *of == sub) else { return };
+        if self.ending.get(at).is_some_and(|(grace_end, _)| now < *grace_end) && self.lingering.has_any_of(sub) {
+            return;
+        }
+        self.ending.swap_remove(at);
+        self.lingering.remove_all_of(sub);
+        if let Some(subscriber) = self.subscribers.remove(sub) {
+            subscriber.queue.end();
+            for ticket in subscriber.tickets {
+                self.completions.push(ticket, Completion::Unsubscribed);
+            }
+        }
+    }
+}
+
+/// Releases the deliveries that the application has not yet taken.
+pub(super) fn release(engine: &mut Engine, now: Now, subscriber: &mut Subscriber) {
+    let unpublished = mem::take(&mut subscriber.deliveries);
+    for delivery in subscriber.queue.reclaim().into_iter().chain(unpublished) {
+        let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
+    }
+}

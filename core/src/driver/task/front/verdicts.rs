@@ -1,0 +1,117 @@
+//! Passes the application's decisions on its deliveries to the engine, and reports failures and decisions without effect.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::Front;
+use super::failures::Code;
+use super::receipts::Target;
+use super::subscribers::UNSTARTED;
+use crate::driver::inbox::Ticket;
+use crate::driver::message::{Completion, Decision};
+use crate::engine::Engine;
+use crate::id::{DeliveryId, SubId};
+use crate::op::{Settled, Stale, Verdict};
+use crate::sync::Arc;
+use crate::time::{Mono, Now};
+
+impl Front {
+    /// Applies a decision that the application made on its job. `in_runner` says that a runner's handler has the job.
+    pub(super) fn on_decision(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        (delivery, decision): (DeliveryId, Decision),
+        in_runner: Option<Arc<str>>,
+        ticket: Option<Ticket>,
+    ) {
+        // Most receipts are dropped immediately. Without a receipt, the settlement can be batched with others.
+        let ticket = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket));
+        if let Some(source) = in_runner {
+            self.on_handler_decided(engine, now.mono, delivery, &source);
+        }
+        let Some(ticket) = ticket else {
+            let _ = self.settle(engine, now, delivery, decision, false);
+            return;
+        };
+        let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &decision);
+        let waits = !self.receipts.is_stalled(target);
+        match self.settle(engine, now, delivery, decision, waits) {
+            Ok(()) if waits => self.receipts.insert(delivery, target, ticket, now.mono + engine.response_timeout()),
+            Ok(()) => self.completions.push(ticket, Completion::Settled(Settled::unconfirmed())),
+            Err(Stale) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
+        }
+    }
+
+    /// Gives a handler that settles its message a new timeout, because the engine forgets the delivery.
+    fn on_handler_decided(&mut self, engine: &Engine, now: Mono, delivery: DeliveryId, source: &str) {
+        match engine.origin(delivery).and_then(|(sub, _)| Some((sub, self.subscribers.get_mut(sub)?))) {
+            Some((sub, subscriber)) => self.lingering.on_settled(sub, delivery, now + subscriber.handler_timeout()),
+            None => {
+                let cause = "the job was settled after its handler had returned or been cancelled; settle it in the handler, \
+                             or use `subscribe`";
+                let warning = self.failures.note(Code::Ignored, &format!("{source:?}").into(), &cause.into(), now);
+                warning.iter().for_each(|warning| self.reporter.report(warning));
+            }
+        }
+    }
+
+    /// Applies a runner's verdicts, each of which also shows that no handler has the delivery any more.
+    pub(super) fn on_results(&mut self, engine: &mut Engine, now: Now, verdicts: Vec<(DeliveryId, Verdict)>) {
+        for (delivery, verdict) in verdicts {
+            let lingered = self.lingering.on_returned(delivery);
+            match (&verdict, lingered) {
+                (Verdict::Retry { reason, .. } | Verdict::Reject { reason }, Some((sub, true))) => {
+                    let cause = format!("the handler failed after it had settled its message: {reason}");
+                    self.note_failure(Code::Ignored, sub, &cause.into(), now.mono);
+                }
+                (Verdict::Retry { reason, after: None } | Verdict::Reject { reason }, _) => {
+                    if let Some((sub, _)) = engine.origin(delivery) {
+                        self.note_failure(Code::Failed, sub, reason, now.mono);
+                    }
+                }
+                _ => {}
+            }
+            // Stale means that the handler has settled the message, or that the grace period has ended.
+            let _ = self.settle(engine, now, delivery, Decision::Verdict(verdict), false);
+            if let Some((sub, _)) = lingered {
+                self.end_if_finished(sub, now.mono);
+            }
+        }
+    }
+
+    #[inline]
+    fn settle(
+        &mut self,
+        engine: &mut Engine,
+        now: Now,
+        delivery: DeliveryId,
+        decision: Decision,
+        tell: bool,
+    ) -> Result<(), Stale> {
+        let decision = if self.troubles.concerns(&decision) {
+            self.note_decision(engine, now, delivery, decision)
+        } else {
+            decision
+        };
+        match decision {
+            Decision::Verdict(verdict) => {
+                self.handlers.on_verdict(engine, delivery, &verdict);
+                engine.settle(now, delivery, verdict, tell)
+            }
+            Decision::Snooze(after) => engine.snooze(now, delivery, after, tell),
+            Decision::Pause(_) => engine.settle(now, delivery, UNSTARTED, tell),
+        }
+    }
+
+    fn note_failure(&mut self, code: Code, sub: SubId, reason: &Arc<str>, now: Mono) {
+        let subscriber = self.subscribers.get_mut(sub);
+        if let Some(diagnostic) = subscriber.and_then(|of| self.failures.note(code, of.source(), reason, now)) {
+            self.reporter.report(&diagnostic);
+        }
+    }
+
+    pub(super) fn summarise_failures(&mut self) {
+        self.failures.summarise().for_each(|summary| self.reporter.report(&summary));
+    }
+}

@@ -51,12 +51,14 @@ pub use client::job::{Job, Receipt};
 pub use client::json::{AnsweringJson, CallJsonError, Typed};
 #[cfg(feature = "lists")]
 pub use client::list::{List, Mail, Mails};
+pub use client::readiness::NoBrokerReady;
 pub use client::resends::SendReport;
 pub use client::run::{Batch, Batches, Each, InvalidRate, Run, Spawned, Stopper};
 pub use client::sends::Sends;
 pub use client::service::{Answering, IntoAnswer, Request, Service};
 pub use client::topic::Topic;
 pub use client::verdict::{HandlerResult, IntoVerdict, Reject};
+pub use client::worker::Worker;
 pub use client::{BrokerInfo, Client, CloseReport, Error, FleetEvents, InUse, Inspection, SocketInfo, Stopped};
 pub use connect::{ConnectError, connect, connect_with, first_to_answer, identity};
 pub use connection::Connection;
@@ -86,7 +88,7 @@ pub mod app {
         ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
     };
     pub use super::{Doctor, Finding, Health, HealthStatus};
-    pub use super::{InvalidRate, ScheduledMessage, ScheduledSelection};
+    pub use super::{InvalidRate, NoBrokerReady, ScheduledMessage, ScheduledSelection, Worker};
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
     pub use crate::call::{Answer, CallError, Content};

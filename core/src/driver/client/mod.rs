@@ -8,12 +8,14 @@ pub(super) mod job;
 pub(super) mod json;
 #[cfg(feature = "lists")]
 pub(crate) mod list;
+pub(super) mod readiness;
 pub(super) mod resends;
 pub(super) mod run;
 pub(super) mod sends;
 pub(super) mod service;
 pub(super) mod topic;
 pub(super) mod verdict;
+pub(super) mod worker;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -101,7 +103,8 @@ impl Client {
         }
     }
 
-    /// Waits until at least one broker is ready. There is no timeout.
+    /// Waits until at least one broker is ready. There is no timeout; [`ready_within`](Self::ready_within) has one, and
+    /// explains a failure.
     ///
     /// This is optional, because sends and consumers wait for a broker themselves.
     ///

@@ -232,7 +232,8 @@ impl<H: FnMut(Job) -> F, F> Dispatch<F> for Each<H> {
 ///
 /// After [`Stopper::stop`], it resolves with `Ok` once the handlers have finished or their grace period has ended, and
 /// the settlements have been flushed. Dropping it instead cancels the handlers immediately and releases their messages
-/// to other consumers. In both cases, an interrupted message uses no attempt.
+/// to other consumers. In both cases, an interrupted message uses no attempt. A [`Worker`](crate::driver::Worker) stops
+/// several runners together.
 ///
 /// # Errors
 ///
@@ -309,6 +310,11 @@ impl<W, F> Run<W, F> {
     #[must_use]
     pub fn stopper(&self) -> Stopper {
         self.stopper.clone()
+    }
+
+    /// Whether this runner, which has not been polled, answers requests.
+    pub(super) fn is_service(&self) -> bool {
+        matches!(self.source, Some(Ok(Source::Service(_))))
     }
 
     /// Reports the handlers that are still running and all new verdicts to the driver.

@@ -84,6 +84,12 @@ impl Failure {
         Self::of_system("io", what, error, None)
     }
 
+    /// A thread could not be started.
+    pub(crate) fn no_thread(what: &str) -> Self {
+        Self::new("io", format!("{what}: the system refused another thread"))
+            .hint("raise the limit on processes and threads (`ulimit -u`, or the container's pids limit)")
+    }
+
     /// A failed system call. `hint` is for any cause other than a lack of file descriptors.
     pub(crate) fn of_system(
         code: &'static str,

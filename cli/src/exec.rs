@@ -1,18 +1,22 @@
 //! Runs the `--exec` command for one message or request.
 
+mod blame;
+mod exit;
 mod guard;
+mod history;
 pub(crate) mod init;
 mod relay;
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::future::pending;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Buf;
 use flota_core::driver::{Job, Request};
@@ -22,12 +26,16 @@ use tokio::process::{ChildStdin, Command};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use self::blame::Run;
+use self::exit::is_from_stop_signal;
+pub(crate) use self::exit::{Ending, Exit};
 use self::guard::Guard;
+use self::history::History;
 use self::relay::{OnStall, Relay};
 use crate::error::Failure;
 use crate::input::body_limit;
-use crate::output::one_line;
 use crate::secrets;
+use crate::signal::StopRequest;
 use crate::sink::STDOUT;
 
 /// Variables that are set only if the message has a value for them. A command must not inherit them from this process.
@@ -37,8 +45,11 @@ const HEADER: &str = "FLOTA_HEADER_";
 const LINGER: Duration = Duration::from_millis(500);
 /// Makes the shell wait for a first line of input, which is sent once the watchdog knows of the command.
 const GATE: &str = "read -r _ || exit; ";
-/// The limit on the line of standard error that becomes the retry reason, which is stored with the message.
-const REASON_BYTES: usize = 500;
+/// Makes the shell outlive a signal to all processes for as long as its foreground command does. If that command fails, the
+/// rest of the script must not run, because it could exit with 0.
+const SHIELD: &str = "trap '[ $? = 0 ] || exit 143' TERM; trap '[ $? = 0 ] || exit 130' INT; ";
+/// How long after a command's signal the worker may get its own.
+const SIGNAL_SPREAD: Duration = Duration::from_secs(1);
 
 /// A shell command with its timeout and environment.
 #[derive(Debug)]
@@ -47,6 +58,8 @@ pub(crate) struct Exec {
     timeout: Duration,
     output: Output,
     guard: Guard,
+    history: Mutex<History>,
+    stop: StopRequest,
     /// Variables that are removed from each command's environment.
     unset: Vec<OsString>,
     set: Vec<(&'static str, String)>,
@@ -61,40 +74,23 @@ pub(crate) enum Output {
     Answer,
 }
 
-/// How a command ended.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Exit {
-    /// The command exited with status 0.
-    Done,
-    /// The command failed, timed out or could not be started.
-    Failed {
-        /// The exit status, if the command exited by itself.
-        code: Option<i32>,
-        /// The failure reason, which is stored with the retry.
-        reason: String,
-    },
-}
-
-impl Exit {
-    pub(crate) fn code(&self) -> Option<i32> {
-        match self {
-            Self::Done => Some(0),
-            Self::Failed { code, .. } => *code,
-        }
-    }
-}
-
 impl Exec {
     /// Prepares to run up to `concurrency` commands at once.
     pub(crate) fn new(script: &OsStr, timeout: Duration, concurrency: u32, output: Output) -> Result<Self, Failure> {
         raise_file_limit(concurrency);
         let guard = Guard::start().map_err(|error| start_failure(&error))?;
         let mut command = OsString::from(GATE);
+        let text = script.to_string_lossy().into_owned();
+        // A script that ends itself with `kill $$` must still end.
+        if !(text.contains("kill") && text.contains("$$")) {
+            command.push(SHIELD);
+        }
         command.push(script);
+        let (history, stop) = (Mutex::new(History::new(text)), StopRequest::watch()?);
         let inherited = std::env::vars_os().map(|(name, _)| name);
         let headers = inherited.filter(|name| name.as_bytes().starts_with(HEADER.as_bytes()));
         let unset = secrets::REMOVED.iter().chain(&OPTIONAL).map(Into::into).chain(headers).collect();
-        Ok(Self { command, timeout, output, guard, unset, set: secrets::broker_lists() })
+        Ok(Self { command, timeout, output, guard, history, stop, unset, set: secrets::broker_lists() })
     }
 
     /// Passes `--namespace` on, so that a command that runs `flota` does not write outside the namespace.
@@ -111,48 +107,56 @@ impl Exec {
         self
     }
 
+    /// Fails if no command could start for `patience`.
+    pub(crate) fn check_able(&self, patience: Duration) -> Result<(), Failure> {
+        self.history().check_able(patience)
+    }
+
     /// Runs the command for one message. Cancelling kills the command and its descendants.
     ///
     /// # Errors
     ///
-    /// The worker cannot start commands or write their output. The message is not at fault.
+    /// The worker cannot write the command's output. The message is not at fault.
     pub(crate) async fn run(&self, job: &Job, broker: &str) -> Result<Exit, Failure> {
-        self.supervise(self.command(job, broker), job.body(), &mut Vec::new()).await
+        let run =
+            Run { message: hash((job.id(), job.body())), body: job.body(), is_request: false, began: Instant::now() };
+        self.supervise(self.command(job, broker), run, &mut Vec::new()).await
     }
 
     /// Runs the command for one request and returns its output. Cancelling kills the command and its descendants.
-    ///
-    /// # Errors
-    ///
-    /// The reason to give to the caller.
-    pub(crate) async fn answer(&self, request: &Request) -> Result<String, String> {
+    pub(crate) async fn answer(&self, request: &Request) -> Result<String, Exit> {
         let mut command = self.shell();
         command.env("FLOTA_SERVICE", request.service());
         if let Some(content_type) = request.content_type() {
             set(&mut command, "FLOTA_CONTENT_TYPE", content_type.as_bytes());
         }
+        let body = request.body().as_bytes();
+        let run = Run { message: hash((request.sent_at(), body)), body, is_request: true, began: Instant::now() };
         let mut printed = Vec::new();
-        match self.supervise(command, request.body().as_bytes(), &mut printed).await {
-            _ if printed.len() > answer_limit() => Err(format!("the reply is larger than {} bytes", body_limit())),
+        match self.supervise(command, run, &mut printed).await {
+            _ if printed.len() > answer_limit() => {
+                Err(failed(format!("the reply is larger than {} bytes", body_limit())))
+            }
             Ok(Exit::Done) => {
                 printed.truncate(printed.strip_suffix(b"\n").map_or(printed.len(), <[u8]>::len));
-                String::from_utf8(printed).map_err(|_| "the command's output is not UTF-8".to_string())
+                String::from_utf8(printed).map_err(|_| failed("the command's output is not UTF-8".to_string()))
             }
-            Ok(Exit::Failed { reason, .. }) => Err(reason),
-            Err(failure) => Err(failure.in_one_line()),
+            Ok(exit) => Err(exit),
+            Err(failure) => Err(failed(failure.in_one_line())),
         }
     }
 
-    async fn supervise(&self, mut command: Command, body: &[u8], answer: &mut Vec<u8>) -> Result<Exit, Failure> {
-        let mut child = match command.spawn() {
-            Ok(child) => child,
+    async fn supervise(&self, mut command: Command, run: Run<'_>, answer: &mut Vec<u8>) -> Result<Exit, Failure> {
+        let (mut group, mut child) = match command.spawn().and_then(|child| Ok((self.guard.watch(&child)?, child))) {
+            Ok(started) => started,
             // The message's id, key or headers do not fit into an environment.
             Err(error) if matches!(error.kind(), io::ErrorKind::ArgumentListTooLong | io::ErrorKind::InvalidInput) => {
-                return Ok(failed(None, format!("cannot start sh: {error}")));
+                return Ok(failed(format!("cannot start sh: {error}")));
             }
-            Err(error) => return Err(start_failure(&error)),
+            Err(error) => {
+                return Ok(self.history().on_unable(Ending::because(start_failure(&error).in_one_line()), false));
+            }
         };
-        let mut group = self.guard.watch(&child).map_err(|error| start_failure(&error))?;
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let inherits_stdout = stdout.is_none();
         // A message can wait for the log reader, but a caller would time out.
@@ -178,7 +182,7 @@ impl Exec {
             results
         };
         let wait = async {
-            let feed = feed(stdin, body);
+            let feed = feed(stdin, run.body);
             // Standard input stays open until the kill, so that the command never takes a partial body for a whole one.
             tokio::pin!(feed);
             let status = tokio::select! {
@@ -188,11 +192,12 @@ impl Exec {
                 () = relay.timeout(self.timeout) => None,
                 () = oversized.notified() => None,
             };
-            if status.is_some() {
+            if let Some(status) = &status {
                 group.leader_exited();
+                let linger = self.linger(status, run.began).await;
                 tokio::select! {
                     () = copied.notified() => {}
-                    () = relay.timeout(LINGER) => {}
+                    () = relay.timeout(linger) => {}
                 }
             }
             drop(group);
@@ -201,16 +206,43 @@ impl Exec {
             status
         };
         let (status, (printed, last_line)) = tokio::join!(wait, copy);
-        crate::monitoring::on_command_ended(status.is_none() && answer.len() <= answer_limit(), self.timeout);
+        let timed_out = status.is_none() && answer.len() <= answer_limit();
+        crate::monitoring::on_command_ended(timed_out, self.timeout);
         printed.map_err(|error| output_failure(&error))?;
-        Ok(match status {
-            Some(Ok(status)) if !status.success() && inherits_stdout && STDOUT.is_closed() => {
-                return Err(output_failure(&io::ErrorKind::BrokenPipe.into()));
-            }
-            Some(Ok(status)) => exit(status, &last_line.unwrap_or_default()),
-            Some(Err(error)) => failed(None, format!("cannot wait for sh: {error}")),
-            None => failed(None, format!("killed after {} s", self.timeout.as_secs_f64())),
-        })
+        if matches!(status, Some(Ok(status)) if !status.success()) && inherits_stdout && STDOUT.is_closed() {
+            return Err(output_failure(&io::ErrorKind::BrokenPipe.into()));
+        }
+        Ok(self.judge(run, status, &last_line.unwrap_or_default(), timed_out))
+    }
+
+    /// `status` is `None` if the command was killed.
+    fn judge(&self, run: Run<'_>, status: Option<io::Result<ExitStatus>>, last_line: &[u8], timed_out: bool) -> Exit {
+        let mut history = self.history();
+        let exit = match status {
+            Some(Ok(status)) if status.success() => Exit::Done,
+            Some(Ok(status)) if self.stop.is_requested() => return Exit::Interrupted(Ending::new(status, last_line)),
+            Some(Ok(status)) => return history.on_failed(run, Ending::new(status, last_line)),
+            Some(Err(error)) => failed(format!("cannot wait for sh: {error}")),
+            None => failed(format!("killed after {} s", self.timeout.as_secs_f64())),
+        };
+        history.on_started(run);
+        if timed_out {
+            history.on_timeout(self.timeout);
+        }
+        exit
+    }
+
+    /// How long the processes that a command has left behind may run. If a stop has ended the command, they may be the job.
+    async fn linger(&self, status: &io::Result<ExitStatus>, began: Instant) -> Duration {
+        let is_signalled = status.as_ref().is_ok_and(|status| is_from_stop_signal(*status));
+        if is_signalled && self.stop.is_requested_within(SIGNAL_SPREAD).await {
+            return self.timeout.saturating_sub(began.elapsed()).max(LINGER);
+        }
+        LINGER
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn shell(&self) -> Command {
@@ -303,27 +335,14 @@ async fn feed(stdin: Option<ChildStdin>, body: &[u8]) -> Infallible {
     pending().await
 }
 
-fn exit(status: ExitStatus, last_line: &[u8]) -> Exit {
-    if status.success() {
-        return Exit::Done;
-    }
-    let mut reason = match (status.code(), status.signal()) {
-        (Some(code), _) => format!("exit status {code}"),
-        (None, Some(signal)) => format!("killed by signal {signal}"),
-        (None, None) => "ended without a status".to_string(),
-    };
-    let line = String::from_utf8_lossy(last_line);
-    let line = one_line(line.trim());
-    if !line.is_empty() {
-        let cut = (0..=REASON_BYTES.min(line.len())).rev().find(|at| line.is_char_boundary(*at)).unwrap_or(0);
-        reason.push_str(": ");
-        reason.push_str(line.get(..cut).unwrap_or_default());
-    }
-    failed(status.code(), reason)
+fn failed(reason: String) -> Exit {
+    Exit::Failed(Ending::because(reason))
 }
 
-fn failed(code: Option<i32>, reason: String) -> Exit {
-    Exit::Failed { code, reason }
+fn hash(message: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    message.hash(&mut hasher);
+    hasher.finish()
 }
 
 #[cfg(test)]
@@ -334,18 +353,5 @@ mod tests {
     fn header_names_become_variables() {
         assert_eq!(variable_of("content-type"), "FLOTA_HEADER_CONTENT_TYPE");
         assert_eq!(variable_of("größe.2"), "FLOTA_HEADER_GR__E_2");
-    }
-
-    #[test]
-    fn the_failure_reason_is_the_exit_status_and_the_last_stderr_line() {
-        let reason = |raw, line: &[u8]| match exit(ExitStatus::from_raw(raw), line) {
-            Exit::Failed { reason, .. } => reason,
-            Exit::Done => "done".to_string(),
-        };
-        assert_eq!(reason(0, b"noise\n"), "done");
-        assert_eq!(reason(3 << 8, b"no such order\n"), "exit status 3: no such order");
-        assert_eq!(reason(3 << 8, b""), "exit status 3");
-        assert_eq!(reason(9, b""), "killed by signal 9");
-        assert_eq!(reason(1 << 8, "ü".repeat(400).as_bytes()).len(), "exit status 1: ".len() + 500);
     }
 }

@@ -132,15 +132,22 @@ fn run(command: &Command) -> Outcome {
 /// Runs a command on this thread. The client's I/O task runs on a worker thread, so a slow terminal does not block it.
 fn in_runtime(command: impl Future<Output = Outcome>) -> Outcome {
     check_descriptors()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|error: io::Error| Failure::io("cannot start the runtime", &error))?;
+    let runtime = start_runtime()?;
     let outcome = runtime.block_on(command);
     // Do not wait for a thread that is still blocked on standard input.
     runtime.shutdown_background();
     outcome
+}
+
+fn start_runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    // tokio panics if it cannot start its first thread. No other thread can panic yet.
+    let hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(|_| {}));
+    let built =
+        std::panic::catch_unwind(|| tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build());
+    std::panic::set_hook(hook);
+    let no_thread = |_| Failure::no_thread("cannot start the runtime");
+    built.map_err(no_thread)?.map_err(|error| Failure::io("cannot start the runtime", &error))
 }
 
 /// Fails if the six descriptors of a runtime are not free. tokio would panic if it could not create its signal pipe.

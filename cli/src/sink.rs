@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -31,7 +31,6 @@ pub(crate) struct Sink {
     is_terminal: bool,
     queue: Mutex<Queue>,
     changed: Condvar,
-    writer: Once,
 }
 
 #[derive(Default)]
@@ -39,6 +38,7 @@ struct Queue {
     chunks: VecDeque<Chunk>,
     bytes: usize,
     dropped_lines: usize,
+    has_writer: bool,
     /// When the writer last made progress; `None` if everything is written.
     busy_since: Option<Instant>,
 }
@@ -51,13 +51,7 @@ struct Chunk {
 impl Sink {
     fn new(stream: impl AsFd + Send + Sync + 'static) -> Self {
         let is_terminal = stream.as_fd().is_terminal();
-        Self {
-            stream: Box::new(stream),
-            is_terminal,
-            queue: Mutex::default(),
-            changed: Condvar::new(),
-            writer: Once::new(),
-        }
+        Self { stream: Box::new(stream), is_terminal, queue: Mutex::default(), changed: Condvar::new() }
     }
 
     pub(crate) fn is_terminal(&self) -> bool {
@@ -135,12 +129,18 @@ impl Sink {
     }
 
     fn push(&'static self, mut queue: MutexGuard<'_, Queue>, chunk: Chunk) {
+        queue.has_writer = queue.has_writer || std::thread::Builder::new().spawn(|| self.run()).is_ok();
+        if !queue.has_writer {
+            // The process has run out of threads. Blocking is better than losing the output, which may say so.
+            drop(queue);
+            let result = write_all(self.stream.as_fd(), &chunk.bytes);
+            return drop(chunk.written.map(|written| written.send(result)));
+        }
         queue.bytes += chunk.bytes.len();
         queue.busy_since.get_or_insert_with(Instant::now);
         queue.chunks.push_back(chunk);
         drop(queue);
         self.changed.notify_all();
-        self.writer.call_once(|| drop(std::thread::spawn(|| self.run())));
     }
 
     fn run(&self) {

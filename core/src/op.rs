@@ -198,7 +198,9 @@ impl fmt::Display for PartitionsDiffer {
 impl fmt::Display for OpError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotSent(NotSent::NoBroker) => f.write_str("not sent: no broker was ready in time; `Client::ready_within` gives the cause"),
+            Self::NotSent(NotSent::NoBroker) => {
+                f.write_str("not sent: no broker was ready in time; `Client::ready_within` gives the cause")
+            }
             Self::NotSent(NotSent::NotReady) => f.write_str("not sent: the broker is not ready"),
             Self::NotSent(NotSent::Cancelled) => f.write_str("not sent: the operation was cancelled"),
             Self::NotSent(NotSent::Stopping) => f.write_str("not sent: the client is closing"),

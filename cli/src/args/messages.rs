@@ -98,9 +98,9 @@ pub(crate) enum From {
 /// --max instead of `| head`.
 ///
 /// With --exec, CMD runs in `sh -c` with the message body on standard input. Exit status 0 acknowledges the message;
-/// any other status schedules a retry with exponential backoff. The output of CMD is forwarded (to standard error with
-/// --json), and the consumer stops if its standard output is closed. Processes that CMD starts are killed when CMD or
-/// the consumer ends.
+/// any other status schedules a retry with exponential backoff. If CMD cannot start, the consumer releases the message
+/// and pauses. The output of CMD is forwarded (to standard error with --json), and the consumer stops if its standard
+/// output is closed. Processes that CMD starts are killed when CMD or the consumer ends.
 ///
 /// CMD gets these environment variables: FLOTA_ID, FLOTA_ENTRY, FLOTA_TOPIC, FLOTA_GROUP, FLOTA_BROKER,
 /// FLOTA_PARTITION, FLOTA_ATTEMPT, FLOTA_DELIVERIES, FLOTA_KEY (if the message has a key), FLOTA_FENCE (with
@@ -111,6 +111,7 @@ pub(crate) enum From {
     ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
     ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
     ("Call an API at most ten times a second", "flota consume orders -g billing --exec ./bill.sh --concurrency 8 --rate 10"),
+    ("Let the script postpone or reject a message", "flota consume orders -g billing --exec ./bill.sh --snooze-exit 75 --reject-exit 65"),
     ("Handle the messages of each key in order", "flota consume orders -g billing --order key --exec ./bill.sh"),
 ]))]
 pub(crate) struct ConsumeArgs {
@@ -166,6 +167,15 @@ pub(crate) struct ConsumeArgs {
     /// Kill a command and its descendants after DURATION, and retry the message
     #[arg(long, value_name = "DURATION", default_value = "25s", requires = "exec", value_parser = positive_seconds)]
     pub(crate) handler_timeout: Duration,
+    /// Postpone the message without using a delivery if the command exits with STATUS, such as 75 [default: none]
+    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..126))]
+    pub(crate) snooze_exit: Option<u8>,
+    /// How long --snooze-exit postpones a message, unless the last line of the command's standard error is a duration
+    #[arg(long, value_name = "DURATION", default_value = "30s", requires = "snooze_exit", value_parser = positive_seconds)]
+    pub(crate) snooze_for: Duration,
+    /// Dead-letter the message at once if the command exits with STATUS, such as 65 [default: none]
+    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..126))]
+    pub(crate) reject_exit: Option<u8>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Print one JSON object per message

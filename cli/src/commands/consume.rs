@@ -23,6 +23,9 @@ use crate::signal::Signals;
 const CLAIM_PERIOD: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
+    if let Some(code) = args.snooze_exit.filter(|code| args.reject_exit == Some(*code)) {
+        return Err(Failure::usage(format!("--snooze-exit and --reject-exit are both {code}")));
+    }
     let mut signals = Signals::new()?;
     let output = if args.json { Output::Stderr } else { Output::Stdout };
     let exec = args.exec.as_ref().map(|script| Exec::new(script, args.handler_timeout, args.concurrency, output));

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flota_tokio::{Error, Request};
+use flota_tokio::{Error, IntoAnswer, Request, Verdict};
 
 use crate::args::ServeArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::exec::{Exec, Output};
+use crate::exec::{Exec, Exit, Output};
 use crate::fleet::{CLOSE, Fleet};
 use crate::signal::Signals;
 
@@ -28,7 +28,7 @@ pub(crate) async fn run(args: &ServeArgs) -> Outcome {
         .grace(args.handler_timeout + ANSWER);
     let mut run = Box::pin(service.serve(|request: Request| {
         let exec = Arc::clone(&exec);
-        async move { exec.answer(&request).await }
+        async move { Reply::of(exec.answer(&request).await, request) }
     }));
     let stopper = run.stopper();
     let end = tokio::select! {
@@ -38,12 +38,36 @@ pub(crate) async fn run(args: &ServeArgs) -> Outcome {
     // Let running commands finish, unless a second signal arrives.
     stopper.stop();
     let end = tokio::select! {
-        _ = signals.next() => End::Interrupted,
+        () = signals.next_deliberate() => End::Interrupted,
         ended = &mut run => ended.map(|()| end).map_err(|why| failure(&why, args))?,
     };
     drop(run);
     let _ = fleet.client.close(CLOSE).await;
     Ok(end)
+}
+
+/// The result of one request's command.
+struct Reply(Verdict);
+
+impl Reply {
+    fn of(output: Result<String, Exit>, request: Request) -> Self {
+        Self(match output {
+            Ok(text) => text.into_answer(),
+            Err(Exit::Failed(ending)) => Verdict::Retry { reason: ending.reason.into(), after: None },
+            Err(unanswered) => {
+                if let Exit::Unable(ending) = unanswered {
+                    drop(request.release_and_pause(ending.reason));
+                }
+                Verdict::Release { started: false }
+            }
+        })
+    }
+}
+
+impl IntoAnswer for Reply {
+    fn into_answer(self) -> Verdict {
+        self.0
+    }
 }
 
 fn failure(why: &Error, args: &ServeArgs) -> Failure {

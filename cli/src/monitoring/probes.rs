@@ -103,7 +103,7 @@ impl Report {
         {
             let reason = format!(
                 "handlers_stuck: the last {count} commands were killed after {timeout:?}; check the services that the \
-                 command calls, or raise --handler-timeout"
+                 command calls, raise --handler-timeout, or lower --concurrency"
             );
             self.add(HealthStatus::NotReady, [reason]);
         }

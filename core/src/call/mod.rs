@@ -164,7 +164,9 @@ pub struct Failed {
 impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotSent(NotSent::NoBroker) => f.write_str("not called: no broker was ready in time; `Client::ready_within` gives the cause"),
+            Self::NotSent(NotSent::NoBroker) => {
+                f.write_str("not called: no broker was ready in time; `Client::ready_within` gives the cause")
+            }
             Self::NotSent(_) => f.write_str("not called: the client is closing"),
             Self::Ambiguous(broker) => {
                 write!(

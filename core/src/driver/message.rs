@@ -97,8 +97,17 @@ pub(crate) enum Message {
 pub(crate) enum Decision {
     Verdict(Verdict),
     Snooze(Duration),
+    /// A retry that uses no attempt. Only the driver decides this.
+    Waive(Verdict),
     /// Release the message, and pause the subscription for this reason.
     Pause(Arc<str>),
+}
+
+impl Decision {
+    /// The completion that carries this decision's result.
+    pub(super) fn completion(&self) -> fn(Settled) -> Completion {
+        if let Self::Waive(_) = self { Completion::Waived } else { Completion::Settled }
+    }
 }
 
 /// The topic, list queue or service that a subscription consumes.
@@ -151,6 +160,8 @@ pub(crate) enum Completion {
     Answered(Result<Answer, CallError>),
     /// The result of a settlement.
     Settled(Settled),
+    /// The result of a retry that used no attempt.
+    Waived(Settled),
     /// The subscription has started.
     Subscribed,
     /// The subscription is not paused.

@@ -1,8 +1,10 @@
 //! `flota consume --exec`: runs a command for each message.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use flota_core::driver::{Job, Receipt};
+use flota_core::parse;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -10,13 +12,16 @@ use tokio::time::{Instant, sleep_until};
 use super::{Consumer, Line};
 use crate::args::ConsumeArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::exec::{Exec, Exit, output_failure};
+use crate::exec::{Ending, Exec, Exit, output_failure};
 use crate::fleet::Fleet;
 use crate::print_loop::next_unless_idle;
-use crate::receipts::{Receipts, SETTLE};
+use crate::receipts::{LastFailure, Receipts, SETTLE};
 use crate::signal::Signals;
 use crate::sink::STDOUT;
 use crate::{output, printer};
+
+/// With `--idle` or `--max`, the worker exits if no command could start for at least this long.
+const GIVE_UP: Duration = Duration::from_secs(3);
 
 /// The running commands of one consumer.
 pub(super) struct Worker<'a> {
@@ -27,8 +32,9 @@ pub(super) struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     pub(super) fn new(args: &'a ConsumeArgs, exec: Exec) -> Self {
-        let handler =
-            Handler { exec, max_deliveries: args.max_deliveries, json: args.json, kill: watch::Sender::new(false) };
+        let &ConsumeArgs { max_deliveries, snooze_exit, snooze_for, reject_exit, json, .. } = args;
+        let kill = watch::Sender::new(false);
+        let handler = Handler { exec, max_deliveries, snooze_exit, snooze_for, reject_exit, json, kill };
         Self { args, handler: Arc::new(handler), tasks: JoinSet::new() }
     }
 
@@ -48,11 +54,17 @@ impl<'a> Worker<'a> {
             tokio::select! {
                 biased;
                 end = signals.next() => return Ok(end),
-                Some(handled) = self.tasks.join_next() => record(handled, &mut consumer.receipts)?,
+                Some(handled) = self.tasks.join_next() => {
+                    let is_released = record(handled, &mut consumer.receipts)?;
+                    wanted = wanted.saturating_add(is_released.into());
+                    if self.args.idle.is_some() || self.args.max.is_some() {
+                        self.handler.exec.check_able(GIVE_UP.max(self.args.idle.unwrap_or_default()))?;
+                    }
+                }
                 // A reader may leave once it has the output of the last message.
                 error = &mut closed => return if wanted > 0 { Err(output_failure(&error)) } else { Ok(End::Done) },
                 job = next_unless_idle(consumer, fleet, idle), if room => {
-                    let Some(job) = job? else { return Ok(End::Done) };
+                    let Some(job) = job? else { return self.handler.exec.check_able(Duration::ZERO).map(|()| End::Done) };
                     if STDOUT.is_closed() {
                         drop(job.release());
                         return Err(output_failure(&std::io::ErrorKind::BrokenPipe.into()));
@@ -77,8 +89,8 @@ impl<'a> Worker<'a> {
         while !self.tasks.is_empty() {
             let killed = *self.handler.kill.borrow();
             tokio::select! {
-                Some(handled) = self.tasks.join_next() => result = result.and(record(handled, &mut receipts)),
-                _ = signals.next() => {
+                Some(handled) = self.tasks.join_next() => result = result.and(record(handled, &mut receipts).map(drop)),
+                () = signals.next_deliberate() => {
                     end = End::Interrupted;
                     self.handler.kill.send_replace(true);
                 }
@@ -95,16 +107,20 @@ impl<'a> Worker<'a> {
     }
 }
 
-fn record(handled: Result<Handled, JoinError>, receipts: &mut Receipts) -> Result<(), Failure> {
-    let Handled { broker, id, receipt, result } =
+/// Returns whether the command could not start.
+fn record(handled: Result<Handled, JoinError>, receipts: &mut Receipts) -> Result<bool, Failure> {
+    let Handled { broker, id, receipt, last_failure, is_released, result } =
         handled.map_err(|error| Failure::new("internal", error.to_string()))?;
-    receipts.track(broker, id, receipt);
-    result
+    receipts.track_failure(broker, id, receipt, last_failure);
+    result.map(|()| is_released)
 }
 
 struct Handler {
     exec: Exec,
     max_deliveries: u32,
+    snooze_exit: Option<u8>,
+    snooze_for: Duration,
+    reject_exit: Option<u8>,
     json: bool,
     /// Set to kill the running commands.
     kill: watch::Sender<bool>,
@@ -115,6 +131,9 @@ struct Handled {
     broker: String,
     id: String,
     receipt: Receipt,
+    last_failure: Option<LastFailure>,
+    /// The command could not start, so the message does not count towards `--max`.
+    is_released: bool,
     /// An error stops the worker.
     result: Result<(), Failure>,
 }
@@ -138,28 +157,52 @@ impl Handler {
         };
         // Other programs may write entries without an id.
         let id = if job.id().is_empty() { format!("entry {}", job.entry()) } else { output::one_line(job.id()) };
+        let is_released = matches!(exit, Some(Exit::Unable(_)));
+        let (receipt, last_failure) = self.settle(job, &id, exit);
+        Handled { broker, id, receipt, last_failure, is_released, result }
+    }
+
+    /// `exit` is `None` if the worker killed the command or lost its output.
+    fn settle(&self, job: Job, id: &str, exit: Option<Exit>) -> (Receipt, Option<LastFailure>) {
+        let has_code = |ending: &Ending, code: Option<u8>| code.is_some_and(|code| ending.code == Some(code.into()));
+        let see =
+            || if job.id().is_empty() { format!("list {}", job.topic()) } else { format!("show {} {id}", job.topic()) };
         let receipt = match exit {
             Some(Exit::Done) => job.done(),
-            Some(Exit::Failed { reason, .. }) => {
-                let (topic, limit) = (job.topic(), self.max_deliveries);
-                if job.attempt() < limit {
-                    tracing::warn!(code = "handler_failed", "{id} will be retried: {reason}");
-                } else {
+            Some(Exit::Failed(ending) | Exit::Interrupted(ending)) if has_code(&ending, self.snooze_exit) => {
+                let after = parse::duration(&ending.line).unwrap_or(self.snooze_for);
+                tracing::info!("{id} is snoozed for {}", humantime::format_duration(after));
+                job.snooze(after)
+            }
+            Some(Exit::Failed(ending) | Exit::Interrupted(ending)) if has_code(&ending, self.reject_exit) => {
+                tracing::warn!(
+                    code = "dead_lettered",
+                    "{id} is rejected: {}; see `flota dlq {}`",
+                    ending.reason,
+                    see()
+                );
+                job.reject(ending.reason)
+            }
+            Some(Exit::Failed(Ending { reason, .. })) => {
+                let (limit, if_retried) = (self.max_deliveries, format!("{id} will be retried: {reason}"));
+                if job.attempt() >= limit {
                     let deliveries = if limit == 1 { "delivery" } else { "deliveries" };
-                    let see = if job.id().is_empty() { format!("list {topic}") } else { format!("show {topic} {id}") };
-                    tracing::warn!(
-                        code = "dead_lettered",
-                        "{id} is a dead letter after {limit} {deliveries}: {reason}; see `flota dlq {see}`"
+                    let if_dead = format!(
+                        "{id} is a dead letter after {limit} {deliveries}: {reason}; see `flota dlq {}`",
+                        see()
                     );
+                    return (job.retry(reason), Some(LastFailure { if_dead, if_retried }));
                 }
+                tracing::warn!(code = "handler_failed", "{if_retried}");
                 job.retry(reason)
             }
+            Some(Exit::Unable(ending)) => job.release_and_pause(ending.reason),
             // The message is not at fault, so this delivery does not count.
-            None => {
+            Some(Exit::Interrupted(_)) | None => {
                 tracing::warn!("{id} is unfinished and will be delivered again: the worker is stopping");
                 job.release()
             }
         };
-        Handled { broker, id, receipt, result }
+        (receipt, None)
     }
 }

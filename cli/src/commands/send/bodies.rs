@@ -69,17 +69,21 @@ impl Bodies {
         let (sender, lines) = mpsc::channel(LINES_AHEAD);
         let room = Arc::new(Semaphore::new(BYTES_AHEAD as usize));
         let only = |bytes| Line { number: 1, bytes: Some(bytes) };
-        match body.map(OsStrExt::as_bytes) {
+        let (thread, failures) = (std::thread::Builder::new(), sender.clone());
+        let has_reader = match body.map(OsStrExt::as_bytes) {
             Some(b"-") => {
                 let is_text = format == Format::Json && !args.raw;
-                std::thread::spawn(move || sender.blocking_send(read_all(is_text).map(only)));
+                thread.spawn(move || sender.blocking_send(read_all(is_text).map(only))).is_ok()
             }
             // The channel is empty, so this cannot fail.
-            Some(body) => drop(sender.try_send(Ok(only(body.to_vec())))),
+            Some(body) => sender.try_send(Ok(only(body.to_vec()))).is_ok(),
             None => {
                 let (room, runtime) = (Arc::clone(&room), Handle::current());
-                std::thread::spawn(move || read_lines(args.raw, &sender, &room, &runtime));
+                thread.spawn(move || read_lines(args.raw, &sender, &room, &runtime)).is_ok()
             }
+        };
+        if !has_reader {
+            drop(failures.try_send(Err(Failure::no_thread("cannot read standard input"))));
         }
         let lint = Lint::new(body.is_none(), args.raw, format);
         let skip_blank = args.skip_blank && body.is_none();

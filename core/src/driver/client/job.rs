@@ -375,7 +375,7 @@ impl Job {
         });
         let delivery = self.delivery.delivery;
         let settle = |ticket| Message::Settle { delivery, decision, in_runner, ticket: Some(ticket) };
-        let receipt = Receipt(self.origin.inbox.push_with_ticket(settle));
+        let receipt = Receipt { ticket: self.origin.inbox.push_with_ticket(settle), is_waived: false };
         if may_pause {
             self.origin.failures.fetch_add(1, Ordering::Release);
         }
@@ -425,14 +425,30 @@ impl fmt::Debug for Job {
 ///
 /// It resolves within `Timing::response` (default 5 s), if necessary as [unconfirmed](Settled::is_unconfirmed). After
 /// such a timeout, further receipts for that broker resolve as unconfirmed immediately, until the broker replies.
-pub struct Receipt(inbox::Receipt<Message, Completion>);
+pub struct Receipt {
+    ticket: inbox::Receipt<Message, Completion>,
+    is_waived: bool,
+}
+
+impl Receipt {
+    /// Returns whether the receipt has resolved for a retry that used no attempt, because this worker is
+    /// [failing](crate::options::Options::slow_when_failing) and others are not. Await `&mut receipt` first.
+    #[must_use]
+    pub fn is_attempt_waived(&self) -> bool {
+        self.is_waived
+    }
+}
 
 impl Future for Receipt {
     type Output = Result<Settled, Stopped>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match ready!(Pin::new(&mut self.0).poll(cx)) {
+        match ready!(Pin::new(&mut self.ticket).poll(cx)) {
             Ok(Completion::Settled(settled)) => Poll::Ready(Ok(settled)),
+            Ok(Completion::Waived(settled)) => {
+                self.is_waived = true;
+                Poll::Ready(Ok(settled))
+            }
             _ => Poll::Ready(Err(Stopped)),
         }
     }

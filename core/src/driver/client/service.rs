@@ -20,6 +20,7 @@ use crate::driver::message::{Completion, Message, Source};
 use crate::id::BrokerId;
 use crate::op::{Reject, Verdict};
 use crate::sync::Arc;
+use crate::time::Wall;
 use crate::topic::Trace;
 
 /// A named request/reply service. Created by [`Client::service`], and cheap to clone.
@@ -270,6 +271,12 @@ impl Request {
     #[must_use]
     pub fn trace(&self) -> Option<Trace> {
         self.0.trace()
+    }
+
+    /// Returns when the request was sent, by the caller's clock, if the caller gave a time.
+    #[must_use]
+    pub fn sent_at(&self) -> Option<Wall> {
+        core::str::from_utf8(self.0.field(b"date")?).ok()?.parse().ok().filter(|ms| *ms != 0).map(Wall)
     }
 
     /// Returns the broker that carried the request. [`Client::fleet`] has its address.

@@ -69,7 +69,11 @@ impl<'a> Worker<'a> {
         let mut signal = pin!(signal);
         poll_fn(|cx| {
             self.poll_runners(cx, &mut result);
-            if result.is_err() || self.runners.is_empty() { Poll::Ready(()) } else { signal.as_mut().poll(cx).map(drop) }
+            if result.is_err() || self.runners.is_empty() {
+                Poll::Ready(())
+            } else {
+                signal.as_mut().poll(cx).map(drop)
+            }
         })
         .await;
         for services in [false, true] {

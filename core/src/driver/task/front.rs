@@ -338,8 +338,8 @@ impl Front {
             }
             Event::Delivery(delivery) => self.deliver(engine, now, delivery),
             Event::Settled { delivery, result } => {
-                if let Some(ticket) = self.receipts.resolve(delivery) {
-                    self.completions.push(ticket, Completion::Settled(result));
+                if let Some((ticket, completion)) = self.receipts.resolve(delivery) {
+                    self.completions.push(ticket, completion(result));
                 }
             }
             Event::Overdue { sub, delivery } => self.on_overdue(sub, delivery, now.mono),

@@ -49,12 +49,6 @@ impl Troubles {
         Self { all: BTreeMap::new(), slows_when_failing }
     }
 
-    /// Whether a decision can affect a brake.
-    #[inline]
-    pub(super) fn concerns(&self, decision: &Decision) -> bool {
-        !self.all.is_empty() || matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Retry { .. }))
-    }
-
     pub(super) fn is_paused(&self, sub: SubId) -> bool {
         self.all.get(&sub).is_some_and(|trouble| trouble.applied.most == 0)
     }
@@ -95,13 +89,23 @@ impl Trouble {
 
 impl Front {
     /// Passes a decision to its subscription's brake. Returns the decision to give to the engine.
-    pub(super) fn note_decision(
+    #[inline]
+    pub(super) fn review(
         &mut self,
         engine: &mut Engine,
         now: Now,
         delivery: DeliveryId,
         decision: Decision,
     ) -> Decision {
+        let is_trouble = matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Retry { .. }));
+        if is_trouble || !self.troubles.all.is_empty() {
+            self.note_decision(engine, now, delivery, decision)
+        } else {
+            decision
+        }
+    }
+
+    fn note_decision(&mut self, engine: &mut Engine, now: Now, delivery: DeliveryId, decision: Decision) -> Decision {
         let Some((sub, _)) = engine.origin(delivery) else { return decision };
         let Some(subscriber) = self.subscribers.get_mut(sub).filter(|of| !of.is_leaving()) else { return decision };
         let (kind, source) = (subscriber.kind(), subscriber.source());
@@ -112,7 +116,7 @@ impl Front {
             self.troubles.all.entry(sub).or_insert_with(|| Trouble::new(kind));
         }
         let Some(trouble) = self.troubles.all.get_mut(&sub) else { return decision };
-        let (mut warning, mut is_snoozed) = (None, false);
+        let (mut warning, mut is_snoozed, mut is_waived) = (None, false, false);
         if trouble.is_unable() && !matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Release { .. })) {
             trouble.brake.lift();
             warning = trouble.end_report(source);
@@ -125,9 +129,8 @@ impl Front {
             Decision::Verdict(Verdict::Retry { reason, .. }) if slows => {
                 // A first pause is often a coincidence, so only the failure after it is reported.
                 let was_slow = !trouble.brake.is_running() && trouble.brake.paused_until().is_none();
-                if engine.circumstances(delivery).is_some_and(|failure| trouble.brake.on_failure(failure, now.mono)) {
-                    engine.waive_attempt(delivery);
-                }
+                is_waived =
+                    engine.circumstances(delivery).is_some_and(|failure| trouble.brake.on_failure(failure, now.mono));
                 if was_slow {
                     warning =
                         trouble.note(HealthStatus::Degraded, failing(source, trouble.brake.streak(), reason), now.mono);
@@ -140,11 +143,15 @@ impl Front {
                 warning = trouble.note(HealthStatus::NotReady, unable(source, reason), now.mono);
             }
             Decision::Verdict(Verdict::Reject { .. }) | Decision::Snooze(_) => trouble.brake.on_other_verdict(),
-            Decision::Verdict(Verdict::Retry { .. } | Verdict::Release { .. }) => {}
+            Decision::Verdict(Verdict::Retry { .. } | Verdict::Release { .. }) | Decision::Waive(_) => {}
         }
         warning.iter().for_each(|warning| self.reporter.report(warning));
         self.apply_brake(engine, now, sub);
-        if is_snoozed { Decision::Snooze(Duration::ZERO) } else { decision }
+        match decision {
+            Decision::Verdict(verdict) if is_waived => Decision::Waive(verdict),
+            _ if is_snoozed => Decision::Snooze(Duration::ZERO),
+            decision => decision,
+        }
     }
 
     /// Ends the pauses that are over.

@@ -30,15 +30,18 @@ impl Front {
         if let Some(source) = in_runner {
             self.on_handler_decided(engine, now.mono, delivery, &source);
         }
+        let decision = self.review(engine, now, delivery, decision);
         let Some(ticket) = ticket else {
             let _ = self.settle(engine, now, delivery, decision, false);
             return;
         };
         let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &decision);
-        let waits = !self.receipts.is_stalled(target);
+        let (waits, completion) = (!self.receipts.is_stalled(target), decision.completion());
         match self.settle(engine, now, delivery, decision, waits) {
-            Ok(()) if waits => self.receipts.insert(delivery, target, ticket, now.mono + engine.response_timeout()),
-            Ok(()) => self.completions.push(ticket, Completion::Settled(Settled::unconfirmed())),
+            Ok(()) if waits => {
+                self.receipts.insert(delivery, target, (ticket, completion), now.mono + engine.response_timeout())
+            }
+            Ok(()) => self.completions.push(ticket, completion(Settled::unconfirmed())),
             Err(Stale) => self.completions.push(ticket, Completion::Settled(Settled::Fenced)),
         }
     }
@@ -72,8 +75,9 @@ impl Front {
                 }
                 _ => {}
             }
+            let decision = self.review(engine, now, delivery, Decision::Verdict(verdict));
             // Stale means that the handler has settled the message, or that the grace period has ended.
-            let _ = self.settle(engine, now, delivery, Decision::Verdict(verdict), false);
+            let _ = self.settle(engine, now, delivery, decision, false);
             if let Some((sub, _)) = lingered {
                 self.end_if_finished(sub, now.mono);
             }
@@ -89,14 +93,13 @@ impl Front {
         decision: Decision,
         tell: bool,
     ) -> Result<(), Stale> {
-        let decision = if self.troubles.concerns(&decision) {
-            self.note_decision(engine, now, delivery, decision)
-        } else {
-            decision
-        };
         match decision {
             Decision::Verdict(verdict) => {
                 self.handlers.on_verdict(engine, delivery, &verdict);
+                engine.settle(now, delivery, verdict, tell)
+            }
+            Decision::Waive(verdict) => {
+                engine.waive_attempt(delivery);
                 engine.settle(now, delivery, verdict, tell)
             }
             Decision::Snooze(after) => engine.snooze(now, delivery, after, tell),

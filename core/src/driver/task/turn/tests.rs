@@ -473,7 +473,8 @@ fn undelivered_messages_are_released_when_a_subscription_ends() {
     assert_eq!(delivery.entry().seq, 1);
 
     let done = || crate::driver::message::Decision::Verdict(Verdict::Done);
-    let settle = |ticket| Said::Settle { delivery: delivery.delivery, decision: done(), in_runner: None, ticket: Some(ticket) };
+    let settle =
+        |ticket| Said::Settle { delivery: delivery.delivery, decision: done(), in_runner: None, ticket: Some(ticket) };
     let mut receipt = client.inbox().push_with_ticket(settle);
     assert!(poll(&mut receipt).is_pending());
     bench.settle();

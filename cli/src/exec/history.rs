@@ -1,0 +1,83 @@
+//! What a worker's commands have shown so far: who is to blame for a failure to start, and whether many time out.
+
+use std::time::{Duration, Instant};
+
+use super::blame::{Blame, Fault, Run};
+use super::exit::{Ending, Exit};
+use crate::error::Failure;
+
+/// The timeouts that lead to a warning, and the shortest time between two warnings.
+const TIMEOUTS: u32 = 3;
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct History {
+    blame: Blame,
+    unable: Option<Unable>,
+    unreported_timeouts: u32,
+    warned_at: Option<Instant>,
+}
+
+/// The current series of commands that could not start.
+#[derive(Debug)]
+struct Unable {
+    since: Instant,
+    reason: String,
+    /// The last message may still turn out to be the cause.
+    is_undecided: bool,
+}
+
+impl History {
+    pub(super) fn new(script: String) -> Self {
+        Self { blame: Blame::new(script), unable: None, unreported_timeouts: 0, warned_at: None }
+    }
+
+    pub(super) fn on_started(&mut self, run: Run<'_>) {
+        self.blame.on_started(run);
+        self.unable = None;
+    }
+
+    /// Judges a command that ended by itself and did not succeed.
+    pub(super) fn on_failed(&mut self, run: Run<'_>, ending: Ending) -> Exit {
+        let fault = match ending.code {
+            _ if ending.is_failed_fork() => Fault::Worker,
+            Some(126 | 127) => self.blame.judge(run, &ending.line, Instant::now()),
+            _ => {
+                self.blame.on_started(run);
+                Fault::Message
+            }
+        };
+        if fault == Fault::Message {
+            self.unable = None;
+            return Exit::Failed(ending);
+        }
+        self.on_unable(ending, fault == Fault::Undecided)
+    }
+
+    pub(super) fn on_unable(&mut self, ending: Ending, is_undecided: bool) -> Exit {
+        let since = self.unable.as_ref().map_or_else(Instant::now, |unable| unable.since);
+        self.unable = Some(Unable { since, reason: ending.reason.clone(), is_undecided });
+        Exit::Unable(ending)
+    }
+
+    pub(super) fn on_timeout(&mut self, timeout: Duration) {
+        self.unreported_timeouts += 1;
+        if self.unreported_timeouts >= TIMEOUTS && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            self.warned_at = Some(Instant::now());
+            tracing::warn!(
+                code = "handler_timeouts",
+                "{} commands were killed after {timeout:?}; check the services that the command calls, raise \
+                 --handler-timeout, or lower --concurrency if commands wait for one another",
+                std::mem::take(&mut self.unreported_timeouts)
+            );
+        }
+    }
+
+    /// Fails if no command could start for `patience`.
+    pub(super) fn check_able(&self, patience: Duration) -> Result<(), Failure> {
+        let has_lasted = |of: &&Unable| patience.is_zero() || (!of.is_undecided && of.since.elapsed() >= patience);
+        let Some(unable) = self.unable.as_ref().filter(has_lasted) else { return Ok(()) };
+        Err(Failure::new("exec", format!("cannot run the command: {}", unable.reason))
+            .hint("check the command, PATH and the limits on processes and open files; the messages stay queued"))
+    }
+}

@@ -19,8 +19,10 @@ impl Throttle {
 pub(crate) struct Circumstances {
     /// A hash that is the same on every attempt. A request has none, because it is not retried.
     pub(crate) message: Option<u64>,
-    /// No handler is known to have failed on the message.
-    pub(crate) is_first_attempt: bool,
+    /// Always 1 for a list message or a request.
+    pub(crate) attempt: u32,
     /// No other worker seems to take the messages, so pausing would only delay them.
     pub(crate) is_unwanted: bool,
+    /// Another worker has messages in flight, so it may be healthy although it does not take this one.
+    pub(crate) has_busy_peer: bool,
 }

@@ -198,7 +198,7 @@ impl Servers {
     pub(crate) fn circumstances(&self, delivery: DeliveryId) -> Option<Circumstances> {
         let held = self.subs.deliveries().get(delivery)?;
         let is_lone = self.subs.get(held.sub)?.sessions.iter().all(|state| state.census.is_lone());
-        Some(Circumstances { message: None, is_first_attempt: true, is_unwanted: is_lone || held.had_waited })
+        Some(Circumstances { message: None, attempt: 1, is_unwanted: is_lone || held.had_waited, has_busy_peer: false })
     }
 
     /// The subscription and the broker of an unsettled delivery.

@@ -25,8 +25,9 @@ impl Consumers {
         let message = Some(held.origin ^ fnv1a(&place.to_le_bytes()).rotate_left(32));
         Some(Circumstances {
             message,
-            is_first_attempt: held.attempt == 1,
+            attempt: held.attempt,
             is_unwanted: consumer.is_unwanted(held.had_waited),
+            has_busy_peer: consumer.readers.iter().any(|reader| reader.is_live() && reader.scan.found_busy_consumer()),
         })
     }
 }

@@ -207,7 +207,12 @@ impl Lists {
 
     pub(crate) fn circumstances(&self, delivery: DeliveryId) -> Option<Circumstances> {
         let held = self.subs.deliveries().get(delivery)?;
-        Some(Circumstances { message: Some(held.message), is_first_attempt: true, is_unwanted: held.had_waited })
+        Some(Circumstances {
+            message: Some(held.message),
+            attempt: 1,
+            is_unwanted: held.had_waited,
+            has_busy_peer: false,
+        })
     }
 
     /// The subscription and the broker of an unsettled delivery.

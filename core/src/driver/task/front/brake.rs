@@ -1,10 +1,10 @@
 //! Slows a subscription whose worker seems broken, so that healthy workers get its messages.
 //!
-//! A *streak* of failures on first attempts starts a short pause. Each pause is followed by a *round*, and its first failure
-//! decides what comes next:
+//! A *streak* of failures starts a short pause. It counts first attempts, and retries that no other worker has failed. Each
+//! pause is followed by a *round*, and its first failure decides what comes next:
 //!
 //! - If other workers take the group's messages, the round ends, and the next pause is twice as long. A message that this
-//!   worker has failed before uses no further attempt.
+//!   worker has failed before uses no further attempt, unless another worker has failed it since and none is busy.
 //! - Otherwise the messages may really be bad, or every worker is broken. The rounds then double in size with a steady pause,
 //!   so the backlog still reaches the dead letters.
 //!
@@ -14,7 +14,7 @@
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
 use crate::session::{Circumstances, Throttle};
@@ -64,6 +64,7 @@ pub(super) struct Brake {
     pause: Duration,
     /// The size of the current or next round.
     round: u32,
+    /// The next attempt of each message that has failed here, or 0 once it has also failed elsewhere.
     failed: Recent,
 }
 
@@ -129,9 +130,21 @@ impl Brake {
 
     /// Records a failure. Returns whether its retry should use no attempt.
     pub(super) fn on_failure(&mut self, failure: Circumstances, now: Mono) -> bool {
-        let is_repeat = failure.message.is_some_and(|message| !self.failed.insert(message));
-        let is_waived = is_repeat && !self.is_running() && !failure.is_unwanted;
-        self.streak = self.streak.saturating_add(u32::from(failure.is_first_attempt && !is_repeat));
+        let left_at = failure.message.and_then(|message| self.failed.get(message));
+        let has_failed_elsewhere = left_at.is_some_and(|attempt| failure.attempt > attempt);
+        let is_suspicious =
+            left_at.is_some() && !failure.is_unwanted && (!has_failed_elsewhere || failure.has_busy_peer);
+        let is_waived = is_suspicious && !self.is_running();
+        if let Some(message) = failure.message {
+            let next = failure.attempt.saturating_add((!is_waived).into());
+            self.failed.insert(message, if has_failed_elsewhere { 0 } else { next });
+        }
+        // Retries count because a worker may get only a few messages, as when it blocks their keys. One alone shows nothing.
+        let counts = match failure.attempt {
+            1 => left_at.is_none(),
+            _ => is_suspicious && !has_failed_elsewhere && self.streak > 1,
+        };
+        self.streak = self.streak.saturating_add(counts.into());
         match self.state {
             State::Running if self.streak >= self.threshold() => self.back_off(now),
             State::Running | State::Paused { .. } => {}
@@ -155,7 +168,7 @@ impl Brake {
             self.back_off(now);
         }
         // Inverted, so that the message does not count as failed.
-        message.is_some_and(|message| !self.failed.insert(!message))
+        message.is_some_and(|message| !self.failed.insert(!message, 0))
     }
 
     /// Ends a pause that is over.
@@ -175,20 +188,24 @@ impl Brake {
     }
 }
 
-/// A set that forgets its oldest members.
+/// A map that forgets its oldest keys.
 #[derive(Debug, Default)]
 struct Recent {
-    members: BTreeSet<u64>,
+    members: BTreeMap<u64, u32>,
     order: VecDeque<u64>,
 }
 
 impl Recent {
-    /// Returns whether the member is new.
-    fn insert(&mut self, member: u64) -> bool {
-        if !self.members.insert(member) {
+    fn get(&self, key: u64) -> Option<u32> {
+        self.members.get(&key).copied()
+    }
+
+    /// Returns whether the key is new.
+    fn insert(&mut self, key: u64, value: u32) -> bool {
+        if self.members.insert(key, value).is_some() {
             return false;
         }
-        self.order.push_back(member);
+        self.order.push_back(key);
         if self.order.len() > REMEMBERED {
             self.order.pop_front().map(|oldest| self.members.remove(&oldest));
         }

@@ -33,6 +33,8 @@ struct Trouble {
     brake: Brake,
     /// The throttle that the engine has.
     applied: Throttle,
+    /// The last verdict was a pause. Any other shows that the handler runs, but only a success that it works.
+    is_unable: bool,
     report: Option<Report>,
     /// The handles that wait for the end of the pause.
     waiting: Vec<Ticket>,
@@ -69,11 +71,7 @@ impl Troubles {
 impl Trouble {
     fn new(kind: Kind) -> Self {
         let brake = Brake::new(if kind == Kind::Service { Pauses::REQUESTS } else { Pauses::MESSAGES });
-        Self { brake, applied: Throttle::NONE, report: None, waiting: Vec::new() }
-    }
-
-    fn is_unable(&self) -> bool {
-        self.report.as_ref().is_some_and(|report| report.status == HealthStatus::NotReady)
+        Self { brake, applied: Throttle::NONE, is_unable: false, report: None, waiting: Vec::new() }
     }
 
     /// Records the cause. Returns its warning unless it is already reported.
@@ -117,14 +115,14 @@ impl Front {
         }
         let Some(trouble) = self.troubles.all.get_mut(&sub) else { return decision };
         let (mut warning, mut is_snoozed, mut is_waived) = (None, false, false);
-        if trouble.is_unable() && !matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Release { .. })) {
+        let has_run = !matches!(decision, Decision::Pause(_) | Decision::Verdict(Verdict::Release { .. }));
+        if has_run && core::mem::take(&mut trouble.is_unable) {
             trouble.brake.lift();
-            warning = trouble.end_report(source);
         }
         match &decision {
             Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => {
                 trouble.brake.on_success();
-                warning = warning.or(trouble.end_report(source));
+                warning = trouble.end_report(source);
             }
             Decision::Verdict(Verdict::Retry { reason, .. }) if slows => {
                 // A first pause is often a coincidence, so only the failure after it is reported.
@@ -137,6 +135,7 @@ impl Front {
                 }
             }
             Decision::Pause(reason) => {
+                trouble.is_unable = true;
                 let message = engine.circumstances(delivery).and_then(|of| of.message);
                 // A released entry is claimed before any other is read, so it could keep the worker from trying another.
                 is_snoozed = trouble.brake.on_unable(message, now.mono) && kind == Kind::Topic;
@@ -196,7 +195,7 @@ impl Front {
 
 fn failing(source: &Arc<str>, streak: u32, reason: &str) -> Diagnostic {
     let message =
-        format!("the handler of {source} failed {streak} messages in a row, so it gets fewer; last error: {reason}");
+        format!("the handler of {source} failed {streak} times in a row, so it gets fewer; last error: {reason}");
     Diagnostic::warning("handlers_failing", message).with_remedy("check this worker and the services that it calls")
 }
 

@@ -25,7 +25,15 @@ impl Worker {
     /// Returns whether the attempt is waived.
     fn fail(&mut self, message: u64, is_unwanted: bool) -> bool {
         self.take();
-        self.brake.on_failure(Circumstances { message: Some(message), is_first_attempt: true, is_unwanted }, self.now)
+        let failure = Circumstances { message: Some(message), attempt: 1, is_unwanted, has_busy_peer: false };
+        self.brake.on_failure(failure, self.now)
+    }
+
+    /// Fails a retry beside other workers. Returns whether the attempt is waived.
+    fn fail_retry(&mut self, message: u64, attempt: u32, has_busy_peer: bool) -> bool {
+        self.take();
+        let failure = Circumstances { message: Some(message), attempt, is_unwanted: false, has_busy_peer };
+        self.brake.on_failure(failure, self.now)
     }
 
     fn succeed(&mut self) {
@@ -54,6 +62,25 @@ fn a_bad_backlog_that_no_other_worker_takes_uses_its_attempts() {
 }
 
 #[test]
+fn a_message_that_also_fails_elsewhere_uses_its_attempts_unless_a_worker_is_busy() {
+    let mut worker = Worker::new();
+    (0..8).for_each(|message| assert!(!worker.fail(message, false)));
+    assert!(worker.fail_retry(0, 2, false));
+    assert!(worker.fail_retry(0, 3, true));
+    assert!(!worker.fail_retry(0, 3, false) && !worker.fail_retry(0, 4, false));
+}
+
+#[test]
+fn retries_of_two_messages_start_a_pause_before_their_last_attempt_and_those_of_one_do_not() {
+    let first_waived = |messages: u64| {
+        let mut worker = Worker::new();
+        (1..100)
+            .find(|attempt| (0..messages).filter(|message| worker.fail_retry(*message, *attempt, false)).count() > 0)
+    };
+    assert_eq!([1, 2, 4].map(first_waived), [None, Some(5), Some(3)]);
+}
+
+#[test]
 fn a_round_ends_when_another_worker_appears() {
     let mut worker = Worker::new();
     (0..300).for_each(|message| assert!(!worker.fail(message, true)));
@@ -64,7 +91,7 @@ fn a_round_ends_when_another_worker_appears() {
 }
 
 #[test]
-fn a_few_messages_that_always_fail_cause_no_pause() {
+fn a_few_list_messages_that_always_fail_cause_no_pause() {
     let mut worker = Worker::new();
     (0..1_000).for_each(|n| assert!(!worker.fail(n % 7, false)));
     assert_eq!(worker.paused, Duration::ZERO);
@@ -84,7 +111,7 @@ fn failing_half_of_the_messages_costs_under_a_percent() {
 #[test]
 fn the_memory_of_failed_messages_is_bounded() {
     let mut recent = Recent::default();
-    assert!((0..=REMEMBERED as u64).all(|member| recent.insert(member)));
-    assert!(!recent.insert(1) && recent.insert(0));
+    assert!((0..=REMEMBERED as u64).all(|member| recent.insert(member, 0)));
+    assert!(!recent.insert(1, 0) && recent.insert(0, 0));
     assert_eq!(recent.members.len(), REMEMBERED);
 }

@@ -140,14 +140,16 @@ fn in_runtime(command: impl Future<Output = Outcome>) -> Outcome {
 }
 
 fn start_runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    // tokio panics if it cannot start its first thread. No other thread can panic yet.
+    // tokio panics if it cannot start a thread, and unwinding would wait forever for those that it has started.
     let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
-    let built =
-        std::panic::catch_unwind(|| tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build());
+    std::panic::set_hook(Box::new(|_| {
+        Failure::no_thread("cannot start the runtime").report(std::env::args_os().any(|arg| arg == "--json"));
+        sink::STDERR.flush(LOG_FLUSH);
+        std::process::exit(1);
+    }));
+    let built = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     std::panic::set_hook(hook);
-    let no_thread = |_| Failure::no_thread("cannot start the runtime");
-    built.map_err(no_thread)?.map_err(|error| Failure::io("cannot start the runtime", &error))
+    built.map_err(|error| Failure::io("cannot start the runtime", &error))
 }
 
 /// Fails if the six descriptors of a runtime are not free. tokio would panic if it could not create its signal pipe.

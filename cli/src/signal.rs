@@ -18,7 +18,7 @@ const POLL: Duration = Duration::from_millis(10);
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    first: Option<Instant>,
+    first: Option<(End, Instant)>,
 }
 
 impl Signals {
@@ -33,7 +33,7 @@ impl Signals {
             _ = self.interrupt.recv() => End::Interrupted,
             _ = self.terminate.recv() => End::Done,
         };
-        self.first.get_or_insert_with(Instant::now);
+        self.first.get_or_insert((end, Instant::now()));
         crate::monitoring::on_shutdown();
         end
     }
@@ -42,8 +42,8 @@ impl Signals {
     pub(crate) async fn next_deliberate(&mut self) {
         loop {
             let first = self.first;
-            self.next().await;
-            if first.is_none_or(|at| at.elapsed() >= ECHO) {
+            let end = self.next().await;
+            if first.is_none_or(|(first, at)| first != end || at.elapsed() >= ECHO) {
                 return;
             }
         }

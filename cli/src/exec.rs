@@ -24,7 +24,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use self::blame::Run;
 use self::exit::is_from_stop_signal;
@@ -50,6 +50,8 @@ const GATE: &str = "read -r _ || exit; ";
 const SHIELD: &str = "trap '[ $? = 0 ] || exit 143' TERM; trap '[ $? = 0 ] || exit 130' INT; ";
 /// How long after a command's signal the worker may get its own.
 const SIGNAL_SPREAD: Duration = Duration::from_secs(1);
+/// The time between the tries of an [`Exit::Suspect`].
+const SUSPECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// A shell command with its timeout and environment.
 #[derive(Debug)]
@@ -212,7 +214,11 @@ impl Exec {
         if matches!(status, Some(Ok(status)) if !status.success()) && inherits_stdout && STDOUT.is_closed() {
             return Err(output_failure(&io::ErrorKind::BrokenPipe.into()));
         }
-        Ok(self.judge(run, status, &last_line.unwrap_or_default(), timed_out))
+        let exit = self.judge(run, status, &last_line.unwrap_or_default(), timed_out);
+        if matches!(exit, Exit::Suspect(_)) {
+            sleep(SUSPECT_PAUSE).await;
+        }
+        Ok(exit)
     }
 
     /// `status` is `None` if the command was killed.

@@ -111,7 +111,7 @@ pub(crate) enum From {
     ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
     ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
     ("Call an API at most ten times a second", "flota consume orders -g billing --exec ./bill.sh --concurrency 8 --rate 10"),
-    ("Let the script postpone or reject a message", "flota consume orders -g billing --exec ./bill.sh --snooze-exit 75 --reject-exit 65"),
+    ("Postpone a message whose script exits with 75", "flota consume orders -g billing --exec ./bill.sh --snooze-exit 75"),
     ("Handle the messages of each key in order", "flota consume orders -g billing --order key --exec ./bill.sh"),
 ]))]
 pub(crate) struct ConsumeArgs {
@@ -151,7 +151,7 @@ pub(crate) struct ConsumeArgs {
     /// the group [default: no limit]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = rate)]
     pub(crate) rate: Option<f64>,
-    /// Exit after N messages [default: no limit]
+    /// Exit after N messages, counting each retry and snooze [default: no limit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) max: Option<u64>,
     /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
@@ -168,13 +168,14 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "DURATION", default_value = "25s", requires = "exec", value_parser = positive_seconds)]
     pub(crate) handler_timeout: Duration,
     /// Postpone the message without using a delivery if the command exits with STATUS, such as 75 [default: none]
-    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..126))]
+    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..=125))]
     pub(crate) snooze_exit: Option<u8>,
     /// How long --snooze-exit postpones a message, unless the last line of the command's standard error is a duration
+    /// with a unit, such as 90s
     #[arg(long, value_name = "DURATION", default_value = "30s", requires = "snooze_exit", value_parser = positive_seconds)]
     pub(crate) snooze_for: Duration,
     /// Dead-letter the message at once if the command exits with STATUS, such as 65 [default: none]
-    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..126))]
+    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..=125))]
     pub(crate) reject_exit: Option<u8>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,

@@ -5,13 +5,14 @@
 //! message, or no other message fails and nothing points to the worker.
 
 use std::collections::VecDeque;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The most messages that are remembered.
 const REMEMBERED: usize = 1_024;
 /// How often a message fails before it is blamed without another message as evidence.
 const TRIES: u32 = 3;
-/// How long that takes if the command has printed an error, which may be about the worker.
+/// How long that takes if the command has never worked, or has printed an error, which may be about the worker.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a request is passed on. Its caller waits, and it would be served before any other.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(3);
@@ -47,6 +48,7 @@ struct Suspect {
     message: u64,
     since: Instant,
     failures: u32,
+    /// A later message has worked.
     is_blamed: bool,
 }
 
@@ -62,6 +64,20 @@ impl Blame {
         self.suspects.iter_mut().for_each(|suspect| suspect.is_blamed |= suspect.since <= run.began);
     }
 
+    pub(super) fn has_worked(&self) -> bool {
+        self.has_worked
+    }
+
+    /// Asks the shell whether the script's first program is missing, for a script that redirects its errors.
+    pub(super) fn is_program_missing(&self) -> bool {
+        let is_literal = |name: &&str| name.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+        self.program().filter(is_literal).is_some_and(|name| {
+            let test = r#"case $0 in */*) [ -x "$0" ];; *) command -v -- "$0";; esac"#;
+            let found = Command::new("sh").args(["-c", test, name]).stdin(Stdio::null()).output();
+            !found.is_ok_and(|found| found.status.success())
+        })
+    }
+
     /// Judges exit status 126 or 127, with the last line of standard error.
     pub(super) fn judge(&mut self, run: Run<'_>, line: &str, now: Instant) -> Fault {
         // As in `sh: 1: ./job: not found`.
@@ -75,17 +91,17 @@ impl Blame {
         let mut suspect = known.unwrap_or(Suspect { message: run.message, since: now, failures: 0, is_blamed: false });
         suspect.failures = suspect.failures.saturating_add(1);
         let is_alone = self.suspects.iter().all(|other| other.is_blamed);
-        let patience = match line {
+        let patience = match (line.is_empty(), self.has_worked) {
             _ if run.is_request => Some(REQUEST_PATIENCE),
-            "" if is_alone => Some(Duration::ZERO),
-            _ => (is_alone && self.has_worked).then_some(PATIENCE),
+            (true, true) => is_alone.then_some(Duration::ZERO),
+            (false, false) => None,
+            _ => is_alone.then_some(PATIENCE),
         };
-        suspect.is_blamed |=
-            suspect.failures >= TRIES && patience.is_some_and(|patience| now - suspect.since >= patience);
         let fault = match patience {
             _ if suspect.is_blamed => Fault::Message,
-            Some(_) => Fault::Undecided,
-            None => Fault::Worker,
+            Some(patience) if suspect.failures >= TRIES && now - suspect.since >= patience => Fault::Message,
+            Some(_) if is_alone => Fault::Undecided,
+            _ => Fault::Worker,
         };
         self.suspects.push_front(suspect);
         self.suspects.truncate(REMEMBERED);
@@ -163,7 +179,23 @@ mod tests {
             (1..50).find(|_| worker.fail("a", line) == Fault::Message)
         };
         let line = "./job: 2: python3: not found";
-        assert_eq!([tries("", false), tries(line, true), tries(line, false)], [Some(3), Some(11), None]);
+        let all = [tries("", true), tries("", false), tries(line, true), tries(line, false)];
+        assert_eq!(all, [Some(3), Some(11), Some(11), None]);
+    }
+
+    /// An ordered group gets the next message only after the first is dead-lettered.
+    #[test]
+    fn only_one_message_is_blamed_for_failing_alone_until_another_works() {
+        let mut worker = Worker::new("./job");
+        assert!((0..20).any(|_| worker.fail("a", "") == Fault::Message));
+        assert!((0..20).all(|_| worker.fail("b", "") == Fault::Worker));
+    }
+
+    #[test]
+    fn the_shell_finds_programs_builtins_and_keywords() {
+        let is_missing = |script: &str| Blame::new(script.into()).is_program_missing();
+        assert_eq!(["./nosuch 2>log", "A=1 exec nosuch", "./Cargo.toml"].map(is_missing), [true; 3]);
+        assert_eq!(["/bin/sh", "cat", "read x", "if x; then y; fi", "$JOB", "(x)", ""].map(is_missing), [false; 7]);
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
+use std::time::Duration;
 
+use flota_core::parse;
 use rustix::process::Signal;
 
 use crate::output::one_line;
@@ -18,6 +20,8 @@ pub(crate) enum Exit {
     Failed(Ending),
     /// This worker cannot start the command.
     Unable(Ending),
+    /// The command has worked before, and only this message gives status 126 or 127. It is tried again, uncounted.
+    Suspect(Ending),
     /// The command failed while the worker was stopping, so the platform has probably signalled it too.
     Interrupted(Ending),
 }
@@ -37,7 +41,9 @@ impl Exit {
     pub(crate) fn code(&self) -> Option<i32> {
         match self {
             Self::Done => Some(0),
-            Self::Failed(ending) | Self::Unable(ending) | Self::Interrupted(ending) => ending.code,
+            Self::Failed(ending) | Self::Unable(ending) | Self::Suspect(ending) | Self::Interrupted(ending) => {
+                ending.code
+            }
         }
     }
 }
@@ -60,6 +66,12 @@ impl Ending {
     /// The end of a command that has no exit status.
     pub(super) fn because(reason: String) -> Self {
         Self { code: None, reason, line: String::new() }
+    }
+
+    /// The positive duration in the last line. It needs a unit, because a bare number may be a status code or a time.
+    pub(crate) fn duration(&self) -> Option<Duration> {
+        let has_unit = self.line.ends_with(char::is_alphabetic);
+        parse::duration(&self.line).ok().filter(|duration| has_unit && !duration.is_zero())
     }
 
     /// Whether a shell has run out of processes. Its exit status varies.
@@ -87,5 +99,12 @@ mod tests {
         assert_eq!(reason(3 << 8, b""), "exit status 3");
         assert_eq!(reason(9, b""), "killed by signal 9");
         assert_eq!(reason(1 << 8, "ü".repeat(400).as_bytes()).len(), "exit status 1: ".len() + 500);
+    }
+
+    #[test]
+    fn only_a_positive_duration_with_a_unit_sets_the_snooze_time() {
+        let duration = |line: &str| Ending::new(ExitStatus::from_raw(75 << 8), line.as_bytes()).duration();
+        assert_eq!(duration(" 1m 30s\r\n"), Some(Duration::from_secs(90)));
+        assert_eq!(["", "429", "0s", "-5s", "try later"].map(duration), [None; 5]);
     }
 }

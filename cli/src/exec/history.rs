@@ -41,17 +41,21 @@ impl History {
     pub(super) fn on_failed(&mut self, run: Run<'_>, ending: Ending) -> Exit {
         let fault = match ending.code {
             _ if ending.is_failed_fork() => Fault::Worker,
+            Some(126 | 127) if ending.line.is_empty() && self.blame.is_program_missing() => Fault::Worker,
             Some(126 | 127) => self.blame.judge(run, &ending.line, Instant::now()),
             _ => {
                 self.blame.on_started(run);
                 Fault::Message
             }
         };
-        if fault == Fault::Message {
-            self.unable = None;
-            return Exit::Failed(ending);
+        match fault {
+            Fault::Message => {
+                self.unable = None;
+                Exit::Failed(ending)
+            }
+            Fault::Undecided if self.blame.has_worked() => Exit::Suspect(ending),
+            Fault::Undecided | Fault::Worker => self.on_unable(ending, fault == Fault::Undecided),
         }
-        self.on_unable(ending, fault == Fault::Undecided)
     }
 
     pub(super) fn on_unable(&mut self, ending: Ending, is_undecided: bool) -> Exit {

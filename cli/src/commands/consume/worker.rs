@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flota_core::driver::{Job, Receipt};
-use flota_core::parse;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -33,8 +32,8 @@ pub(super) struct Worker<'a> {
 impl<'a> Worker<'a> {
     pub(super) fn new(args: &'a ConsumeArgs, exec: Exec) -> Self {
         let &ConsumeArgs { max_deliveries, snooze_exit, snooze_for, reject_exit, json, .. } = args;
-        let kill = watch::Sender::new(false);
-        let handler = Handler { exec, max_deliveries, snooze_exit, snooze_for, reject_exit, json, kill };
+        let (is_ordered, kill) = (args.order.is_some(), watch::Sender::new(false));
+        let handler = Handler { exec, max_deliveries, snooze_exit, snooze_for, reject_exit, json, is_ordered, kill };
         Self { args, handler: Arc::new(handler), tasks: JoinSet::new() }
     }
 
@@ -122,6 +121,7 @@ struct Handler {
     snooze_for: Duration,
     reject_exit: Option<u8>,
     json: bool,
+    is_ordered: bool,
     /// Set to kill the running commands.
     kill: watch::Sender<bool>,
 }
@@ -157,7 +157,7 @@ impl Handler {
         };
         // Other programs may write entries without an id.
         let id = if job.id().is_empty() { format!("entry {}", job.entry()) } else { output::one_line(job.id()) };
-        let is_released = matches!(exit, Some(Exit::Unable(_)));
+        let is_released = matches!(exit, Some(Exit::Unable(_) | Exit::Suspect(_)));
         let (receipt, last_failure) = self.settle(job, &id, exit);
         Handled { broker, id, receipt, last_failure, is_released, result }
     }
@@ -170,7 +170,7 @@ impl Handler {
         let receipt = match exit {
             Some(Exit::Done) => job.done(),
             Some(Exit::Failed(ending) | Exit::Interrupted(ending)) if has_code(&ending, self.snooze_exit) => {
-                let after = parse::duration(&ending.line).unwrap_or(self.snooze_for);
+                let after = ending.duration().unwrap_or(self.snooze_for);
                 tracing::info!("{id} is snoozed for {}", humantime::format_duration(after));
                 job.snooze(after)
             }
@@ -197,6 +197,9 @@ impl Handler {
                 job.retry(reason)
             }
             Some(Exit::Unable(ending)) => job.release_and_pause(ending.reason),
+            Some(Exit::Suspect(_)) if self.is_ordered => job.release(),
+            // A released message would come back before any other could show that the command still works.
+            Some(Exit::Suspect(_)) => job.snooze(Duration::ZERO),
             // The message is not at fault, so this delivery does not count.
             Some(Exit::Interrupted(_)) | None => {
                 tracing::warn!("{id} is unfinished and will be delivered again: the worker is stopping");

@@ -1,5 +1,7 @@
 //! Consumers whose output stalls or closes, and the processes that `--exec` starts.
 
+mod trouble;
+
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader, read_to_string};
 use std::process::{Child, Stdio};

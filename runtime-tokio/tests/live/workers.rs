@@ -1,5 +1,8 @@
 //! Workers share a backlog, survive a failed broker, finish on close and report failures.
 
+mod runners;
+mod trouble;
+
 use std::future::pending;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use std::{fmt, slice};
 
 use flota_tokio::config::Config;
 use flota_tokio::op::{Order, Settled};
-use flota_tokio::{Batch, Client, Error, Group, Job, Letters, Message};
+use flota_tokio::{Batch, Client, Diagnostics, Error, Group, Job, Letters, Message};
 
 use crate::support::{
     Deadline, PATIENCE, Redis, assert_timing, client_of, client_with, eventually, require_redis, stream, within,
@@ -45,6 +48,20 @@ async fn fill(server: &Redis, name: &str, count: usize, body: &str) {
     assert!(
         client.list(name).push_all(vec![body; count], flota_tokio::topic::When::Now).await.iter().all(Result::is_ok)
     );
+}
+
+/// The remedy and the message of the next diagnostic with this code.
+async fn next_with_code(diagnostics: &mut Diagnostics, code: &str) -> String {
+    loop {
+        let diagnostic = within(diagnostics.next()).await.unwrap();
+        if diagnostic.code() == code {
+            return format!("{} | {}", diagnostic.remedy().unwrap_or_default(), diagnostic.message());
+        }
+    }
+}
+
+async fn dead_reasons(client: &Client) -> Vec<String> {
+    client.admin().dead_letters("t", Letters::all()).await.unwrap().into_iter().map(|letter| letter.reason).collect()
 }
 
 /// Messages fetched so far, after time for any further read.

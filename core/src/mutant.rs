@@ -373,7 +373,7 @@ mod tests {
     #[test]
     fn every_invariant_has_a_mutant() {
         let proved: BTreeSet<u8> = Mutant::ALL.iter().map(|mutant| mutant.invariants()[0]).collect();
-        let all: BTreeSet<u8> = (1..=77).collect();
+        let all: BTreeSet<u8> = (1..=78).collect();
         assert_eq!(proved, all);
     }
 }

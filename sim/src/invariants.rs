@@ -173,7 +173,12 @@ pub const ALL: &[(u8, &str, &str)] = &[
     (
         77,
         "idle workers",
-        "while a worker is idle, a message waits for round trips (4 s after a fault), and a claim for one claim scan",
+        "while a worker is idle, a message waits for round trips (4 s after a fault), a claim for one claim scan, and a released entry for 1 s",
+    ),
+    (
+        78,
+        "own failures only",
+        "a broken worker, a stop or an outage dead-letters no good message, and a poison message still is",
     ),
 ];
 

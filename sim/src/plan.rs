@@ -14,6 +14,7 @@ mod liveness;
 mod planned;
 mod service;
 mod unequal;
+mod workers;
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ pub use liveness::CALM_MS;
 pub(crate) use planned::{Failover, Pair, Planned};
 pub use service::{Calls, Chore, Consume, Errand, Exclusive, Listens, Order, Serves, ServicePlan, Takes};
 pub use unequal::{Slowdown, SlowdownKind, Unequal};
+pub(crate) use workers::Workers;
 
 /// The complete description of a run. The same plan always produces the same run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

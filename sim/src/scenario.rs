@@ -22,6 +22,7 @@ mod short_delays;
 mod signed;
 mod sometimes;
 mod unequal;
+mod workers;
 
 pub use any::AnyScenario;
 pub use sometimes::{SEEDS, Seldom};

@@ -12,6 +12,7 @@
 //! - Fencing tokens need not increase (invariant 46) after a broker lost data or its clock jumped.
 
 mod address;
+mod blame;
 mod broadcast;
 mod calls;
 mod consumer;
@@ -67,7 +68,7 @@ use signatures::Signatures;
 use track::Lines;
 
 use crate::invariants::CHECK;
-use crate::plan::{Crowd, Fidelity, PermanentFault, Plan, Planned, Unequal};
+use crate::plan::{Crowd, Fidelity, PermanentFault, Plan, Planned, Unequal, Workers};
 use crate::seen::{Host, Seen, What};
 
 /// A violation of an invariant.
@@ -101,6 +102,11 @@ pub(crate) trait Oracle {
     /// Notes that a broker executed the command `name`, and `commands` in all with those of its script.
     fn on_cost(&mut self, at: u64, name: &str, commands: u64) {
         let _ = (at, name, commands);
+    }
+
+    /// Whether the oracle assumes that workers fetch at full speed, and that each failure uses an attempt.
+    fn assumes_healthy_workers(&self) -> bool {
+        false
     }
 
     /// Runs the final checks at the end of the run.
@@ -300,6 +306,12 @@ impl Judge {
     /// Turns on the oracles for a large group. Call it after [`expect_replication`](Self::expect_replication).
     pub(crate) fn expect_crowd(&mut self, crowd: &Crowd, plan: &Plan) {
         self.oracles.extend(crowd::oracles(crowd, plan));
+    }
+
+    /// Turns on the oracle for workers with trouble. Call it after [`expect_replication`](Self::expect_replication).
+    pub(crate) fn expect_workers(&mut self, workers: Workers) {
+        self.oracles.retain(|oracle| workers != Workers::Broken || !oracle.assumes_healthy_workers());
+        self.oracles.push(Box::new(blame::Blame(workers)));
     }
 
     pub(crate) fn on_cost(&mut self, at: u64, name: &str, commands: u64) {

@@ -58,6 +58,10 @@ impl Progress {
 }
 
 impl Oracle for Progress {
+    fn assumes_healthy_workers(&self) -> bool {
+        true
+    }
+
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         self.quiet.see(seen, scene.plan);
         match (seen.host, &seen.what) {

@@ -72,6 +72,10 @@ impl Retrying {
 }
 
 impl Oracle for Retrying {
+    fn assumes_healthy_workers(&self) -> bool {
+        true
+    }
+
     fn see(&mut self, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
         match (seen.host, &seen.what) {
             (Host::World, What::FaultBegins(fault)) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use flota_core::topic::TopicSpec;
 use serde::{Deserialize, Serialize};
 
-use super::{Crowd, Plan, Planned, Unequal, Work};
+use super::{Crowd, Plan, Planned, Unequal, Work, Workers};
 
 /// A plan with its extensions. Both share one JSON object, so every saved [`Plan`] loads as this type too.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -77,6 +77,9 @@ pub struct Extensions {
     /// If set, invariants 76 and 77 apply, and 73 with the bounds of the manual.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) crowd: Option<Crowd>,
+    /// If set, invariant 78 applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) workers: Option<Workers>,
     /// The namespace of all services. Observations name keys without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) namespace: Option<String>,

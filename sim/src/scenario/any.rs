@@ -2,7 +2,7 @@
 
 use super::{
     Scenario, Seldom, crowd, crowd_queues, large_keyspace, permanent, planned, replicated, scale_in, short_delays,
-    signed, sometimes, unequal,
+    signed, sometimes, unequal, workers,
 };
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
@@ -85,7 +85,7 @@ pub enum AnyScenario {
     /// One group of 8 to 40 workers, most with 1 to 3 credits, on 1 to 4 brokers with 1 to 16 partitions. A quarter of the
     /// runs use a namespace.
     ///
-    /// First come trickles, bursts, retries and short delays. Most runs add one kind of trouble: many workers are killed
+    /// First come trickles, bursts, retries, releases and short delays. Most runs add one kind of trouble: many workers are killed
     /// or frozen, all restart in turn, the group is paused, or a broker is drained or fails over. Then the group idles for
     /// 15 s and handles 10 messages a second for 15 s, while the commands of all brokers are counted, inside scripts too.
     ///
@@ -95,7 +95,7 @@ pub enum AnyScenario {
     /// | 76 | An idle broker executes 2 commands a second per worker, plus 15 and 3 per stream for the group |
     /// | 76 | A message costs 15 commands above that run's idle rate |
     /// | 77 | While a worker is idle, a message waits 16 round trips, plus 2 per stream and 4 per busy worker or other read |
-    /// | 77 | While a worker is idle, an entry is claimed within 1.2 claim periods of becoming claimable |
+    /// | 77 | While a worker is idle, an entry is claimed within 1.2 claim periods of becoming claimable, and a released one within 1 s |
     ///
     /// For 6 s after a fault, a message may wait 4 s. A graceful restart does not count as a fault. Runs with a pause, or
     /// with a drain that moves messages, use full fidelity and the other oracles of [`Scenario::Operator`].
@@ -109,6 +109,17 @@ pub enum AnyScenario {
     /// | 77 | A list message is 1.1 s late at most |
     /// | 77 | A request waits 500 ms, or 1.4 s just after the fault; one at a killed server is served again within 5.4 s |
     CrowdQueues,
+    /// The messages are good, and the workers of one group have trouble. Always runs in full fidelity.
+    ///
+    /// | Seed modulo 4 | Trouble | Also in some runs |
+    /// |---|---|---|
+    /// | 0, 1 | One worker fails every message, and one message crashes every worker | a drain, a failover, exclusive partitions |
+    /// | 2 | 30 restarts interrupt long jobs, with `max_deliveries` 1 | a drain, exclusive partitions |
+    /// | 3 | A broker is down for longer than `claim_idle` under long jobs, with `max_deliveries` 1 | |
+    ///
+    /// Invariant 78 applies: the message that crashes every worker is dead-lettered, and no other. Beside a broken worker,
+    /// the oracles that assume full speed and count every failure as an attempt are off.
+    Workers,
 }
 
 impl From<Scenario> for AnyScenario {
@@ -131,6 +142,7 @@ impl AnyScenario {
             Self::Planned,
             Self::Crowd,
             Self::CrowdQueues,
+            Self::Workers,
         ])
     }
 
@@ -155,6 +167,7 @@ impl AnyScenario {
             Self::Planned => planned::NAME,
             Self::Crowd => crowd::NAME,
             Self::CrowdQueues => crowd_queues::NAME,
+            Self::Workers => workers::NAME,
         }
     }
 
@@ -173,6 +186,7 @@ impl AnyScenario {
             Self::Planned => "drains, failovers, group changes and restarts overlap",
             Self::Crowd => "8 to 40 workers with little credit share one group",
             Self::CrowdQueues => "60 workers share a list queue or a service, and nearly all leave",
+            Self::Workers => "good messages meet a broken worker, rolling restarts or a broker's outage",
         }
     }
 
@@ -191,6 +205,7 @@ impl AnyScenario {
             Self::Planned => 50_000,
             Self::Crowd => 20_000,
             Self::CrowdQueues => 15_000,
+            Self::Workers => 30_000,
         }
     }
 
@@ -209,6 +224,7 @@ impl AnyScenario {
             Self::Planned => planned::draw(seed, for_ms),
             Self::Crowd => crowd::draw(seed, for_ms),
             Self::CrowdQueues => crowd_queues::draw(seed, for_ms),
+            Self::Workers => workers::draw(seed, for_ms),
         }
     }
 
@@ -227,6 +243,7 @@ impl AnyScenario {
             Self::Planned => sometimes::seldom(planned::COVERAGE, runs, marks),
             Self::Crowd => sometimes::seldom(crowd::COVERAGE, runs, marks),
             Self::CrowdQueues => sometimes::seldom(crowd_queues::COVERAGE, runs, marks),
+            Self::Workers => sometimes::seldom(workers::COVERAGE, runs, marks),
         }
     }
 }

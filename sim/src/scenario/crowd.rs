@@ -19,6 +19,7 @@ pub(super) const COVERAGE: &[(&str, u64)] = &[
     ("a crowd's idle cost was measured", 140),
     ("a message waited for a crowd to recover", 30),
     ("a message was read promptly beside an idle worker", 13_000),
+    ("a released entry was claimed within a second", 150),
     ("a short delay in a crowd was prompt", 240),
 ];
 
@@ -101,7 +102,7 @@ fn trickle(rng: &mut Rng, plan: &mut Plan, during_ms: Range<u64>, messages: u64)
     plan.work.extend((0..messages).map(|_| message(rng.between(during_ms.start, during_ms.end - 1))));
 }
 
-/// Adds a trickle and bursts. In some runs, some messages are retried or delayed.
+/// Adds a trickle and bursts. In some runs, some messages are retried, released or delayed.
 fn mixed_load(rng: &mut Rng, plan: &mut Plan, during_ms: &Range<u64>) {
     let first = plan.work.len();
     let per_second = *rng.pick(&[1, 3, 8]);
@@ -114,7 +115,8 @@ fn mixed_load(rng: &mut Rng, plan: &mut Plan, during_ms: &Range<u64>) {
     let (retried, delayed) = (*rng.pick(&[0, 100_000]), *rng.pick(&[0, 0, 30_000, 150_000]));
     for work in plan.work.iter_mut().skip(first) {
         if rng.chance(retried) {
-            work.fate = Fate::Retry(rng.between(1, 2) as u8);
+            let retry = Fate::Retry(rng.between(1, 2) as u8);
+            work.fate = if work.at_ms.is_multiple_of(3) { Fate::Release } else { retry };
         }
         work.delay_ms = rng.chance(delayed).then(|| *rng.pick(&[200, 1_000, 1_000, 2_500]));
     }

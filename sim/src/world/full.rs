@@ -67,9 +67,11 @@ impl FullService {
         let config = super::config::engine_config(&k.plan, index);
         let keys = k.signing.as_ref().map(super::signing::Signing::keys);
         let namespace = k.extensions.namespace.clone();
+        // The oracles of the other scenarios assume that a worker keeps its speed, whatever the messages' fates.
+        let slows = k.extensions.workers.is_some();
         let make = |Setup { config, net, socket, gauge, alarm, incarnation, seed }| {
-            let options =
-                keys.into_iter().fold(super::config::options(config, namespace.as_deref()), Options::announce_keys);
+            let options = super::config::options(config, namespace.as_deref()).slow_when_failing(slows);
+            let options = keys.into_iter().fold(options, Options::announce_keys);
             let made = Driver::with_options(options, net, socket, gauge, alarm, (incarnation, seed));
             made.map(|(driver, client)| (Box::pin(driver) as Task, client))
         };

@@ -44,6 +44,9 @@ impl World {
         if let Some(crowd) = &extensions.crowd {
             self.judge.expect_crowd(crowd, &self.k.plan);
         }
+        if let Some(workers) = extensions.workers {
+            self.judge.expect_workers(workers);
+        }
         if self.k.plan.faults.is_empty() && extensions.permanent_faults.is_empty() {
             if let Some(unequal) = &extensions.unequal {
                 self.judge.expect_unequal(unequal, &self.k.plan);

@@ -123,7 +123,9 @@ fn hunt(mutant: Mutant, hint: Option<(AnyScenario, u64)>, seeds: u64, stop: &Ato
         // run.
         let for_ms = match scenario {
             AnyScenario::Basic(Scenario::Operator) => 3 * FOR_MS,
-            AnyScenario::Planned | AnyScenario::Crowd | AnyScenario::CrowdQueues => scenario.usual_ms(),
+            AnyScenario::Planned | AnyScenario::Crowd | AnyScenario::CrowdQueues | AnyScenario::Workers => {
+                scenario.usual_ms()
+            }
             _ => FOR_MS,
         };
         let mut plan = plans::draw(scenario, seed, Some(for_ms), Some(mutant));
@@ -205,6 +207,7 @@ fn scenarios(mutant: Mutant) -> Vec<AnyScenario> {
         Some(74 | 75) => vec![AnyScenario::Planned],
         _ if matches!(mutant, Mutant::ListAwaitsTurn | Mutant::CensusSparesDead) => vec![AnyScenario::CrowdQueues],
         Some(76 | 77) => vec![AnyScenario::Crowd],
+        Some(78) => vec![AnyScenario::Workers],
         _ => basic_scenarios(mutant).into_iter().map(AnyScenario::from).collect(),
     }
 }

@@ -31,6 +31,8 @@ const UNSETTLED_US: u64 = 6_000_000;
 /// The manual's intervals between polls for scheduled messages: on a quiet topic, and after a due message.
 const IDLE_POLL_US: u64 = 1_500_000;
 const BUSY_POLL_US: u64 = 1_000_000;
+/// The longest wait of a released entry without faults, in microseconds.
+const RELEASE_US: u64 = 1_000_000;
 /// The allowance for the round trips and rounded timers of a move or a claim, in microseconds.
 const SLACK_US: u64 = 50_000;
 
@@ -197,7 +199,12 @@ impl Waiting {
         };
         // A fault can cost the scan that was under way.
         let Some(since) = self.idle_from(spot.broker, claimable_at.max(self.disturbed_at.unwrap_or(0))) else { return };
-        let (waited, limit) = (scene.at.saturating_sub(since), scan_us(scene.plan));
+        let is_released = Who::named(from).is_none() && self.recovered_by(since).is_none();
+        let (waited, limit) =
+            (scene.at.saturating_sub(since), if is_released { RELEASE_US } else { scan_us(scene.plan) });
+        if waited <= limit && is_released {
+            return verdict.mark("a released entry was claimed within a second");
+        }
         if waited <= limit {
             return verdict.mark("a claim in a crowd was prompt");
         }

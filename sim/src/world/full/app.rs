@@ -13,7 +13,7 @@ use flota_core::topic::Message;
 use super::super::app::{self, Deed};
 use super::super::config;
 use super::outside::Outside;
-use crate::plan::{Consume, Fate, Knobs, Plan};
+use crate::plan::{Consume, Fate, Knobs, Plan, Workers};
 use crate::seen::{Delivered, Given, Hand, Item, Place, What};
 
 /// The handles that every application task holds.
@@ -151,7 +151,15 @@ impl App {
         let work = item.and_then(|item| state.k.plan.work.get(item.0 as usize));
         let intact = item.zip(work).is_some_and(|(item, work)| app::body(item, work) == job.body());
         let fate = work.map_or_else(Fate::default, |work| work.fate);
-        let group = state.plan.consumes.get(sub as usize).map_or(0, |consume| consume.group);
+        let consume = state.plan.consumes.get(sub as usize);
+        let group = consume.map_or(0, |consume| consume.group);
+        let is_broken = state
+            .k
+            .extensions
+            .workers
+            .zip(consume)
+            .is_some_and(|(workers, consume)| workers.breaks(consume, &state.k.plan, state.k.at));
+        let fate = if is_broken && fate != Workers::POISON { Fate::Fails(group) } else { fate };
         let hand = Hand { life: state.life, number: state.next_hand };
         state.next_hand += 1;
         state.under_way += 1;

@@ -1,6 +1,6 @@
 //! A complete service: it takes orders from a topic, reserves stock and charges the customer.
 //!
-//! It shows configuration from the environment, typed jobs, shared state, a call to another service, retries, dead letters,
+//! It shows configuration from the environment, typed jobs, shared state, calls in both directions, retries, dead letters,
 //! logging and a clean shutdown. To try it, start `flota dev` in another terminal, or set `FLOTA_BROKERS` to the address
 //! of a Redis server. Then run:
 //!
@@ -12,6 +12,7 @@
 //! flota send orders '{"id":2,"item":"pear","quantity":50}'     # not in stock: retried, then dead-lettered
 //! flota send orders '{"id":3,"item":"durian","quantity":1}'    # unknown item: dead-lettered immediately
 //! flota dlq list orders
+//! flota call stock apple                                       # 96
 //!
 //! kill $!                     # finishes the orders in progress, then exits
 //! ```
@@ -28,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use flota_tokio::{Job, Options, Reject, Service};
+use flota_tokio::{Job, Options, Reject, Request, Service, Worker};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tracing::{Instrument, info, info_span};
@@ -71,14 +72,19 @@ async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_ansi(io::stdout().is_terminal()).init();
     let shutdown = shutdown_signal().context("installing signal handlers")?;
 
-    // Reads FLOTA_BROKERS, FLOTA_PASSWORD, FLOTA_TLS_CA and the other FLOTA_* variables. Connecting does not wait for a
-    // broker: the client connects and reconnects in the background.
+    // Reads FLOTA_BROKERS, FLOTA_PASSWORD, FLOTA_TLS_CA and the other FLOTA_* variables. The client connects and reconnects
+    // in the background. The wait reports a wrong password or address at startup.
     let client = flota_tokio::connect_with(Options::from_env()?).await?;
+    client.ready_within(Duration::from_secs(10)).await?;
 
     let app = Arc::new(App {
         inventory: Mutex::new(Inventory::sample()),
         payments: client.service("payments").timeout(Duration::from_secs(15)),
     });
+
+    // Other services can ask how many of an item are left.
+    let shared = Arc::clone(&app);
+    let stock = client.service("stock").serve(move |request: Request| available(Arc::clone(&shared), request));
 
     // Every running copy of this service joins the group `fulfilment`, and the copies share the orders.
     let consumer = client
@@ -96,16 +102,13 @@ async fn main() -> anyhow::Result<()> {
             handle(Arc::clone(&app), order).instrument(span)
         });
 
-    // After `stop`, the consumer fetches no more orders, returns the prefetched ones and waits for running handlers.
-    let stopper = consumer.stopper();
-    tokio::spawn(async move {
-        shutdown.await;
-        stopper.stop();
-        info!("shutting down");
-    });
-
+    // After the signal, each runner fetches no more messages, returns the prefetched ones and waits for its handlers.
     info!("waiting for orders");
-    consumer.await?;
+    let signal = async {
+        shutdown.await;
+        info!("shutting down");
+    };
+    Worker::new().with(consumer).with(stock).run_until(signal).await?;
 
     // Flushes any remaining sends and closes the connections.
     let report = client.close(Duration::from_secs(5)).await?;
@@ -133,6 +136,12 @@ async fn handle(app: Arc<App>, order: Order) -> anyhow::Result<()> {
     }
     info!(cents, "order completed");
     Ok(())
+}
+
+/// Answers a call to the service `stock`. The caller receives an error as a failed call.
+async fn available(app: Arc<App>, request: Request) -> anyhow::Result<String> {
+    let inventory = app.inventory.lock().await;
+    Ok(inventory.items.get(request.body()).context("unknown item")?.available.to_string())
 }
 
 struct Inventory {

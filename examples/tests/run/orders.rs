@@ -98,6 +98,7 @@ async fn a_failed_payment_is_retried_and_reserves_stock_once() {
     assert!(orders.wait_for_line("order completed").await.contains("id=1 attempt=2"));
     assert_eq!(orders.log.iter().filter(|line| line.contains("stock reserved left=96")).count(), 1);
     assert!(!orders.log.iter().any(|line| line.contains("left=92")), "{:#?}", orders.log);
+    assert_eq!(orders.client.call("stock", "apple").await.unwrap().content.body, "96");
 
     orders.signal("INT");
     orders.assert_clean_exit().await;

@@ -45,8 +45,8 @@
 //!
 //! | Task | See |
 //! | --- | --- |
-//! | Configure brokers, passwords and TLS | [`Options::from_env`], [`connect_url`], [`Tls`] |
-//! | Shut down cleanly | [`Run`], [`Client::close`] |
+//! | Configure brokers, passwords and TLS | [`Options::from_env`], [`connect_url`], [`Tls`], [`Client::ready_within`] |
+//! | Shut down cleanly | [`Worker`], [`Run`], [`Client::close`] |
 //! | Log and monitor | Install a `tracing` subscriber; [`Client::diagnostics`], [`Stats`] |
 //! | Inspect groups and replay dead letters | [`Admin`] |
 //! | Test without a Redis server | `embedded::Fleet` in the crate `flota-sim` |

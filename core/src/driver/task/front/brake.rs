@@ -3,10 +3,10 @@
 //! A *streak* of failures starts a short pause. It counts first attempts, and retries that no other worker has failed. Each
 //! pause is followed by a *round*, and its first failure decides what comes next:
 //!
-//! - If other workers take the group's messages, the round ends, and the next pause is twice as long. A message that this
-//!   worker has failed before uses no further attempt, unless another worker has failed it since and none is busy.
-//! - Otherwise the messages may really be bad, or every worker is broken. The rounds then double in size with a steady pause,
-//!   so the backlog still reaches the dead letters.
+//! - If other workers take the group's messages, the round ends, and the next pause is twice as long. A failure uses no
+//!   attempt if another worker is busy, or if it repeats this worker's last failure of that message.
+//! - Otherwise, or if idle workers fail them too, the messages may really be bad, or every worker is broken. The rounds then
+//!   double in size with a steady pause, so the backlog still reaches the dead letters.
 //!
 //! One success ends all of this. A streak that ends so raises the length that the next one needs, which keeps a group with
 //! many bad messages at its speed.
@@ -132,9 +132,9 @@ impl Brake {
     pub(super) fn on_failure(&mut self, failure: Circumstances, now: Mono) -> bool {
         let left_at = failure.message.and_then(|message| self.failed.get(message));
         let has_failed_elsewhere = left_at.is_some_and(|attempt| failure.attempt > attempt);
-        let is_suspicious =
-            left_at.is_some() && !failure.is_unwanted && (!has_failed_elsewhere || failure.has_busy_peer);
-        let is_waived = is_suspicious && !self.is_running();
+        let is_own_repeat = left_at.is_some() && !has_failed_elsewhere;
+        let is_wanted = !failure.is_unwanted && (!has_failed_elsewhere || failure.has_busy_peer);
+        let is_waived = is_wanted && !self.is_running() && (is_own_repeat || failure.has_busy_peer);
         if let Some(message) = failure.message {
             let next = failure.attempt.saturating_add((!is_waived).into());
             self.failed.insert(message, if has_failed_elsewhere { 0 } else { next });
@@ -142,15 +142,13 @@ impl Brake {
         // Retries count because a worker may get only a few messages, as when it blocks their keys. One alone shows nothing.
         let counts = match failure.attempt {
             1 => left_at.is_none(),
-            _ => is_suspicious && !has_failed_elsewhere && self.streak > 1,
+            _ => is_wanted && is_own_repeat && self.streak > 1,
         };
         self.streak = self.streak.saturating_add(counts.into());
         match self.state {
             State::Running if self.streak >= self.threshold() => self.back_off(now),
             State::Running | State::Paused { .. } => {}
-            State::Round { since, .. }
-                if !failure.is_unwanted && since.is_none_or(|at| now.since(at) >= ROUND_TIME) =>
-            {
+            State::Round { since, .. } if is_wanted && since.is_none_or(|at| now.since(at) >= ROUND_TIME) => {
                 self.back_off(now);
             }
             State::Round { left: ..=1, .. } => {

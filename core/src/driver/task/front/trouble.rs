@@ -147,7 +147,10 @@ impl Front {
         warning.iter().for_each(|warning| self.reporter.report(warning));
         self.apply_brake(engine, now, sub);
         match decision {
-            Decision::Verdict(verdict) if is_waived => Decision::Waive(verdict),
+            // The message has waited for this attempt already, and another worker should get it during this one's pause.
+            Decision::Verdict(Verdict::Retry { reason, after }) if is_waived && kind != Kind::List => {
+                Decision::Waive(Verdict::Retry { reason, after: after.or(Some(Duration::ZERO)) })
+            }
             _ if is_snoozed => Decision::Snooze(Duration::ZERO),
             decision => decision,
         }

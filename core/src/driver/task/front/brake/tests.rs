@@ -68,6 +68,8 @@ fn a_message_that_also_fails_elsewhere_uses_its_attempts_unless_a_worker_is_busy
     assert!(worker.fail_retry(0, 2, false));
     assert!(worker.fail_retry(0, 3, true));
     assert!(!worker.fail_retry(0, 3, false) && !worker.fail_retry(0, 4, false));
+    assert_eq!(worker.brake.pause, Pauses::MESSAGES.steady);
+    assert!(worker.fail_retry(8, 1, true) && !worker.fail_retry(9, 1, false));
 }
 
 #[test]

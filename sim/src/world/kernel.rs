@@ -221,6 +221,14 @@ impl Kernel {
         self.has_permanent_faults() || self.signing.is_some() || replication.is_some() || planned.is_some()
     }
 
+    /// How long a topic consumer with a subscribe loop of `period_us` stays subscribed this time.
+    ///
+    /// An interrupted handler uses no attempt, so after the faults have healed, a handler gets the time to time out.
+    pub(crate) fn subscribed_us(&self, period_us: u64) -> u64 {
+        let is_healed = period_us > 0 && self.at >= self.plan.heal_at_ms * 1000;
+        period_us + if is_healed { self.plan.knobs.handler_timeout_ms * 1000 } else { 0 }
+    }
+
     /// Whether callers still start new calls.
     pub(crate) fn is_calling(&self) -> bool {
         /// Runs with permanent faults have no clock skew, so calls need not cover every minute boundary.

@@ -202,16 +202,16 @@ impl FastService {
         if self.stopping {
             return;
         }
-        match self.sub_ids.remove(&sub) {
-            Some(id) => {
-                let grace = Duration::from_millis(k.hosts.below(2_000));
-                if self.recorder.unsubscribe(&mut self.engine, now, id, grace).is_ok() {
-                    k.see(self.host(), What::Unsubscribing(sub));
-                }
+        let mut us = self.plan.subscribe_loop_ms * 1000;
+        if let Some(id) = self.sub_ids.remove(&sub) {
+            let grace = Duration::from_millis(k.hosts.below(2_000));
+            if self.recorder.unsubscribe(&mut self.engine, now, id, grace).is_ok() {
+                k.see(self.host(), What::Unsubscribing(sub));
             }
-            None => self.subscribe(k, now, sub),
+        } else {
+            self.subscribe(k, now, sub);
+            us = k.subscribed_us(us);
         }
-        let us = self.plan.subscribe_loop_ms * 1000;
         k.after(us, Event::App(self.index, self.life, AppEvent::Resubscribe(sub)));
     }
 

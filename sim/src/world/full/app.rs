@@ -99,10 +99,11 @@ impl App {
                 return;
             }
             let runs = self.outside.state().k.hosts.chance(500_000);
+            let subscribed_us = self.outside.state().k.subscribed_us(period_us);
             let left = if runs {
-                self.run(sub, &group, &consume, period_us).await
+                self.run(sub, &group, &consume, subscribed_us).await
             } else {
-                self.stream(sub, &group, &consume, period_us).await
+                self.stream(sub, &group, &consume, subscribed_us).await
             };
             if left.is_none() {
                 return;

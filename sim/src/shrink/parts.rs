@@ -43,6 +43,22 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         false
     }
 
+    /// Tries to remove each fault while the others move to the next broker. A fault may be needed only because it
+    /// changes which broker gets a message.
+    pub(super) fn fewer_faults_elsewhere(&mut self) {
+        let brokers = self.best.brokers.len() as u32;
+        let next = |broker: &mut u32| *broker = (*broker + 1) % brokers.max(1);
+        for gone in (0..self.best.faults.len()).rev() {
+            self.attempt(|plan| {
+                plan.faults.remove(gone);
+                plan.faults.iter_mut().for_each(|fault| match &mut fault.what {
+                    Trouble::Partition { brokers, .. } => brokers.iter_mut().for_each(next),
+                    other => other.broker_mut().into_iter().for_each(next),
+                });
+            });
+        }
+    }
+
     /// Halves the hosts, then tries to remove each one. Later hosts are renumbered.
     pub(super) fn fewer_hosts(&mut self) {
         while self.best.brokers.len() > 1 && self.attempt(|plan| halve(plan.brokers.len(), plan, without_broker)) {}

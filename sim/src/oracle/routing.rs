@@ -41,9 +41,8 @@ struct Sender {
     crowded: bool,
     /// Whether a registration reply arrived in this turn. The messages that it releases were routed earlier.
     dealt_before: bool,
-    /// The replies read in this turn after the registration reply. They still counted against the limit when the
-    /// waiting messages were written.
-    read_after: usize,
+    /// The replies read in this turn. They may still have counted against the limit when the turn's commands were queued.
+    read_in_turn: BTreeMap<Line, usize>,
     /// The last probe of each full broker, on the service's clock.
     probed_us: BTreeMap<Address, u64>,
     /// Brokers that have a clone and have been sent to.
@@ -88,10 +87,11 @@ impl Oracle for Routing {
                 if let Some(broker) = scene.lines.get(*line).and_then(|wire| registration(wire, word, scene)) {
                     sender.fairness.on_registration_written(broker, seen.at);
                 }
-                sender.note_room(service, *line, scene, verdict);
+                let read = sender.read_in_turn.get(line).copied().unwrap_or(0);
+                sender.note_room(service, *line, read, scene, verdict);
             }
             News::Answered(line, word) => {
-                sender.read_after += usize::from(sender.dealt_before);
+                *sender.read_in_turn.entry(*line).or_default() += 1;
                 if let Some((broker, accepted_at)) = scene.lines.get(*line).and_then(|wire| send(wire, word, scene)) {
                     sender.fairness.on_ended(broker, accepted_at, seen.at);
                 }
@@ -103,7 +103,7 @@ impl Oracle for Routing {
                     word if is_registration(word) => sender.dealt_before = true,
                     _ => {}
                 }
-                sender.note_room(service, *line, scene, verdict);
+                sender.note_room(service, *line, 0, scene, verdict);
             }
             News::Gone(wire) => {
                 for word in wire.unanswered.iter() {
@@ -186,7 +186,7 @@ impl Sender {
             }
             What::Turn { .. } => {
                 self.conserves(service, seen.at, scene, verdict);
-                self.read_after = 0;
+                self.read_in_turn.clear();
                 if std::mem::take(&mut self.dealt_before) {
                     self.fairness.restart_count();
                 }
@@ -305,10 +305,11 @@ impl Sender {
         }
     }
 
-    /// Tracks connections that reach their pipeline limit, and the moment when all have drained.
-    fn note_room(&mut self, service: u32, line: Line, scene: &Scene<'_>, verdict: &mut Verdict) {
+    /// Tracks connections that reach their pipeline limit, counting `read` answered commands too, and the moment when
+    /// all have drained.
+    fn note_room(&mut self, service: u32, line: Line, read: usize, scene: &Scene<'_>, verdict: &mut Verdict) {
         let most = scene.plan.knobs.pipeline as usize;
-        if scene.lines.get(line).is_some_and(|wire| wire.unanswered.len() + self.read_after >= most) {
+        if scene.lines.get(line).is_some_and(|wire| wire.unanswered.len() + read >= most) {
             if !self.crowded {
                 verdict.mark("a lane was at its limit");
             }

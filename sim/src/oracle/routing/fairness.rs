@@ -34,6 +34,8 @@ struct Share {
     late_at: Option<u64>,
     /// The most lost turns that the broker may still make up.
     owed: u64,
+    /// The most turns that the broker may still skip, because it took a run while the fleet was large.
+    ahead: u64,
     /// When each unanswered registration was written.
     registrations: VecDeque<u64>,
     /// The sends that passed the broker while it had yet to answer a registration. They become `owed` if the reply is
@@ -107,9 +109,11 @@ impl Fairness {
         let behind = self.behind(candidates, continues_turn, now);
         let most = self.brokers.values().map(|share| share.offered).max().unwrap_or(0);
         let share = self.brokers.entry(to).or_default();
-        if behind.contains(&to) {
+        let run = apart(candidates.len()) / 2;
+        if behind.contains(&to) || (run == 0 && share.ahead > 0) {
             share.offered = most;
         }
+        share.ahead = (share.ahead + 1).min(run);
         share.offered += 1;
         let is_busy = !share.unconfirmed.is_empty() || candidates.iter().any(|of| of.broker == to && of.is_asked);
         if continues_turn && is_busy && share.owed > 0 {
@@ -122,12 +126,16 @@ impl Fairness {
         let most = most.max(share.offered);
         for candidate in candidates.iter().filter(|candidate| candidate.broker != to || !continues_turn) {
             let is_behind = behind.contains(&candidate.broker);
+            let share = self.brokers.entry(candidate.broker).or_default();
+            if run == 0 && share.ahead > 0 && share.offered + 1 < most {
+                share.ahead -= 1;
+                share.offered += 1;
+            }
             if is_behind || candidate.is_asked {
-                let share = self.brokers.entry(candidate.broker).or_default();
                 share.offered = most;
                 if is_behind {
                     // In a large fleet, up to a run of rounds can pass between two sends.
-                    share.owed = (share.owed + 1).max(apart(candidates.len()) / 2);
+                    share.owed = (share.owed + 1).max(run);
                 } else {
                     share.passed_while_asked += 1;
                 }

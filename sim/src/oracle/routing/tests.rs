@@ -12,11 +12,15 @@ use crate::world::broker_address;
 
 /// A service with two ready brokers, on lines 0 and 1; messages 0 to 19 without a key; a lane takes four commands.
 fn bench() -> Bench {
-    let mut plan = plan(1, 2, 20);
+    bench_of(2, 20)
+}
+
+fn bench_of(brokers: u32, messages: u64) -> Bench {
+    let mut plan = plan(1, brokers, messages);
     plan.knobs.pipeline = 4;
     let mut bench = Bench::new(plan, |plan| Box::new(Routing::new(plan)));
     bench.service(What::Born(1));
-    for broker in 0..2 {
+    for broker in 0..brokers {
         bench.service(What::Dialled {
             conn: ConnId::from_parts(broker, 0),
             line: Line(broker),
@@ -51,6 +55,7 @@ fn confirm(bench: &mut Bench, item: u32, broker: u32) {
     answer(bench, broker);
     let place = Place { broker: Some(broker), partition: 0, entry: StreamId::MIN };
     bench.service(What::Done { item: Item(item), result: Ok(place) });
+    turn(bench);
 }
 
 fn turn(bench: &mut Bench) {
@@ -111,6 +116,23 @@ fn lost_turns_may_be_made_up_after_the_fleet_changes() {
 }
 
 #[test]
+fn a_broker_may_skip_turns_for_its_run_after_the_fleet_has_shrunk() {
+    let after_rounds = |rounds: u32| {
+        let mut bench = bench_of(8, 60);
+        (0..3).for_each(|item| send(&mut bench, item, 0));
+        (0..3).for_each(|item| confirm(&mut bench, item, 0));
+        full(&mut bench, 7);
+        for item in 0..rounds * 6 {
+            send(&mut bench, 3 + item, 1 + item % 6);
+            confirm(&mut bench, 3 + item, 1 + item % 6);
+        }
+        bench.violated()
+    };
+    assert_eq!(after_rounds(4), NOTHING);
+    assert_eq!(after_rounds(5), [16]);
+}
+
+#[test]
 fn a_fleet_change_resets_the_fairness_count() {
     let mut bench = bench();
     send(&mut bench, 0, 0);
@@ -133,6 +155,19 @@ fn a_full_connection_ends_the_fairness_count() {
     }
     assert_eq!(bench.violated(), NOTHING);
     assert_eq!(bench.hits("a lane was at its limit"), 1);
+}
+
+#[test]
+fn replies_of_the_same_turn_count_towards_a_full_connection() {
+    let mut bench = bench();
+    let other = |bench: &mut Bench| bench.service(What::Wrote { line: Line(1), command: Word::Other("GET"), bytes: 9 });
+    send(&mut bench, 0, 0);
+    confirm(&mut bench, 0, 0);
+    (0..2).for_each(|_| other(&mut bench));
+    answer(&mut bench, 1);
+    (0..2).for_each(|_| other(&mut bench));
+    send(&mut bench, 1, 0);
+    assert_eq!(bench.violated(), NOTHING);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Commands on a server with many unrelated keys, counted with `INFO commandstats`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flota_tokio::topic::{Message, When};
 
-use crate::support::{Redis, calls, client_of, eventually, has_run, require_redis, within};
+use crate::support::{Deadline, Redis, calls, client_of, eventually, has_run, require_redis, within};
 
 const REGISTRY: &str = "streaming:mq:list:imq:q:consumers";
 /// The most `SCAN` calls of one turn. A full scan of the server takes about 100.
@@ -64,6 +64,7 @@ async fn consumers_share_a_bounded_scan_that_reaches_the_leases_of_other_clients
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_consumer_causes_one_full_scan_even_if_memory_is_full() {
     require_redis!();
+    let before_start = Instant::now();
     let servers = crowded();
     let (server, client) = (&servers[0], client_of(&servers).await);
     let deadline_ms = now_ms(server) + 3_000;
@@ -73,8 +74,9 @@ async fn a_silent_consumer_causes_one_full_scan_even_if_memory_is_full() {
     server.ask(&["CONFIG", "SET", "maxmemory", "1"]);
     let mut first = within(client.list("q").subscribe()).await.unwrap();
     for _ in 0..30 {
-        within(first.next()).await.unwrap().done();
+        Deadline::after(Duration::from_secs(70)).run(first.next()).await.unwrap().done();
         assert!(now_ms(server) >= deadline_ms, "a valid lease was requeued");
+        assert!(before_start.elapsed() > Duration::from_secs(30), "the owners had no time to renew after the start");
     }
     eventually(|| server.ask(&["HKEYS", REGISTRY]), |ids| !ids.iter().any(|id| id == "dead" || id == "adopted")).await;
     assert!(scans(server) <= 110 + PAGES * (calls(server, "hgetall").count - 1), "{} scans", scans(server));

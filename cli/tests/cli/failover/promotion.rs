@@ -128,6 +128,8 @@ fn a_server_started_from_a_copied_snapshot_is_a_clone_and_both_are_read() {
     let (original, disk) = (server(&[]), Folder::new());
     let _replica = replica_of(original.address);
     run(&["send", "t", "copied", "--broker", &original.address()], b"").succeeded();
+    // The replica can be in sync before the original has reaped the process that wrote the snapshot.
+    eventually(|| original.info("persistence", "rdb_bgsave_in_progress"), |saving| *saving == 0);
     assert_eq!(original.text(&["SAVE"]), "OK");
     std::fs::copy(original.folder().join("dump.rdb"), disk.path().join("dump.rdb")).unwrap();
     let clone = server(&["--dir", disk.path().to_str().unwrap()]);

@@ -225,7 +225,7 @@ impl Script {
             Self::Dead => "3907b947faa7a710e67a8f51a86bccdf2ee26dce",
             Self::Due => "84ee6642bdebfb95fdbab203953be98b26dfcd94",
             Self::Ensure => "7175e27a9a2bd67614a00ac9c8f7b43684aba2df",
-            Self::Leave => "f812d03c0da5bc9fb2b8b47ef1ccea4aeed1b4b8",
+            Self::Leave => "86a9d4523dfb0053718dfcdb85ecdc0971e3de69",
             Self::ListBack => "09e0b043e55dcffaa1dd311a28fe043e13b9c637",
             Self::ListDelay => "aa10b4ec47d21f466830371a50da5f8c5f670f2d",
             Self::ListDue => "b578c9a29b3f87bd9683cef92dc91b4c320e5843",

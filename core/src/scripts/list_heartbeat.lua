@@ -43,6 +43,7 @@ if has_turn or finished or event == 'connect' then
 end
 if event == 'leave' then
   redis.call('HDEL', key, me, 'turn')
+  redis.call('SET', key .. ':left', '', 'PX', 900000) -- tells monitors that the queue may be between two deploys
   if cursor == '0' then redis.call('HDEL', key, 'cursor') end
 else
   redis.call('HSET', key, me, entry)

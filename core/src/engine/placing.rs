@@ -7,6 +7,12 @@ use crate::mutant::Mutant;
 use crate::output::{Event, KeysMoved, Output, Warning};
 
 impl Engine {
+    /// Sets where the rotation of sends starts. Otherwise processes that send one message would all choose the same broker.
+    #[cfg(feature = "std")]
+    pub(crate) fn start_rotations_at(&mut self, first: u16) {
+        self.producer.start_rotations_at(first.into());
+    }
+
     /// Assigns waiting sends to brokers and emits their commands.
     pub(super) fn place_waiting(&mut self) {
         let mut no_broker = false;

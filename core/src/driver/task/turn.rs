@@ -135,7 +135,12 @@ impl<N: Net> Driver<N> {
         let front = Front::new(&client, &options);
         let now = dialler.net.now();
         let resolver = Resolver::new(&options, seed, now.mono);
-        let engine = Engine::with_options(options, incarnation, seed, now)?;
+        let is_discovered = options.config().discovery.is_some();
+        let mut engine = Engine::with_options(options, incarnation, seed, now)?;
+        if is_discovered {
+            // Discovery finds the brokers in the same order in every process.
+            engine.start_rotations_at(incarnation.0 as u16);
+        }
         let conns = Conns::new();
         let udp = socket.map(|socket| AnnounceSocket::new(socket, gauge, conns.announce_waker()));
         let yield_policy = YieldPolicy::default();

@@ -198,7 +198,7 @@ impl Producer {
             eviction_timer: None,
             has_evicted_topics: false,
             brokers: Table::default(),
-            rotations: Rotations::new(),
+            rotations: Rotations::new(0),
             replication: Replication::new(client_name.into()),
             resends: Resends::default(),
             registry: Registry::default(),

@@ -11,11 +11,13 @@ use crate::session::Balancer;
 pub(super) struct Rotations {
     plain: Balancer,
     replicated: BTreeMap<u32, Balancer>,
+    first: usize,
 }
 
 impl Rotations {
-    pub(super) fn new() -> Self {
-        Self { plain: Balancer::new("sends"), replicated: BTreeMap::new() }
+    /// Each rotation starts at the broker at position `first`, modulo their number.
+    pub(super) fn new(first: usize) -> Self {
+        Self { plain: Balancer::new("sends").starting_at(first), replicated: BTreeMap::new(), first }
     }
 
     /// The rotation of the sends that want this many replicas.
@@ -32,6 +34,14 @@ impl Rotations {
 
     #[inline(never)]
     fn replicated(&mut self, replicas: u32) -> &mut Balancer {
-        self.replicated.entry(replicas).or_insert_with(|| Balancer::new("replicated sends"))
+        self.replicated.entry(replicas).or_insert_with(|| Balancer::new("replicated sends").starting_at(self.first))
+    }
+}
+
+#[cfg(feature = "std")]
+impl super::Producer {
+    /// Call it before the first send.
+    pub(crate) fn start_rotations_at(&mut self, first: usize) {
+        self.rotations = Rotations::new(first);
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Balancer {
     unconfirmed: usize,
     /// The position of the next turn among the available brokers.
     next: usize,
+    /// The position at which the first round starts, modulo the number of brokers.
+    first: usize,
     /// The position and the broker of the current turn.
     current: Option<(usize, BrokerId)>,
     /// The most unconfirmed messages with which a broker gets its turn. `None` if no broker is responsive, so that all
@@ -76,6 +78,7 @@ impl Balancer {
             brokers,
             unconfirmed: 0,
             next: 0,
+            first: 0,
             current: None,
             limit: None,
             since_limit: 0,
@@ -83,6 +86,11 @@ impl Balancer {
             samples: 0,
             averages,
         }
+    }
+
+    /// Starts the first round at another broker than the first.
+    pub(crate) fn starting_at(self, first: usize) -> Self {
+        Self { next: usize::MAX, first, ..self }
     }
 
     /// Chooses one of the `available` brokers, or returns `None` if there is none. The caller reports the message with
@@ -101,7 +109,7 @@ impl Balancer {
         cx: &Cx<'_>,
     ) -> Option<BrokerId> {
         if available.len() < 2 {
-            (self.next, self.threshold) = (available.len(), Threshold::default());
+            (self.next, self.first, self.threshold) = (available.len(), 0, Threshold::default());
             return available.first().copied();
         }
         self.update_threshold(available);
@@ -136,7 +144,7 @@ impl Balancer {
     fn next_turn(&mut self, available: &[BrokerId], usable: impl Fn(BrokerId) -> bool, cx: &Cx<'_>) -> BrokerId {
         loop {
             if self.next >= available.len() {
-                self.next = 0;
+                self.next = core::mem::take(&mut self.first) % available.len();
             }
             // A round of runs is long. With the limit of its start, several slow brokers could take a run each while the
             // fast ones fall idle.

@@ -187,7 +187,7 @@ impl Engine {
         let stalls = Stalls::new(options.settings().stall_after);
         let namespace = options.settings().namespace.as_deref().map(Namespace::new).transpose()?;
         let access = options.settings().access.clone();
-        let announce_port = options.settings().announce_port;
+        let (announce_port, accepts_replicas) = (options.settings().announce_port, options.settings().accepts_replicas);
         let announce_keys = options.key_source().map(KeySource::for_engine).transpose()?;
         let config = options.into_config();
         config.validate()?;
@@ -205,7 +205,9 @@ impl Engine {
             stats: Stats::default(),
             brokers: Brokers {
                 fleet: Fleet::new(&config, seed),
-                links: Links::new(seed, client_name(service, who.0).into(), now.mono).in_namespace(namespace),
+                links: Links::new(seed, client_name(service, who.0).into(), now.mono)
+                    .in_namespace(namespace)
+                    .accepting_replicas(accepts_replicas),
                 placement: Placement::default(),
                 departures: Departures::default(),
                 draining: Draining::default(),

@@ -45,6 +45,8 @@ pub(crate) struct Settings {
     pub(crate) stall_after: Duration,
     pub(crate) namespace: Option<alloc::string::String>,
     pub(crate) access: AccessTable,
+    /// Whether replicas become ready, so that the doctor can read their settings.
+    pub(crate) accepts_replicas: bool,
     pub(crate) announce_port: AnnouncePort,
     pub(crate) announce_keys: Option<KeySource>,
     #[cfg(feature = "std")]
@@ -67,6 +69,7 @@ impl Options {
             stall_after: Duration::from_secs(5),
             namespace: None,
             access: AccessTable::default(),
+            accepts_replicas: false,
             announce_port: AnnouncePort::default(),
             announce_keys: None,
             #[cfg(feature = "std")]

@@ -33,6 +33,10 @@ pub(crate) fn is_maxclients(text: &str) -> bool {
     text.contains("max number of clients")
 }
 
+pub(crate) fn is_protected_mode(text: &str) -> bool {
+    text.starts_with("DENIED") && text.contains("protected mode")
+}
+
 pub(crate) fn for_connection(why: &Unready) -> &'static str {
     if let Some(remedy) = for_descriptors(&why.detail) {
         return remedy;
@@ -46,6 +50,9 @@ pub(crate) fn for_connection(why: &Unready) -> &'static str {
         UnreadyReason::NotRedis => "check that the address belongs to a single Redis or Valkey server",
         UnreadyReason::Loading => "wait until the server has loaded its data",
         UnreadyReason::Replica => "use the primary's address, or promote this replica",
+        UnreadyReason::Auth if is_protected_mode(&why.detail) => {
+            "give the server a password with `requirepass`, which ends its protected mode, and pass that password"
+        }
         UnreadyReason::Auth => "check the user name, the password and the user's ACL",
         UnreadyReason::Tls => "check the TLS settings of client and server",
         UnreadyReason::Oom => MEMORY,

@@ -21,6 +21,7 @@ mod queues;
 mod remove;
 mod reports;
 mod retain;
+mod roster;
 mod scheduled;
 mod scheduled_list;
 mod scope;
@@ -59,6 +60,7 @@ pub use newest::NewestDeadLetters;
 pub use preview::Discarded;
 pub use reports::{GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 pub use retain::Retained;
+pub use roster::{RosterEntry, RosterState};
 pub use scheduled_list::{ScheduledMessage, ScheduledSelection};
 pub(super) use scope::Shared;
 pub use snapshot::{

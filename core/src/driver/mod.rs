@@ -41,7 +41,7 @@ pub use admin::{
     BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
     ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
-pub use admin::{Doctor, Finding};
+pub use admin::{Doctor, Finding, RosterEntry, RosterState};
 pub use admin::{ScheduledMessage, ScheduledSelection};
 pub use alarm::{Alarm, Timer};
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
@@ -87,7 +87,7 @@ pub mod app {
         BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
         ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
     };
-    pub use super::{Doctor, Finding, Health, HealthStatus};
+    pub use super::{Doctor, Finding, Health, HealthStatus, RosterEntry, RosterState};
     pub use super::{InvalidRate, NoBrokerReady, ScheduledMessage, ScheduledSelection, Worker};
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};

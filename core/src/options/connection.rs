@@ -132,6 +132,14 @@ impl Options {
         Ok(config)
     }
 
+    /// The options for a silent client that reads the settings of `replica`, with the URL of the broker `like`.
+    pub(crate) fn for_replica(&self, like: &Endpoint, replica: &Endpoint) -> Self {
+        let mut options = self.for_addresses(like, [replica.clone()].into()).tracing(false);
+        options.settings.connection.tls_brokers.extend(self.uses_tls(like).then(|| replica.clone()));
+        (options.settings.accepts_replicas, options.config.announce) = (true, None);
+        options
+    }
+
     /// The options for contacting these addresses of the configured host `name`, and nothing else.
     pub(crate) fn for_addresses(&self, name: &Endpoint, addresses: Vec<Endpoint>) -> Self {
         let mut options = self.clone();

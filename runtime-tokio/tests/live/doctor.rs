@@ -67,7 +67,7 @@ async fn unsafe_settings_are_reported_with_their_fix() {
     assert_eq!(findings[0].broker(), Some(&servers[0].address.into()));
     expect(&findings[..1], Level::Error, "eviction_policy", "`CONFIG SET maxmemory-policy noeviction`");
     expect(&findings, Level::Warn, "no_persistence", "a restart loses every message");
-    expect(&findings, Level::Warn, "memory_unlimited", "`CONFIG SET maxmemory SIZE`");
+    expect(&findings, Level::Warn, "memory_unlimited", "`CONFIG SET maxmemory ");
     expect(&findings, Level::Warn, "connections_nearly_full", "of 5 connections");
 }
 
@@ -128,7 +128,7 @@ async fn waiting_messages_are_explained() {
     let servers = [Redis::with(&SAFE)];
     let (server, client) = (&servers[0], client_of(&servers).await);
     let mut consumers = Vec::new();
-    for topic in ["stuck", "stopped", "paused"] {
+    for topic in ["running", "stopped", "paused"] {
         // The id dates the message to 1970.
         server.ask(&["XADD", &stream(topic, 0), "1-1", "payload", "old"]);
         let mut jobs = within(client.topic(topic).group("g").subscribe()).await.unwrap();
@@ -152,7 +152,7 @@ async fn waiting_messages_are_explained() {
         }
     })
     .await;
-    expect(&findings, Level::Warn, "old_pending", "group g of topic stuck");
+    assert!(findings.iter().all(|finding| finding.topic() != Some("running")), "{findings:#?}");
     assert!(
         findings.iter().any(|finding| (finding.code(), finding.topic()) == ("no_consumers", Some("stopped"))),
         "{findings:#?}"
@@ -160,8 +160,9 @@ async fn waiting_messages_are_explained() {
     expect(&findings, Level::Warn, "group_paused", "`flota groups resume paused g`");
     expect(&findings, Level::Info, "no_consumers", "topic unread has 1 message and no consumer group");
     expect(&findings, Level::Info, "scheduled_overdue", "topic later");
-    server.ask(&["ZADD", "streaming:mq:delay:later", "1", "0"]);
-    expect(&examine(&client).await, Level::Warn, "scheduled_overdue", "topic later");
+    let item = server.ask(&["ZRANGE", "streaming:mq:delay:later:0", "0", "0"]).remove(0);
+    server.ask(&["ZADD", "streaming:mq:delay:later:0", "1", &item]);
+    expect(&examine(&client).await, Level::Error, "scheduled_overdue", "topic later");
 }
 
 #[tokio::test]

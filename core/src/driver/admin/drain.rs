@@ -33,6 +33,7 @@ use core::time::Duration;
 use self::inventory::{Inventory, Topic};
 use self::order::Unordered;
 pub use self::preview::DrainPreview;
+pub(super) use self::replicas::Replicas;
 use self::settings::Settings;
 use self::targets::{History, Targets};
 use super::scope::{is_outage, join_all};
@@ -43,7 +44,7 @@ use crate::driver::client::Error;
 use crate::key;
 use crate::list::PREFIX;
 use crate::mutant::Mutant;
-use crate::reply::{Reply, View};
+use crate::reply::Reply;
 use crate::sync::Mutex;
 
 /// The time after which every producer has seen the mark and its earlier sends have arrived. Producers renew a
@@ -207,6 +208,7 @@ impl Admin {
     pub async fn cancel_drain(&self, broker: &Endpoint) -> Result<bool, Error> {
         let source = Drain::new(self, broker).source().await?;
         let deleted = source.read(words(["DEL", key::DRAINING]), parse::number).await?;
+        drop(self.set_drained(&source, false).await);
         Ok(deleted > 0)
     }
 
@@ -271,7 +273,7 @@ impl Drain {
     /// Returns the broker's remaining contents. Call it periodically until [`Drained::is_empty`].
     ///
     /// The broker first gets the groups, resets and pauses that only other brokers know, because they decide which of its
-    /// messages are unprocessed.
+    /// messages are unprocessed. An empty broker leaves the [roster](Admin::roster).
     ///
     /// # Errors
     ///
@@ -284,7 +286,12 @@ impl Drain {
         }
         self.disconnect_stragglers().await?;
         // Keys are examined one after the other, so one pass can miss a message that a consumer moves between two of them.
-        self.look_once().await
+        let now = self.look_once().await?;
+        if now.is_empty() {
+            // Without the record, monitors warn about the broker when it stops. No message depends on it.
+            drop(self.admin.set_drained(&self.source().await?, true).await);
+        }
+        Ok(now)
     }
 
     /// Gives the other brokers everything besides messages that would be lost with this one: the groups, pauses, partition count
@@ -501,16 +508,7 @@ impl Broker {
 
     /// The latest due time in a sorted set, by the broker's clock.
     async fn last_due(&self, items: &key::Key) -> Result<u64, Error> {
-        let due = |reply: &Reply| {
-            let score = reply.view().items()?.flat_map(flat).nth(1);
-            let text = score.and_then(|score| score.as_str()?.split('.').next()?.parse().ok());
-            Some(text.or_else(|| score.and_then(View::as_int).and_then(|n| n.try_into().ok())).unwrap_or(0))
-        };
-        self.read(words(["ZREVRANGE", items.as_str(), "0", "0", "WITHSCORES"]), due).await
+        let last = self.read(words(["ZREVRANGE", items.as_str(), "0", "0", "WITHSCORES"]), parse::first_score).await?;
+        Ok(last.unwrap_or(0))
     }
-}
-
-/// Flattens a `WITHSCORES` item: RESP3 returns pairs, and RESP2 a flat list.
-fn flat(view: View<'_>) -> Vec<View<'_>> {
-    view.items().map_or_else(|| alloc::vec![view], Iterator::collect)
 }

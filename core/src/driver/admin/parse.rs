@@ -47,6 +47,18 @@ pub(super) fn pairs(reply: &Reply) -> Option<Vec<(&str, &str)>> {
     Some(reply.view().pairs()?.filter_map(|(name, value)| Some((name.as_str()?, value.as_str()?))).collect())
 }
 
+/// The integer part of the first score in a `WITHSCORES` reply, if it has one.
+pub(super) fn first_score(reply: &Reply) -> Option<Option<u64>> {
+    let score = reply.view().items()?.flat_map(flat).nth(1);
+    let text = score.and_then(|score| score.as_str()?.split('.').next()?.parse().ok());
+    Some(text.or_else(|| score.and_then(unsigned)))
+}
+
+/// Flattens a `WITHSCORES` item: RESP3 returns pairs, and RESP2 a flat list.
+fn flat(view: View<'_>) -> Vec<View<'_>> {
+    view.items().map_or_else(|| alloc::vec![view], Iterator::collect)
+}
+
 /// `XPENDING key group`: the oldest pending entry, if there is one.
 pub(super) fn oldest_pending(reply: &Reply) -> Option<Option<StreamId>> {
     let oldest = reply.view().items()?.nth(1)?;

@@ -7,11 +7,12 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::future::poll_fn;
 use core::pin::pin;
+use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 use core::time::Duration;
 
 use super::{Admin, Broker};
-use crate::config::{Endpoint, Placement};
+use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::driver::certificates::Certificates;
 use crate::driver::client::{BrokerInfo, Error};
@@ -32,13 +33,14 @@ const DISCOVERY: Duration = Duration::from_millis(1_200);
 pub(in crate::driver) struct Shared {
     send_init: Duration,
     connect: Duration,
-    pub(super) placement: Placement,
     pub(super) namespace: Option<String>,
     /// The ACL user, if it is the same for all brokers.
     pub(super) user: Option<String>,
     pub(super) certificates: Arc<Certificates>,
-    pub(super) service: Option<String>,
     pub(super) mutant: Option<Mutant>,
+    /// The client's options, for the doctor's connections to replicas.
+    pub(super) options: Options,
+    pub(super) has_awaited_roster: AtomicBool,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
 }
@@ -51,8 +53,8 @@ impl Shared {
         let (user, certificates) = (super::doctor::configured_user(options), Arc::new(Certificates::new()));
         let reported = Mutex::new(BTreeSet::new());
         let mutant = Mutant::ALL.iter().copied().find(|mutant| config.is_mutant(*mutant));
-        let (placement, service) = (config.placement, config.service.clone());
-        Self { send_init, connect, placement, service, namespace, user, certificates, mutant, reported }
+        let (options, has_awaited_roster) = (options.clone(), AtomicBool::new(false));
+        Self { send_init, connect, namespace, user, certificates, mutant, options, has_awaited_roster, reported }
     }
 
     pub(in crate::driver) fn certificates(&self) -> Arc<Certificates> {
@@ -117,6 +119,9 @@ impl Admin {
         if let Some(joined) = first_announced {
             let listened = self.client.inspect().await?.at.since(joined);
             self.wait(DISCOVERY.min(shared.send_init).saturating_sub(listened), |_| false).await?;
+            if !shared.has_awaited_roster.load(Ordering::Relaxed) {
+                self.wait_for_roster(shared.send_init).await?;
+            }
         }
         let is_known = |info: &BrokerInfo| info.ready || info.leaving || info.unready.is_some();
         self.wait(shared.connect.min(shared.send_init), |fleet| fleet.iter().all(is_known)).await.map(drop)

@@ -3,12 +3,14 @@
 //! `inventory` finds a broker's keys, `shard` reads them, and `merge` sums the brokers' shards. `monitor` adds the
 //! server figures and everything that needs an earlier snapshot.
 
+mod attendance;
 mod inventory;
 mod merge;
 mod model;
 mod monitor;
 mod rates;
 mod reader;
+mod requests;
 mod server;
 mod shard;
 mod topic;
@@ -22,6 +24,7 @@ pub use self::model::{
 };
 pub use self::monitor::Monitor;
 pub(super) use self::reader::Reader;
+pub(super) use self::requests::Requests;
 use self::shard::Shard;
 use super::{Access, Admin, Broker, check};
 use crate::driver::client::Error;

@@ -19,6 +19,9 @@ use crate::id::ConnId;
 use crate::output::UnreadyReason;
 use crate::reply::{ErrorClass, ErrorReply, Reply, View};
 
+/// Replaces the server's reply, which is a page long.
+const PROTECTED_MODE: &str = "DENIED: the server is in protected mode, and accepts connections only from its own host";
+
 impl Links {
     /// Handles the reply to a command that the connection layer sent for its own purposes.
     pub(super) fn on_own(&mut self, id: ConnId, own: Own, reply: &Reply, cx: &mut Cx<'_>) {
@@ -81,6 +84,7 @@ impl Links {
                 self.emit(id, Command::SetName(name), Route::Own(Own::SetName), cx);
             }
             _ if remedy::is_maxclients(error.text()) => self.fail(id, UnreadyReason::Closed, error.text(), cx),
+            _ if remedy::is_protected_mode(error.text()) => self.fail(id, UnreadyReason::Auth, PROTECTED_MODE, cx),
             class => self.fail(id, refusal_reason(class), without_arguments(error.text()), cx),
         }
     }
@@ -202,6 +206,11 @@ impl Links {
         let Some(conn) = self.conns.get_mut(id) else { return };
         let facts = conn.facts.take().map(|facts| *facts).unwrap_or_default();
         let broker = conn.broker;
+        if self.accepts_replicas {
+            conn.enter(Phase::Ready, cx.now.mono);
+            conn.facts = Some(facts.into());
+            return self.make_ready(id, cx);
+        }
         if let Some(replica) = as_replica(&facts) {
             self.on_replica(broker, replica, cx);
         }

@@ -64,6 +64,7 @@ pub(crate) struct Links {
     started: Mono,
     /// Some server has been seen to have or to be a replica.
     has_replicas: bool,
+    accepts_replicas: bool,
     /// The brokers whose hold may end at the next handshake or loss; see [`succession`].
     held: Vec<BrokerId>,
 }
@@ -141,6 +142,7 @@ impl Links {
             credentials_changed: None,
             started,
             has_replicas: false,
+            accepts_replicas: false,
             held: Vec::new(),
         }
     }
@@ -148,6 +150,11 @@ impl Links {
     /// Applies a namespace to every command and reply.
     pub(crate) fn in_namespace(self, namespace: Option<Namespace>) -> Self {
         Self { namespace, ..self }
+    }
+
+    /// Sets whether a replica becomes ready like a primary.
+    pub(crate) fn accepting_replicas(self, accepts_replicas: bool) -> Self {
+        Self { accepts_replicas, ..self }
     }
 
     /// Connects to a new member.

@@ -1,18 +1,21 @@
 //! Checks that brokers exist and can be read.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::Finding;
 use super::settings::SAVE_HINT;
-use super::text::{Commands, count};
-use crate::diagnostic::{Level, remedy};
+use super::text::{Commands, count, duration};
+use crate::diagnostic::{Diagnostic, Level, SignatureRefusals, remedy};
 use crate::driver::admin::{BrokerSnapshot, BrokerState, Snapshot};
 use crate::driver::client::BrokerInfo;
 use crate::output::UnreadyReason;
 use crate::reply::ErrorClass;
 
+/// The longest interval between two announcements.
+const REFUSAL_MS: u64 = 60_000;
 const FROZEN_HINT: &str = "check whether the server is frozen, swapping or running a slow script, and the network path to \
                            it; restart it with its data if it stays silent";
 
@@ -22,8 +25,10 @@ pub(super) fn check(snapshot: &Snapshot, fleet: &[BrokerInfo], commands: &Comman
         let member = fleet.iter().find(|member| member.id == broker.id);
         let found = match broker.state {
             BrokerState::Unavailable if is_denied(broker) => [denied(broker)].into(),
+            BrokerState::Unavailable if broker.is_retired => [retired()].into(),
             BrokerState::Unavailable => unavailable(broker, member),
-            BrokerState::Vanished => [vanished(broker)].into(),
+            BrokerState::Vanished => [vanished(broker, snapshot.taken_ms, commands)].into(),
+            BrokerState::Draining if broker.cause.is_some() => withdrawn(broker).into_iter().collect(),
             BrokerState::Draining => [draining(broker, commands)].into(),
             BrokerState::Ready | BrokerState::Full => continue,
         };
@@ -62,8 +67,11 @@ fn no_broker(snapshot: &Snapshot, commands: &Commands) -> Option<Finding> {
     } else if read.peek().is_none() {
         ("no broker is available, so no message can be sent or consumed", "bring a broker back, or add one".into())
     } else if read.all(|broker| broker.state == BrokerState::Draining) {
-        let cancel = commands.flota("drain", &["ADDRESS"], &["--cancel"]);
-        ("every available broker is draining, so no message can be sent", format!("add a broker, or run {cancel}"))
+        let marked = snapshot.brokers.iter().find(|it| it.state == BrokerState::Draining && it.cause.is_none());
+        let cancel =
+            marked.map(|it| format!("run {}", commands.flota("drain", &[&it.address.to_string()], &["--cancel"])));
+        let hint = format!("add a broker, or {}", cancel.as_deref().unwrap_or("start the announcers again"));
+        ("every available broker is draining or withdrawn, so no message can be sent", hint)
     } else {
         return None;
     };
@@ -79,7 +87,7 @@ fn unavailable(broker: &BrokerSnapshot, member: Option<&BrokerInfo>) -> Vec<Find
     }
     let waiting = match (broker.read_ms, broker.counts.unprocessed) {
         _ if remedy::is_maxclients(cause) => "it has reached maxclients, so only connected services can use it".into(),
-        (Some(_), 0) => "it held no unprocessed messages when it was last read".into(),
+        (Some(_), 0) => "it was empty when it was last read".into(),
         (Some(_), messages) => format!("{} cannot be consumed until it returns", count(messages, "message")),
         (None, _) => String::from("its messages cannot be consumed until it returns"),
     };
@@ -110,19 +118,48 @@ fn denied(broker: &BrokerSnapshot) -> Finding {
     Finding::new(Level::Error, "missing_permission", message, hint)
 }
 
-fn vanished(broker: &BrokerSnapshot) -> Finding {
-    let cause = broker.cause.as_deref().unwrap_or("it left the fleet");
-    let message =
-        format!("the broker vanished with {} ({cause})", count(broker.counts.unprocessed, "unprocessed message"));
-    let hint =
-        "start the server again with its data and its announcer; without that data, the messages must be sent again";
-    Finding::new(Level::Error, "broker_vanished", message, hint)
+fn retired() -> Finding {
+    let message = "the broker was drained, and has stopped";
+    Finding::new(Level::Info, "broker_draining", message, "remove it from the broker lists within an hour")
+}
+
+fn vanished(broker: &BrokerSnapshot, now_ms: u64, commands: &Commands) -> Finding {
+    let (cause, address) = (broker.cause.as_deref().unwrap_or("it left the fleet"), broker.address.to_string());
+    let age = duration(now_ms.saturating_sub(broker.read_ms.unwrap_or(now_ms)));
+    let (level, message) = match broker.counts.unprocessed {
+        0 => {
+            (Level::Warn, format!("the broker vanished, and may have received messages after its last count {age} ago"))
+        }
+        left => (
+            Level::Error,
+            format!("the broker vanished with {}, counted {age} ago", count(left, "unprocessed message")),
+        ),
+    };
+    let hint = format!(
+        "start the server with its data and its announcer; {} shows its error. If it is gone for good, send its messages \
+         again and run {}",
+        commands.doctor_on(&address),
+        commands.flota("roster remove", &[&address], &[])
+    );
+    Finding::new(level, "broker_vanished", format!("{message} ({cause})"), hint)
+}
+
+/// Services that start later will not find the broker, and neither will another doctor.
+fn withdrawn(broker: &BrokerSnapshot) -> Option<Finding> {
+    let left = Some(broker.counts.unprocessed).filter(|left| *left > 0)?;
+    let message = format!(
+        "the broker is no longer announced, and has {}, which only consumers that are still connected can read",
+        count(left, "unprocessed message")
+    );
+    Some(Finding::new(Level::Error, "broker_vanished", message, "start its announcer again"))
 }
 
 fn draining(broker: &BrokerSnapshot, commands: &Commands) -> Finding {
     let address = broker.address.to_string();
-    let message =
-        format!("the broker is draining, with {} left", count(broker.counts.unprocessed, "unprocessed message"));
+    let message = match broker.counts.unprocessed {
+        0 => "the broker is draining, and is empty".into(),
+        left => format!("the broker is draining, with {} left", count(left, "unprocessed message")),
+    };
     let (finish, cancel) =
         (commands.flota("drain", &[&address], &[]), commands.flota("drain", &[&address], &["--cancel"]));
     let hint = format!("stop it once {finish} has finished, or return it to service with {cancel}");
@@ -136,7 +173,27 @@ pub(super) fn missing(snapshot: &Snapshot, expected: usize) -> Option<Finding> {
         "found {found} of {expected} expected broker{plural}: a missing broker is frozen, stopped or not announced, and \
          its messages cannot be consumed"
     );
-    let hint =
-        "run `flota doctor --broker ADDRESS` on the missing broker to see its error, and check its announcer's log";
+    let hint = "pass the missing broker's address to --broker to see its error, and check its announcer's log";
     (found < expected).then(|| Finding::new(Level::Error, "brokers_missing", message, hint))
+}
+
+/// When the number of refused announcements last rose, so that a corrected key ends the finding.
+#[derive(Debug, Default)]
+pub(super) struct Refusals(BTreeMap<usize, (u64, u64)>);
+
+impl Refusals {
+    pub(super) fn check(&mut self, refusals: &[SignatureRefusals], now_ms: u64) -> Vec<Finding> {
+        let recent = refusals.iter().filter(|refused| {
+            let last = self.0.entry(refused.fault() as usize).or_default();
+            if last.0 != refused.count() {
+                *last = (refused.count(), now_ms);
+            }
+            now_ms.abs_diff(last.1) < REFUSAL_MS
+        });
+        let finding = |refused: Diagnostic| {
+            let hint = refused.remedy().unwrap_or("see `flota watch`");
+            Finding::new(Level::Warn, "announcement_refused", refused.message(), hint)
+        };
+        recent.map(SignatureRefusals::diagnostic).map(finding).collect()
+    }
 }

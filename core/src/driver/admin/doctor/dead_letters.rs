@@ -65,7 +65,7 @@ pub(super) fn check(
     let dead = Some(topic.counts.dead).filter(|dead| *dead > 0)?;
     if topic.kind == TopicKind::Queue {
         let message = format!("{} has {}", text::topic(topic), count(dead, "rejected message"));
-        let list = commands.key(&format!("streaming:mq:list:{}:{}:rejected", crate::list::PREFIX, topic.name));
+        let list = commands.key(&format!("streaming:mq:list:{}:{}:rejected", snapshot.queue_prefix, topic.name));
         let hint = format!("inspect them with `LRANGE {list} 0 9` on each broker, and delete that key afterwards");
         return Some(Finding::new(Level::Warn, "dead_letters", message, hint).of(topic, None, dead));
     }

@@ -9,7 +9,7 @@ use core::fmt;
 
 use crate::config::Endpoint;
 use crate::diagnostic::{Diagnostic, Level};
-use crate::driver::admin::{BrokerSnapshot, GroupSnapshot, TopicSnapshot};
+use crate::driver::admin::{BrokerSnapshot, GroupSnapshot, TopicKind, TopicSnapshot};
 
 /// The most findings of one code that are listed individually.
 pub(super) const PER_CODE: usize = 20;
@@ -22,6 +22,7 @@ pub(super) const PER_CODE: usize = 20;
 pub struct Finding {
     diagnostic: Diagnostic,
     topic: Option<String>,
+    kind: Option<TopicKind>,
     group: Option<String>,
     /// Orders the findings of one level and code, largest first. Usually a number of messages.
     weight: u64,
@@ -47,10 +48,16 @@ impl Finding {
         self.diagnostic.broker()
     }
 
-    /// The affected topic or list queue, if any. Treat the name as untrusted text.
+    /// The affected topic, list queue or service, if any. Treat the name as untrusted text.
     #[must_use]
     pub fn topic(&self) -> Option<&str> {
         self.topic.as_deref()
+    }
+
+    /// The kind of the affected [`topic`](Self::topic). `None` for a service.
+    #[must_use]
+    pub fn topic_kind(&self) -> Option<TopicKind> {
+        self.kind
     }
 
     /// The affected consumer group, if any. Treat the name as untrusted text.
@@ -73,7 +80,7 @@ impl Finding {
 
     pub(super) fn new(level: Level, code: &'static str, message: impl AsRef<str>, hint: impl AsRef<str>) -> Self {
         let diagnostic = Diagnostic::info(code, message).with_level(level).with_remedy(hint);
-        Self { diagnostic, topic: None, group: None, weight: 0 }
+        Self { diagnostic, topic: None, kind: None, group: None, weight: 0 }
     }
 
     /// Reports that `checks` could not be made.
@@ -87,7 +94,11 @@ impl Finding {
 
     pub(super) fn of(self, topic: &TopicSnapshot, group: Option<&GroupSnapshot>, weight: u64) -> Self {
         let group = group.map(|group| group.name.clone()).filter(|name| !name.is_empty());
-        Self { topic: Some(topic.name.clone()), group, weight, ..self }
+        Self { topic: Some(topic.name.clone()), kind: Some(topic.kind), group, weight, ..self }
+    }
+
+    pub(super) fn of_service(self, name: &str, weight: u64) -> Self {
+        Self { topic: Some(name.into()), weight, ..self }
     }
 }
 
@@ -97,21 +108,22 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Sorts by severity, and replaces the findings of a code beyond [`PER_CODE`] with one that counts them.
-pub(super) fn rank(mut findings: Vec<Finding>) -> Vec<Finding> {
+/// Sorts by severity, and replaces the findings of a code beyond [`PER_CODE`] with one that counts them. Also
+/// returns the replaced findings.
+pub(super) fn rank(mut findings: Vec<Finding>) -> (Vec<Finding>, Vec<Finding>) {
     findings.sort_by_key(|finding| (Reverse(finding.level()), finding.code(), Reverse(finding.weight)));
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     findings.iter().for_each(|finding| *counts.entry(finding.code()).or_default() += 1);
-    let mut listed: BTreeMap<&str, usize> = BTreeMap::new();
-    let limit = |finding: Finding| {
-        let (code, position) = (finding.code(), listed.entry(finding.code()).or_default());
+    let (mut listed, mut unlisted, mut positions) = (Vec::new(), Vec::new(), BTreeMap::<&str, usize>::new());
+    for finding in findings {
+        let (code, position) = (finding.code(), positions.entry(finding.code()).or_default());
         *position += 1;
         if *position == PER_CODE + 1 {
             let rest = counts.get(code).map_or(0, |count| count - PER_CODE);
             let message = format!("{rest} more with the code {code}, not listed");
-            return Some(Finding::new(finding.level(), code, message, "fix the listed ones, then check again"));
+            listed.push(Finding::new(finding.level(), code, message, "fix the listed ones, then check again"));
         }
-        (*position <= PER_CODE).then_some(finding)
-    };
-    findings.into_iter().filter_map(limit).collect()
+        if *position <= PER_CODE { &mut listed } else { &mut unlisted }.push(finding);
+    }
+    (listed, unlisted)
 }

@@ -159,7 +159,7 @@ pub(super) fn check(
         .filter_map(|(purpose, level, effect)| acl.missing(access, purpose, level, effect))
         .collect();
     if broker.denied.contains("CLIENT LIST") {
-        let cause = "the broker denies CLIENT LIST, so a consumer counts as running for a minute after its last read";
+        let cause = "the broker denies CLIENT LIST, so a consumer counts as running for 30 s after its last read";
         findings.push(Finding::skipped("which consumers are connected", cause, acl.hint(&["+client|list".into()])));
     }
     let mut others = broker.denied.iter().map(String::as_str);

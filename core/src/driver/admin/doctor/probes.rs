@@ -13,14 +13,12 @@ use super::brokers::answers;
 use super::dead_letters::{self, Sample};
 use super::entry_ids::{self, Ahead};
 use super::finding::PER_CODE;
-use super::groups::RESTART_MS;
 use super::permissions::{self, Access};
 use super::settings::{self, Settings};
 use crate::driver::admin::scope::join_all;
 use crate::driver::admin::{Admin, Broker, BrokerSnapshot, Snapshot, TopicKind, TopicSnapshot, words};
 use crate::driver::message::Message;
 use crate::id::BrokerId;
-use crate::key;
 use crate::reply::Reply;
 
 /// How long an answer is reused.
@@ -29,7 +27,7 @@ const FRESH_MS: u64 = 30_000;
 const CHANGED_FRESH_MS: u64 = 2_000;
 /// A broker can freeze after the snapshot. Its probes and those of its topics run concurrently under this limit.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The most topics that are probed for dead letters, and for scheduled messages. It covers all that are listed.
+/// The most topics that are probed for dead letters. It covers all that are listed.
 const TOPICS: usize = 2 * PER_CODE;
 
 #[derive(Debug, Default)]
@@ -51,8 +49,6 @@ pub(super) struct TopicProbe {
     taken_ms: u64,
     dead_count: u64,
     pub(super) dead: Vec<Sample>,
-    /// Whether a scheduled message has been due for longer than a restart takes.
-    pub(super) is_long_overdue: bool,
 }
 
 impl Probes {
@@ -79,46 +75,38 @@ impl Probes {
                 probe.dead_count != topic.counts.dead && now_ms.abs_diff(probe.taken_ms) >= CHANGED_FRESH_MS
             })
         };
-        let topics: Vec<&TopicSnapshot> = suspects(snapshot).into_values().filter(is_due).collect();
+        let topics: Vec<&TopicSnapshot> = suspects(snapshot).into_iter().filter(is_due).collect();
         let probe = async |(broker, state): &(Broker, &BrokerSnapshot)| {
             let is_due = !self.brokers.contains_key(&state.id) && !settings::is_embedded(state);
             let work = async {
                 let own = if is_due { Some(probe_broker(broker, state, snapshot).await) } else { None };
                 (own, join_all(topics.iter().map(|topic| probe_topic(broker, state, topic, now_ms)).collect()).await)
             };
-            within(admin, TIMEOUT, work).await.unwrap_or_default()
+            within(admin, work).await.unwrap_or_default()
         };
         let results = join_all(brokers.iter().map(probe).collect()).await;
         for topic in &topics {
-            let empty = TopicProbe {
-                taken_ms: now_ms,
-                dead_count: topic.counts.dead,
-                dead: Vec::new(),
-                is_long_overdue: false,
-            };
+            let empty = TopicProbe { taken_ms: now_ms, dead_count: topic.counts.dead, dead: Vec::new() };
             self.topics.insert(topic.name.clone(), empty);
         }
         for ((_, state), (own, shards)) in brokers.iter().zip(results) {
             self.brokers.extend(own.map(|own| (state.id, own)));
-            for (topic, (dead, is_long_overdue)) in topics.iter().zip(shards) {
+            for (topic, dead) in topics.iter().zip(shards) {
                 if let Some(probe) = self.topics.get_mut(&topic.name) {
                     probe.dead.extend(dead);
-                    probe.is_long_overdue |= is_long_overdue;
                 }
             }
         }
     }
 }
 
-/// The topics with the most dead letters and the most overdue scheduled messages.
-fn suspects(snapshot: &Snapshot) -> BTreeMap<&str, &TopicSnapshot> {
-    let largest = |count: fn(&TopicSnapshot) -> u64| {
-        let mut topics: Vec<_> =
-            snapshot.topics.iter().filter(|topic| topic.kind == TopicKind::Topic && count(topic) > 0).collect();
-        topics.sort_by_key(|topic| Reverse(count(topic)));
-        topics.into_iter().take(TOPICS).map(|topic| (topic.name.as_str(), topic))
-    };
-    largest(|topic| topic.counts.dead).chain(largest(|topic| topic.counts.overdue)).collect()
+/// The topics with the most dead letters.
+fn suspects(snapshot: &Snapshot) -> Vec<&TopicSnapshot> {
+    let mut topics: Vec<_> =
+        snapshot.topics.iter().filter(|topic| topic.kind == TopicKind::Topic && topic.counts.dead > 0).collect();
+    topics.sort_by_key(|topic| Reverse(topic.counts.dead));
+    topics.truncate(TOPICS);
+    topics
 }
 
 async fn probe_broker(broker: &Broker, state: &BrokerSnapshot, snapshot: &Snapshot) -> BrokerProbe {
@@ -132,29 +120,17 @@ async fn probe_broker(broker: &Broker, state: &BrokerSnapshot, snapshot: &Snapsh
     BrokerProbe { taken_ms: snapshot.taken_ms, settings, access, ahead }
 }
 
-/// The newest dead letters of a topic on one broker, and whether a scheduled message there is long overdue.
-async fn probe_topic(
-    broker: &Broker,
-    state: &BrokerSnapshot,
-    topic: &TopicSnapshot,
-    now_ms: u64,
-) -> (Vec<Sample>, bool) {
-    let shard = topic.shards.iter().find(|shard| shard.broker == state.address);
-    let counts = shard.map(|shard| shard.counts).unwrap_or_default();
+/// The newest dead letters of a topic on one broker.
+async fn probe_topic(broker: &Broker, state: &BrokerSnapshot, topic: &TopicSnapshot, now_ms: u64) -> Vec<Sample> {
+    let has_dead = topic.shards.iter().any(|shard| shard.broker == state.address && shard.counts.dead > 0);
     let now_ms = now_ms.saturating_add_signed(state.clock_offset_ms.unwrap_or(0));
-    let dead = if counts.dead > 0 { dead_letters::probe(broker, &topic.name, now_ms).await } else { Vec::new() };
-    if counts.overdue == 0 {
-        return (dead, false);
-    }
-    let before = now_ms.saturating_sub(RESTART_MS).to_string();
-    let due = words(["ZRANGEBYSCORE", key::delay_index(&topic.name).as_str(), "-inf", &before, "LIMIT", "0", "1"]);
-    (dead, broker.read(due, |reply| Some(reply.view().items()?.next().is_some())).await.unwrap_or(false))
+    if has_dead { dead_letters::probe(broker, &topic.name, now_ms).await } else { Vec::new() }
 }
 
-/// `None` if `work` takes longer than `after`.
-async fn within<T>(admin: &Admin, after: Duration, work: impl Future<Output = T>) -> Option<T> {
+/// `None` if `work` takes longer than [`TIMEOUT`].
+pub(super) async fn within<T>(admin: &Admin, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
-    let mut timer = pin!(admin.client.inbox().push_with_ticket(|ticket| Message::WakeAt { after, ticket }));
+    let mut timer = pin!(admin.client.inbox().push_with_ticket(|ticket| Message::WakeAt { after: TIMEOUT, ticket }));
     poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(result) => Poll::Ready(Some(result)),
         Poll::Pending => timer.as_mut().poll(cx).map(|_| None),

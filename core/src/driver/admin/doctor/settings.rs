@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::Finding;
 use super::text::{self, Commands, bytes, count};
 use crate::diagnostic::Level;
-use crate::driver::admin::{BrokerSnapshot, BrokerState, Snapshot};
+use crate::driver::admin::{BrokerSnapshot, BrokerState, Snapshot, TopicKind};
 
 /// The share of `maxmemory` or `maxclients` from which a broker is nearly full.
 const NEARLY_FULL_PERCENT: u64 = 80;
@@ -86,6 +86,20 @@ pub(super) fn check(
     findings
 }
 
+/// The settings that would harm after a replica's promotion. Until then it ignores its memory limit.
+pub(super) fn check_replica(replica: &BrokerSnapshot) -> Vec<Finding> {
+    let findings = [
+        field(replica, "maxmemory_policy").and_then(|policy| eviction(replica, policy)),
+        (field(replica, "aof_enabled") == Some("0")).then(|| no_aof(None)),
+        failing_writes(replica),
+        no_limit(replica),
+    ];
+    let for_replica = |it: Finding| {
+        Finding::new(it.level(), it.code(), format!("after this replica's promotion, {}", it.message()), it.hint())
+    };
+    findings.into_iter().flatten().map(for_replica).collect()
+}
+
 fn eviction(broker: &BrokerSnapshot, policy: &str) -> Option<Finding> {
     if policy == "noeviction" {
         return None;
@@ -124,7 +138,9 @@ fn failing_writes(broker: &BrokerSnapshot) -> Option<Finding> {
 fn no_limit(broker: &BrokerSnapshot) -> Option<Finding> {
     (broker.used_memory.is_some() && broker.max_memory.is_none()).then(|| {
         let message = "maxmemory is not set: a backlog can grow until the operating system kills the server";
-        let hint = config_hint("maxmemory SIZE") + "; use about half of the memory that the server may have";
+        let needed = broker.used_memory.unwrap_or(0).saturating_mul(2);
+        let size = mebibytes(needed.max(number(broker, "total_system_memory").map_or(1 << 30, |total| total / 2)));
+        let hint = config_hint(&format!("maxmemory {size}")) + "; in a container, use half of its memory limit instead";
         Finding::new(Level::Warn, "memory_unlimited", message, hint)
     })
 }
@@ -142,11 +158,19 @@ fn memory(snapshot: &Snapshot, broker: &BrokerSnapshot, commands: &Commands) -> 
         let counts = topic.shards.iter().find(|shard| shard.broker == broker.address)?.counts;
         Some((counts.length.saturating_add(counts.dead).saturating_add(counts.scheduled), topic))
     });
-    let more_room = "run `CONFIG SET maxmemory SIZE` with a larger size, or add a broker";
+    let more_room = match broker.used_memory.max(broker.max_memory) {
+        Some(size) => {
+            format!("run `CONFIG SET maxmemory {}` if the host has that memory", mebibytes(size.saturating_mul(2)))
+        }
+        None => "raise maxmemory".into(),
+    } + ", or add a broker";
+    let prefix = format!("--prefix={}", text::shell_word(&snapshot.queue_prefix));
+    let show =
+        |kind, name| commands.flota("topics", &[name], (kind == TopicKind::Queue).then_some(&*prefix).as_slice());
     let (largest, hint) = match stored.filter(|(messages, _)| *messages > 0).max_by_key(|(messages, _)| *messages) {
         Some((messages, topic)) => (
             format!("; {} has the most messages there ({messages})", text::topic(topic)),
-            format!("let consumers catch up (see {}), {more_room}", commands.flota("topics", &[&topic.name], &[])),
+            format!("let consumers catch up (see {}), {more_room}", show(topic.kind, &topic.name)),
         ),
         None => (String::new(), format!("find the keys that use it with `redis-cli --memkeys`, {more_room}")),
     };
@@ -157,22 +181,27 @@ fn connections(broker: &BrokerSnapshot) -> Option<Finding> {
     let (open, limit) = (number(broker, "connected_clients")?, number(broker, "maxclients")?);
     (percent(open, limit) >= NEARLY_FULL_PERCENT).then(|| {
         let message = format!("{open} of {limit} connections are in use: at the limit, new services cannot connect");
-        let hint = config_hint("maxclients NUMBER")
+        let hint = config_hint(&format!("maxclients {}", limit.saturating_mul(2)))
             + "; its limit on open files (`ulimit -n`) must be at least 32 higher. Or use fewer processes and \
                subscriptions: each connects to every broker, so adding brokers does not help";
         Finding::new(Level::Warn, "connections_nearly_full", message, hint)
     })
 }
 
-fn config_hint(setting: &str) -> String {
+/// A size as `CONFIG SET` takes it, rounded up.
+fn mebibytes(bytes: u64) -> String {
+    format!("{}mb", bytes.div_ceil(1 << 20))
+}
+
+pub(super) fn config_hint(setting: &str) -> String {
     format!("run `CONFIG SET {setting}` on the broker, and put the setting in its configuration file")
 }
 
-fn field<'a>(broker: &'a BrokerSnapshot, name: &str) -> Option<&'a str> {
+pub(super) fn field<'a>(broker: &'a BrokerSnapshot, name: &str) -> Option<&'a str> {
     broker.info.get(name).map(String::as_str)
 }
 
-fn number(broker: &BrokerSnapshot, name: &str) -> Option<u64> {
+pub(super) fn number(broker: &BrokerSnapshot, name: &str) -> Option<u64> {
     field(broker, name)?.parse().ok()
 }
 

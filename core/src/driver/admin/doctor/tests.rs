@@ -1,38 +1,26 @@
 //! The checks on constructed snapshots, for conditions that real servers on one host cannot produce.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::groups::Activity;
 use super::*;
 use crate::diagnostic::Level;
 use crate::driver::admin::{
-    BrokerSnapshot, BrokerState, ConsumerStatus, Counts, GroupSnapshot, GroupState, TopicKind, TopicSnapshot,
+    BrokerSnapshot, BrokerState, ConsumerStatus, GroupSnapshot, GroupState, TopicKind, TopicSnapshot,
 };
 use crate::driver::certificates::{Certificate, Certificates};
-use crate::id::{BrokerId, Id};
 
 const HOUR_MS: u64 = 3_600_000;
 
 fn fleet(offsets_ms: &[i64]) -> Snapshot {
     let broker = |(offset_ms, n): (&i64, u32)| BrokerSnapshot {
-        id: BrokerId::from_parts(n, 0),
-        address: format!("10.0.0.{n}:6379").parse().expect("an address"),
         state: BrokerState::Ready,
-        cause: None,
-        read_ms: Some(0),
         store_id: Some(n.to_string()),
         latency: Some(Duration::from_millis(1)),
         clock_offset_ms: Some(*offset_ms),
-        used_memory: None,
-        max_memory: None,
-        info: BTreeMap::new(),
-        denied: BTreeSet::new(),
-        counts: Counts::default(),
-        send_rate: None,
+        ..BrokerSnapshot::at(format!("10.0.0.{n}:6379").parse().expect("an address"))
     };
     Snapshot {
         taken_ms: 1_000 * HOUR_MS,
@@ -41,43 +29,40 @@ fn fleet(offsets_ms: &[i64]) -> Snapshot {
     }
 }
 
+/// A group whose messages are an hour old.
 fn group(name: &str, lag: u64, is_connected: bool) -> GroupSnapshot {
+    let consumer = ConsumerStatus { connected: 1, pending: 1, ..ConsumerStatus::default() };
     GroupSnapshot {
-        name: name.into(),
         state: GroupState::Live,
-        start: "0".into(),
         lag,
-        lag_is_lower_bound: false,
-        pending: 0,
-        retrying: 0,
-        overdue_retries: 0,
         backlog: lag,
         oldest_ms: (lag > 0).then_some(HOUR_MS),
-        consume_rate: None,
-        consumers: is_connected
-            .then(|| ConsumerStatus { connected: 1, ..ConsumerStatus::default() })
-            .into_iter()
-            .collect(),
+        undelivered_ms: if lag > 0 { HOUR_MS } else { 0 },
+        attended_ms: is_connected.then_some(0),
+        consumers: is_connected.then_some(consumer).into_iter().collect(),
+        ..GroupSnapshot::new(name)
     }
 }
 
 fn topic(name: &str, groups: impl Into<Vec<GroupSnapshot>>) -> TopicSnapshot {
-    TopicSnapshot {
-        name: name.into(),
-        kind: TopicKind::Topic,
-        counts: Counts::default(),
-        stranded: 0,
-        retention: None,
-        send_rate: None,
-        groups: groups.into(),
-        shards: Vec::new(),
-    }
+    TopicSnapshot { groups: groups.into(), ..TopicSnapshot::new(TopicKind::Topic, name.into()) }
 }
 
-fn check_groups(snapshot: &Snapshot, activity: &mut Activity) -> Vec<Finding> {
-    activity.update(snapshot);
-    let check = |topic| groups::check(snapshot, topic, activity, false, &Commands::new(None));
+fn check_groups(snapshot: &Snapshot, trends: &mut Trends) -> (Vec<Finding>, Vec<Finding>) {
+    trends.update(snapshot);
+    let (failures, commands) = (&Failures::default(), &Commands::new(None));
+    let check = |topic| Subject { snapshot, topic, trends, failures, commands }.check();
     finding::rank(snapshot.topics.iter().flat_map(check).collect())
+}
+
+/// Examines one group after each pause, and returns the levels and codes.
+fn verdicts(steps: impl IntoIterator<Item = (u64, GroupSnapshot)>) -> Vec<String> {
+    let (mut snapshot, mut trends) = (fleet(&[0]), Trends::default());
+    let examine = |(after_ms, group)| {
+        (snapshot.taken_ms, snapshot.topics) = (snapshot.taken_ms + after_ms, [topic("t", [group])].into());
+        check_groups(&snapshot, &mut trends).0.iter().map(|it| format!("{} {}", it.level(), it.code())).collect()
+    };
+    steps.into_iter().map(examine).collect()
 }
 
 #[test]
@@ -97,26 +82,44 @@ fn clock_skew_names_the_clock_that_is_wrong() {
 
 #[test]
 fn a_group_whose_consumer_was_just_seen_may_be_restarting() {
-    let (mut snapshot, mut activity) = (fleet(&[0]), Activity::default());
-    let mut examine = |after_ms, is_connected| {
-        snapshot.taken_ms += after_ms;
-        snapshot.topics = [topic("t", [group("done", 0, true), group("slow", 5, is_connected)])].into();
-        check_groups(&snapshot, &mut activity)
-            .iter()
-            .map(|finding| (finding.level(), finding.code()))
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(examine(0, true), [(Level::Warn, "group_behind")]);
-    assert_eq!(examine(10_000, false), [(Level::Info, "abandoned_group")]);
-    assert_eq!(examine(60_000, false), [(Level::Warn, "abandoned_group")]);
+    let steps =
+        [(0, true), (10_000, false), (30_000, false)].map(|(ms, is_connected)| (ms, group("g", 5, is_connected)));
+    assert_eq!(verdicts(steps), ["warn group_behind", "info no_consumers", "error no_consumers"]);
+}
+
+#[test]
+fn the_level_rises_with_the_time_since_the_last_consumer() {
+    let verdict =
+        |ms, is_connected| verdicts([(0, GroupSnapshot { attended_ms: Some(ms), ..group("g", 5, is_connected) })]);
+    let gone = [8_000, 40_000, HOUR_MS].map(|ms| verdict(ms, false)).concat();
+    assert_eq!(gone, ["info no_consumers", "warn no_consumers", "error no_consumers"]);
+    let frozen = [40_000, HOUR_MS].map(|ms| verdict(ms, true)).concat();
+    assert_eq!(frozen, ["warn group_stalled", "error group_stalled"]);
+}
+
+#[test]
+fn only_a_backlog_that_will_be_gone_within_an_hour_is_catching_up() {
+    let last = |then: GroupSnapshot| verdicts([(0, group("g", 10_000, true)), (10_000, then)]).remove(1);
+    assert_eq!(last(group("g", 9_900, true)), "info group_behind");
+    assert_eq!(last(group("g", 9_990, true)), "warn group_behind");
+    assert_eq!(last(GroupSnapshot { retrying: 100, ..group("g", 9_900, true) }), "warn group_behind", "they failed");
+}
+
+#[test]
+fn a_long_job_is_a_problem_only_when_its_consumer_is_gone() {
+    let mut running = GroupSnapshot { pending: 1, backlog: 1, oldest_ms: Some(HOUR_MS), ..group("g", 0, true) };
+    running.consumers[0].idle_ms = Some(600_000);
+    let mut orphaned = running.clone();
+    orphaned.consumers.push(ConsumerStatus { connected: 0, ..orphaned.consumers[0].clone() });
+    assert_eq!(verdicts([(0, running), (0, orphaned)]), ["", "warn old_pending"]);
 }
 
 #[test]
 fn thousands_of_topics_yield_the_largest_and_a_count() {
     let mut snapshot = fleet(&[0]);
     snapshot.topics = (1..=3_000).map(|n| topic(&format!("t{n}"), [group("g", n, false)])).collect();
-    let findings = check_groups(&snapshot, &mut Activity::default());
-    assert_eq!((findings.len(), findings[0].topic()), (21, Some("t3000")));
+    let (findings, unlisted) = check_groups(&snapshot, &mut Trends::default());
+    assert_eq!((findings.len(), findings[0].topic(), unlisted.len()), (21, Some("t3000"), 2_980));
     assert_eq!(findings[20].message(), "2980 more with the code no_consumers, not listed");
 }
 

@@ -11,14 +11,25 @@ use crate::name::is_name;
 const MAX_QUOTED: usize = 200;
 
 /// Builds the `flota` commands that hints suggest.
+#[derive(Clone, Debug)]
 pub(super) struct Commands {
     /// Without it, a pasted command could change a topic of the same name outside the namespace.
     namespace: Option<String>,
+    /// The flags that select the fleet, as shell words.
+    flags: Vec<String>,
 }
 
 impl Commands {
     pub(super) fn new(namespace: Option<&str>) -> Self {
-        Self { namespace: namespace.map(String::from) }
+        Self { namespace: namespace.map(String::from), flags: Vec::new() }
+    }
+
+    pub(super) fn with_flags(self, flags: impl Iterator<Item = String>) -> Self {
+        let quote = |flag: String| match flag.split_once('=') {
+            Some((name, value)) => format!("{}={}", shell_word(name), shell_word(value)),
+            None => shell_word(&flag),
+        };
+        Self { flags: flags.map(quote).collect(), ..self }
     }
 
     /// A key with its namespace, for a command that is run on the server.
@@ -26,12 +37,20 @@ impl Commands {
         shell_word(&self.namespace.as_ref().map_or_else(|| key.into(), |namespace| format!("{namespace}:{key}")))
     }
 
+    /// `flota doctor` for one server, in backticks.
+    pub(super) fn doctor_on(&self, address: &str) -> String {
+        let finds_brokers = |flag: &String| ["--broker", "--discover"].iter().any(|name| flag.starts_with(name));
+        let flags = self.flags.iter().filter(|flag| !finds_brokers(flag)).cloned().collect();
+        Self { flags, ..self.clone() }.flota("doctor", &[], &[&format!("--broker={}", shell_word(address))])
+    }
+
     /// `flota SUBCOMMAND NAMES FLAGS` in backticks.
     pub(super) fn flota(&self, subcommand: &str, names: &[&str], flags: &[&str]) -> String {
         let is_ambiguous = names.iter().any(|name| name.starts_with('-'));
         let names: Vec<String> = names.iter().map(|name| shell_word(name)).collect();
         let namespace = self.namespace.as_ref().map(|name| format!("--namespace={}", shell_word(name)));
-        let flags: Vec<String> = flags.iter().map(ToString::to_string).chain(namespace).collect();
+        let flags: Vec<String> =
+            flags.iter().map(ToString::to_string).chain(namespace).chain(self.flags.iter().cloned()).collect();
         let arguments =
             if is_ambiguous { [flags, ["--".into()].into(), names].concat() } else { [names, flags].concat() };
         arguments.iter().fold(format!("`flota {subcommand}"), |line, argument| format!("{line} {argument}")) + "`"
@@ -40,7 +59,7 @@ impl Commands {
 
 /// Quotes text as one word of a POSIX shell. Text that cannot be pasted safely becomes a placeholder.
 pub(super) fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/".contains(c);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) && text.len() <= MAX_QUOTED {
         text.into()
     } else if text.len() > MAX_QUOTED || text.contains(|c: char| c.is_control() || matches!(c, '`' | '\\')) {

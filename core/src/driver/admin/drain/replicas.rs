@@ -21,7 +21,7 @@ const COUNT_MS: &str = "250";
 
 /// What a primary reports about its replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Replicas {
+pub(in crate::driver::admin) struct Replicas {
     /// The replicas that confirm each copy.
     connected: u64,
     /// How often a replica has connected to this server process. `None` without `INFO`.
@@ -34,7 +34,7 @@ pub(super) struct Replicas {
 
 impl Replicas {
     /// `known` is the previous result, which saves counting again on a server without `INFO`.
-    pub(super) async fn of(broker: &Broker, known: Option<Self>) -> Result<Self, Error> {
+    pub(in crate::driver::admin) async fn of(broker: &Broker, known: Option<Self>) -> Result<Self, Error> {
         let Some(info) = broker.info_text(None).await? else {
             if let Some(known) = known {
                 return Ok(known);
@@ -67,7 +67,7 @@ impl Replicas {
         self.has_backlog && !self.has_lost_all()
     }
 
-    pub(super) fn has_lost_all(self) -> bool {
+    pub(in crate::driver::admin) fn has_lost_all(self) -> bool {
         self.connected == 0 && self.has_lost_one()
     }
 

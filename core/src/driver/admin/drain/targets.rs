@@ -272,7 +272,7 @@ impl Target {
         }
         let known = drain.history.lock().replicas(&broker.info.address);
         let (store, replicas) = (broker.store().await?, Replicas::of(&broker, known).await?);
-        let is_strict = drain.admin.client.admin_shared().placement == Placement::Strict;
+        let is_strict = drain.admin.client.admin_shared().options.config().placement == Placement::Strict;
         let seed = fnv1a(if is_strict { broker.info.address.to_string() } else { store.clone() }.as_bytes());
         let times = [source.now_ms().await?, broker.now_ms().await?, source.now_ms().await?];
         let [before, there, after] = times.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
@@ -314,7 +314,7 @@ impl Target {
 
 impl Broker {
     /// The store id, or the address if the server has been too full to get one.
-    pub(super) async fn store(&self) -> Result<String, Error> {
+    pub(in crate::driver::admin) async fn store(&self) -> Result<String, Error> {
         let store =
             self.read(Command::ReadStore, |reply: &Reply| Some(reply.view().as_str().map(String::from))).await?;
         Ok(store.unwrap_or_else(|| self.info.address.to_string()))

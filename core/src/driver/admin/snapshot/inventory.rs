@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use crate::driver::admin::Broker;
 use crate::driver::admin::queues::QueueKeys;
-use crate::driver::admin::scope::{is_outage, refusal};
+use crate::driver::admin::scope::unless_refused;
 use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::name::is_name;
@@ -19,6 +19,8 @@ pub(super) struct Inventory {
     /// The channels' stream keys.
     pub(super) channels: BTreeSet<String>,
     pub(super) queues: QueueKeys,
+    /// The lists that start with `req:`.
+    pub(super) requests: BTreeSet<String>,
 }
 
 /// The streams of one topic.
@@ -30,17 +32,15 @@ pub(super) struct TopicKeys {
 }
 
 impl Inventory {
-    /// Visits every key of the broker four times.
+    /// Visits every key of the broker five times.
     pub(super) async fn scan(broker: &Broker, queue_prefix: &str) -> Result<Self, Error> {
         let mut streams = broker.keys("stream:*", "stream").await?;
         let topics = TopicKeys::among(broker, &streams).await?;
         streams.retain(|stream| key::parse_broadcast(stream).is_some());
-        let queues = match broker.queue_keys(queue_prefix).await {
-            // An ACL user with access to topics only still gets those.
-            Err(error) if refusal(&error).is_some() && !is_outage(&error) => QueueKeys::default(),
-            other => other?,
-        };
-        Ok(Self { topics, channels: streams, queues })
+        // An ACL user with access to topics only still gets those.
+        let queues = unless_refused(broker.queue_keys(queue_prefix).await)?.unwrap_or_default();
+        let requests = unless_refused(broker.keys("req:*", "list").await)?.unwrap_or_default();
+        Ok(Self { topics, channels: streams, queues, requests })
     }
 }
 

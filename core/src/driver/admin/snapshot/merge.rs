@@ -29,7 +29,12 @@ fn topic(kind: TopicKind, name: String, mut shards: Vec<Shard>, is_partial: bool
         shards.iter_mut().for_each(|shard| group.add_missing(shard));
     }
     shards.iter().for_each(|shard| topic.counts.add(&shard.counts()));
+    topic.overdue_ms = shards.iter().map(|shard| shard.overdue_ms).max().unwrap_or(0);
+    topic.ungrouped_ms = shards.iter().flat_map(|shard| shard.first_entries.values()).map(|it| it.1).max().unwrap_or(0);
     for group in &mut topic.groups {
+        let reads = group.consumers.iter().filter(|it| it.name != "@drain").filter_map(|consumer| consumer.idle_ms);
+        group.attended_ms =
+            shards.iter().filter_map(|shard| shard.attended.get(&group.name).copied()).chain(reads).min();
         let parts = [group.lag, group.pending, group.overdue_retries, topic.counts.overdue];
         group.backlog = parts.into_iter().fold(0, u64::saturating_add);
         group.lag_is_lower_bound |= is_partial;
@@ -72,14 +77,24 @@ fn groups(topic: &str, shards: &[Shard]) -> Vec<GroupSnapshot> {
 }
 
 impl TopicSnapshot {
-    pub(super) fn new(kind: TopicKind, name: String) -> Self {
-        let (groups, shards) = (Vec::new(), Vec::new());
-        Self { name, kind, counts: Counts::default(), stranded: 0, retention: None, send_rate: None, groups, shards }
+    pub(in crate::driver::admin) fn new(kind: TopicKind, name: String) -> Self {
+        Self {
+            name,
+            kind,
+            counts: Counts::default(),
+            stranded: 0,
+            retention: None,
+            send_rate: None,
+            groups: Vec::new(),
+            shards: Vec::new(),
+            ungrouped_ms: 0,
+            overdue_ms: 0,
+        }
     }
 }
 
 impl GroupSnapshot {
-    fn new(name: &str) -> Self {
+    pub(in crate::driver::admin) fn new(name: &str) -> Self {
         Self {
             name: name.into(),
             state: GroupState::Unregistered,
@@ -93,6 +108,8 @@ impl GroupSnapshot {
             oldest_ms: None,
             consume_rate: None,
             consumers: Vec::new(),
+            undelivered_ms: 0,
+            attended_ms: None,
         }
     }
 
@@ -109,6 +126,7 @@ impl GroupSnapshot {
             if start == StreamId::MIN || first.is_some_and(|(id, _)| *id > start) {
                 self.lag = self.lag.saturating_add(partition.length);
                 self.oldest_ms = self.oldest_ms.max(first.map(|(_, age_ms)| *age_ms));
+                self.undelivered_ms = self.undelivered_ms.max(first.map_or(0, |(_, age_ms)| *age_ms));
                 data.counts.lag = data.counts.lag.saturating_add(partition.length);
             } else {
                 self.lag_is_lower_bound = true;
@@ -123,6 +141,7 @@ impl GroupSnapshot {
         self.retrying = self.retrying.saturating_add(part.retrying);
         self.overdue_retries = self.overdue_retries.saturating_add(part.overdue_retries);
         self.oldest_ms = self.oldest_ms.max(part.oldest_ms);
+        self.undelivered_ms = self.undelivered_ms.max(part.undelivered_ms);
     }
 }
 
@@ -141,7 +160,8 @@ mod tests {
             PartitionGroupSnapshot { pending: most, retrying: most, lag: most, ..PartitionGroupSnapshot::new("g") };
         let partition = PartitionSnapshot { partition: 0, length: most, groups: vec![group; 3] };
         let address = "10.0.0.1:6379".parse().unwrap();
-        let data = ShardSnapshot::new(&address, vec![partition; 3], Waiting { all: most, overdue: most }, most);
+        let data =
+            ShardSnapshot::new(&address, vec![partition; 3], Waiting { all: most, overdue: most, overdue_ms: 0 }, most);
         let topic = topics((0..3).map(|_| Shard::new(TopicKind::Topic, "t", Some(data.clone()))), false).remove(0);
         let Counts { length, lag, pending, retrying, scheduled, overdue, dead, unprocessed } = topic.counts;
         assert_eq!([length, lag, pending, retrying, scheduled, overdue, dead, unprocessed], [u64::MAX; 8]);

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::Requests;
 use crate::config::Endpoint;
 use crate::driver::admin::{ConsumerStatus, GroupState};
 use crate::id::BrokerId;
@@ -25,6 +26,9 @@ pub struct Snapshot {
     pub brokers: Vec<BrokerSnapshot>,
     /// Topics, then channels, then list queues, each sorted by name.
     pub topics: Vec<TopicSnapshot>,
+    /// The services that have waiting requests.
+    pub(in crate::driver::admin) services: BTreeMap<String, Requests>,
+    pub(in crate::driver::admin) queue_prefix: String,
 }
 
 impl Snapshot {
@@ -46,13 +50,13 @@ impl Snapshot {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct BrokerSnapshot {
-    /// The id for [`Client::command`](crate::driver::Client::command).
+    /// The id for [`Client::command`](crate::driver::Client::command). That of a vanished broker is not valid.
     pub id: BrokerId,
     /// The broker's address.
     pub address: Endpoint,
     /// Whether the broker accepts messages, and whether it could be read.
     pub state: BrokerState,
-    /// Why the broker is unavailable or has vanished. The wording may change between releases.
+    /// Why the broker is unavailable, has vanished, or is draining without a drain. The wording may change between releases.
     pub cause: Option<String>,
     /// When the figures were read, in Unix milliseconds by this host's clock. `None` if the broker was never read.
     pub read_ms: Option<u64>,
@@ -74,6 +78,8 @@ pub struct BrokerSnapshot {
     pub counts: Counts,
     /// Messages stored per second since the previous snapshot of a [`Monitor`](super::Monitor).
     pub send_rate: Option<f64>,
+    /// Whether the broker is unavailable because it was stopped after a drain.
+    pub(in crate::driver::admin) is_retired: bool,
 }
 
 /// The state of a [`BrokerSnapshot`].
@@ -82,14 +88,14 @@ pub struct BrokerSnapshot {
 pub enum BrokerState {
     /// The broker accepts messages.
     Ready,
-    /// The broker is being retired. It receives no new messages, and consumers still read it.
+    /// The broker is being retired, or its announcer has withdrawn it. It receives no new messages, and consumers still read it.
     Draining,
     /// The broker's memory is full. It refuses new messages, and consumers still read it.
     Full,
     /// The broker is a member of the fleet, but could not be read.
     Unavailable,
     /// The broker left the fleet, or returned without its data, while it held [unprocessed](Counts::unprocessed)
-    /// messages. Only a [`Monitor`](super::Monitor) reports this state.
+    /// messages. Or it is in the [roster](crate::driver::Admin::roster) of a discovered fleet, and is not announced.
     Vanished,
 }
 
@@ -182,6 +188,10 @@ pub struct TopicSnapshot {
     pub groups: Vec<GroupSnapshot>,
     /// The topic on each broker that has it, in fleet order.
     pub shards: Vec<ShardSnapshot>,
+    /// The age of the oldest message in a partition without groups.
+    pub(in crate::driver::admin) ungrouped_ms: u64,
+    /// How long the earliest scheduled message has been due.
+    pub(in crate::driver::admin) overdue_ms: u64,
 }
 
 impl TopicSnapshot {
@@ -223,6 +233,10 @@ pub struct GroupSnapshot {
     pub consume_rate: Option<f64>,
     /// The consumers that are connected, have pending messages or were recently active, sorted by name.
     pub consumers: Vec<ConsumerStatus>,
+    /// The longest that an undelivered message or a due retry has waited for a consumer.
+    pub(in crate::driver::admin) undelivered_ms: u64,
+    /// The time since a consumer last showed that it runs, if the brokers have a record of it.
+    pub(in crate::driver::admin) attended_ms: Option<u64>,
 }
 
 /// The part of a topic that one broker holds.
@@ -271,4 +285,5 @@ pub struct PartitionGroupSnapshot {
     pub oldest_ms: Option<u64>,
     /// The consumer that holds the partition's lease, if the group uses leases.
     pub owner: Option<String>,
+    pub(super) undelivered_ms: u64,
 }

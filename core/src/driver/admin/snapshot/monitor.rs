@@ -1,6 +1,7 @@
 //! [`Monitor`]: takes snapshots repeatedly, and remembers the brokers that it can no longer read.
 
 mod known;
+mod missing;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -9,14 +10,16 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::known::{KnownBrokers, Reading};
+use self::missing::Members;
 use super::inventory::Inventory;
-use super::merge;
 use super::model::{BrokerSnapshot, BrokerState, Snapshot};
 use super::reader::Reader;
 use super::shard::Shard;
+use super::{merge, requests};
 use crate::config::Endpoint;
 use crate::driver::admin::queues::QueueKeys;
-use crate::driver::admin::scope::{cause, is_outage, join_all, refusal};
+use crate::driver::admin::roster::Roster;
+use crate::driver::admin::scope::{cause, join_all, unless_refused};
 use crate::driver::admin::{Admin, Broker};
 use crate::driver::client::{BrokerInfo, Error};
 use crate::id::BrokerId;
@@ -119,7 +122,12 @@ impl Monitor {
         let took = self.admin.client.now().await?.mono.since(began.mono);
         let mut snapshot = Snapshot { taken_ms: began.wall.0.try_into().unwrap_or(0), took, ..Snapshot::default() };
         let rates = self.known.update(&readings);
-        snapshot.brokers = self.known.brokers();
+        let roster = readings.iter().flat_map(|reading| reading.roster.entries()).cloned().collect();
+        let is_discovered = self.admin.client.admin_shared().options.config().discovery.is_some();
+        let members = Members { roster, fleet: &self.admin.client.fleet(), is_discovered, now_ms: snapshot.taken_ms };
+        snapshot.brokers = self.known.brokers(&members);
+        snapshot.queue_prefix.clone_from(&self.queue_prefix);
+        snapshot.services = requests::merge(readings.iter_mut().flat_map(|reading| reading.requests.drain(..)));
         let shards = readings.into_iter().flat_map(|reading| reading.shards);
         snapshot.topics = merge::topics(shards, snapshot.is_partial());
         snapshot.topics.iter_mut().for_each(|topic| rates.apply(topic));
@@ -128,6 +136,7 @@ impl Monitor {
     }
 
     /// Stops reporting the [vanished](BrokerState::Vanished) broker at `address`. Returns `false` if there is none.
+    /// [`Admin::remove_from_roster`] does so for every monitor.
     pub fn forget(&mut self, address: &Endpoint) -> bool {
         self.known.forget(address)
     }
@@ -139,7 +148,13 @@ impl Monitor {
     /// Reads one member. Its failure makes it unavailable, and is not an error.
     async fn read(&self, info: &BrokerInfo, mut scan: Option<Scan>) -> Result<(Reading, Option<Scan>), Error> {
         let now = self.admin.client.now().await?;
-        let mut reading = Reading { broker: BrokerSnapshot::unread(info), at: now.mono, shards: Vec::new() };
+        let mut reading = Reading {
+            broker: BrokerSnapshot::unread(info),
+            at: now.mono,
+            shards: Vec::new(),
+            requests: Vec::new(),
+            roster: Roster::default(),
+        };
         if !info.ready {
             reading.broker.cause = Some(why_unready(info));
             return Ok((reading, None));
@@ -165,8 +180,11 @@ impl Monitor {
         let keys = &scan.insert(current).keys;
         reading.at = self.admin.client.now().await?.mono;
         let mut shards = reader.topics(&keys.topics).await?;
-        shards.extend(unless_refused(reader.channels(&keys.channels).await)?);
-        shards.extend(unless_refused(self.queues(&reader, &keys.queues).await)?);
+        // An ACL user with access to topics only still gets those.
+        shards.extend(unless_refused(reader.channels(&keys.channels).await)?.unwrap_or_default());
+        shards.extend(unless_refused(self.queues(&reader, &keys.queues).await)?.unwrap_or_default());
+        reading.requests = unless_refused(reader.requests(&keys.requests).await)?.unwrap_or_default();
+        reading.roster = unless_refused(broker.roster().await)?.unwrap_or_default();
         for shard in &mut shards {
             shard.set_draining(reading.broker.state == BrokerState::Draining);
             reading.broker.counts.add(&shard.counts());
@@ -186,14 +204,6 @@ impl Monitor {
 
     async fn queues(&self, reader: &Reader, keys: &QueueKeys) -> Result<Vec<Shard>, Error> {
         reader.queues(&self.queue_prefix, reader.broker().queues(keys).await?).await
-    }
-}
-
-/// An ACL user with access to topics only still gets those.
-fn unless_refused(result: Result<Vec<Shard>, Error>) -> Result<Vec<Shard>, Error> {
-    match result {
-        Err(error) if refusal(&error).is_some() && !is_outage(&error) => Ok(Vec::new()),
-        other => other,
     }
 }
 

@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::inventory::TopicKeys;
@@ -12,11 +13,10 @@ use super::topic::TopicReader;
 use crate::command::Command;
 use crate::driver::admin::pipeline::try_all;
 use crate::driver::admin::queues::{Here, Lies};
-use crate::driver::admin::scope::{is_outage, refusal};
-use crate::driver::admin::{Broker, ConsumerStatus, lua, on, parse, words};
+use crate::driver::admin::scope::{is_outage, refusal, unless_refused};
+use crate::driver::admin::{Broker, lua, on, parse, words};
 use crate::driver::client::Error;
 use crate::key::{self, Key};
-use crate::name::parse_reader_name;
 use crate::reply::{ErrorClass, Reply};
 use crate::sync::Mutex;
 
@@ -32,6 +32,7 @@ pub(in crate::driver::admin) struct Reader {
     now_ms: u64,
     counts_added: bool,
     denied: Mutex<BTreeSet<String>>,
+    connections: Mutex<Option<Arc<BTreeMap<String, u64>>>>,
 }
 
 impl Reader {
@@ -41,7 +42,7 @@ impl Reader {
     }
 
     pub(in crate::driver::admin) fn at(broker: Broker, now_ms: u64) -> Self {
-        Self { broker, now_ms, counts_added: false, denied: Mutex::new(BTreeSet::new()) }
+        Self { broker, now_ms, counts_added: false, denied: Mutex::new(BTreeSet::new()), connections: Mutex::new(None) }
     }
 
     /// Also reads [`Shard::added`], for rates.
@@ -65,17 +66,23 @@ impl Reader {
     pub(super) async fn topics(&self, topics: &BTreeMap<String, TopicKeys>) -> Result<Vec<Shard>, Error> {
         let reads = topics.iter().map(|(name, keys)| TopicReader::new(self, name, keys).shard()).collect();
         let mut shards = try_all(reads, TOPICS_IN_FLIGHT).await?;
-        let Some(connections) = self.broker.connections().await? else {
-            self.denied.lock().insert("CLIENT LIST".into());
-            return Ok(shards);
-        };
-        for (consumer, topic, group) in connections.iter().filter_map(|(name, _)| parse_reader_name(name)) {
-            if let Ok(at) = shards.binary_search_by(|shard| shard.name.as_str().cmp(topic)) {
-                let connected = ConsumerStatus { name: consumer.into(), connected: 1, ..ConsumerStatus::default() };
-                shards[at].consumers.push((group.into(), connected));
-            }
-        }
+        self.add_consumers(&mut shards).await?;
         Ok(shards)
+    }
+
+    /// The shortest idle time in milliseconds for each connection name. Empty if `CLIENT LIST` is denied.
+    pub(super) async fn connections(&self) -> Result<Arc<BTreeMap<String, u64>>, Error> {
+        if let Some(known) = self.connections.lock().clone() {
+            return Ok(known);
+        }
+        let mut listed = self.broker.connections().await?.unwrap_or_else(|| {
+            self.denied.lock().insert("CLIENT LIST".into());
+            Vec::new()
+        });
+        // Of several values with one name, a map keeps the last.
+        listed.sort_by_key(|(_, idle_s)| core::cmp::Reverse(*idle_s));
+        let by_name = listed.into_iter().map(|(name, idle_s)| (name, u64::from(idle_s) * 1_000)).collect();
+        Ok(Arc::clone(self.connections.lock().insert(Arc::new(by_name))))
     }
 
     /// Counts the messages in some partitions of a topic, for a drain.
@@ -103,26 +110,42 @@ impl Reader {
     }
 
     pub(super) async fn queues(&self, prefix: &str, queues: Here) -> Result<Vec<Shard>, Error> {
+        if !queues.is_empty() {
+            // Otherwise each queue would list the connections.
+            self.connections().await?;
+        }
         let reads = queues.into_iter().map(|(name, counts)| self.queue(prefix, name, counts)).collect();
         try_all(reads, TOPICS_IN_FLIGHT).await
     }
 
     async fn queue(&self, prefix: &str, name: String, counts: Lies) -> Result<Shard, Error> {
         let Lies { length, in_hand: pending, scheduled, rejected } = counts;
-        let overdue = self.overdue(&Key::from(&*format!("{prefix}:{name}:delayed")), scheduled).await?;
+        let scheduled = self.among(&Key::from(&*format!("{prefix}:{name}:delayed")), scheduled).await?;
         let consumers = PartitionGroupSnapshot { lag: length, pending, ..PartitionGroupSnapshot::new("") };
         // In-flight messages count towards the length, as in a topic.
         let partition =
             PartitionSnapshot { partition: 0, length: length.saturating_add(pending), groups: [consumers].into() };
-        let scheduled = Waiting { all: scheduled, overdue };
         let data = ShardSnapshot::new(&self.broker.info.address, [partition].into(), scheduled, rejected);
-        Ok(Shard::new(TopicKind::Queue, &name, Some(data)))
+        let mut shard = Shard { overdue_ms: scheduled.overdue_ms, ..Shard::new(TopicKind::Queue, &name, Some(data)) };
+        if length > 0 || pending > 0 || scheduled.overdue > 0 {
+            self.queue_attended_ms(&format!("{prefix}:{name}")).await?.into_iter().for_each(|ms| shard.attend("", ms));
+        }
+        Ok(shard)
     }
 
     /// Counts the members of a sorted set of due times.
     pub(super) async fn waiting(&self, set: &Key) -> Result<Waiting, Error> {
         let all = self.broker.read(words(["ZCARD", set.as_str()]), parse::number).await?;
-        Ok(Waiting { all, overdue: self.overdue(set, all).await? })
+        self.among(set, all).await
+    }
+
+    async fn among(&self, set: &Key, all: u64) -> Result<Waiting, Error> {
+        let (overdue, mut due_ms) = (self.overdue(set, all).await?, None);
+        if overdue > 0 {
+            let first = self.broker.read(words(["ZRANGE", set.as_str(), "0", "0", "WITHSCORES"]), parse::first_score);
+            due_ms = unless_refused(first.await)?.flatten();
+        }
+        Ok(Waiting { all, overdue, overdue_ms: due_ms.map_or(0, |due_ms| self.now_ms.saturating_sub(due_ms)) })
     }
 
     /// The number of due members in a set of `all` members: the rank of the first one that is not due. `ZCOUNT` would

@@ -7,8 +7,10 @@ use core::time::Duration;
 use super::model::{BrokerSnapshot, BrokerState, Counts};
 use super::reader::Reader;
 use crate::command::Command;
+use crate::config::Endpoint;
 use crate::driver::admin::{Broker, parse, words};
 use crate::driver::client::{BrokerInfo, Error};
+use crate::id::{BrokerId, Id};
 use crate::key;
 use crate::output::UnreadyReason;
 use crate::reply::Reply;
@@ -20,9 +22,14 @@ const FULL_WITHIN: u64 = 50;
 impl BrokerSnapshot {
     /// A broker without figures.
     pub(super) fn unread(broker: &BrokerInfo) -> Self {
+        Self { id: broker.id, ..Self::at(broker.address.clone()) }
+    }
+
+    /// A server outside the fleet, without figures.
+    pub(in crate::driver::admin) fn at(address: Endpoint) -> Self {
         Self {
-            id: broker.id,
-            address: broker.address.clone(),
+            id: BrokerId::from_parts(u32::MAX, 0),
+            address,
             state: BrokerState::Unavailable,
             cause: None,
             read_ms: None,
@@ -35,11 +42,12 @@ impl BrokerSnapshot {
             denied: BTreeSet::new(),
             counts: Counts::default(),
             send_rate: None,
+            is_retired: false,
         }
     }
 
     /// Fills in the server figures and the state, and returns a reader for the broker's data.
-    pub(super) async fn read_server(&mut self, broker: &Broker) -> Result<Reader, Error> {
+    pub(in crate::driver::admin) async fn read_server(&mut self, broker: &Broker) -> Result<Reader, Error> {
         let reader = Reader::at(broker.clone(), self.read_clock(broker).await?);
         self.info = reader.optional("INFO", words(["INFO"]), info_fields).await?.unwrap_or_default();
         let text = |reply: &Reply| Some(reply.view().as_str().map(String::from));
@@ -54,6 +62,10 @@ impl BrokerSnapshot {
         };
         self.state = match broker.is_draining().await? {
             true => BrokerState::Draining,
+            false if broker.info.leaving => {
+                self.cause = Some("its announcer has withdrawn it".into());
+                BrokerState::Draining
+            }
             false if is_full => BrokerState::Full,
             false => BrokerState::Ready,
         };

@@ -27,6 +27,10 @@ pub(super) struct Shard {
     pub(super) positions: BTreeMap<String, u64>,
     /// The first entry and its age in milliseconds, for each partition that has messages but no group.
     pub(super) first_entries: BTreeMap<u32, (StreamId, u64)>,
+    /// How long the earliest scheduled message has been due.
+    pub(super) overdue_ms: u64,
+    /// By group, the milliseconds since a connection or a stopping consumer showed that the group runs.
+    pub(super) attended: BTreeMap<String, u64>,
 }
 
 /// The members of a sorted set whose scores are due times.
@@ -34,6 +38,8 @@ pub(super) struct Shard {
 pub(super) struct Waiting {
     pub(super) all: u64,
     pub(super) overdue: u64,
+    /// How long the earliest member has been due.
+    pub(super) overdue_ms: u64,
 }
 
 impl Shard {
@@ -48,7 +54,13 @@ impl Shard {
             added: None,
             positions: BTreeMap::new(),
             first_entries: BTreeMap::new(),
+            overdue_ms: 0,
+            attended: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn attend(&mut self, group: &str, ago_ms: u64) {
+        self.attended.entry(group.into()).and_modify(|ms| *ms = ago_ms.min(*ms)).or_insert(ago_ms);
     }
 
     pub(super) fn set_draining(&mut self, draining: bool) {
@@ -92,6 +104,7 @@ impl PartitionGroupSnapshot {
             overdue_retries: 0,
             oldest_ms: None,
             owner: None,
+            undelivered_ms: 0,
         }
     }
 

@@ -67,6 +67,7 @@ impl<'a> TopicReader<'a> {
         shard.retention = Some(retention);
         let dead = self.broker.length(&key::dead_letters(self.topic)).await?;
         let scheduled = self.scheduled().await?;
+        shard.overdue_ms = scheduled.overdue_ms;
         let streams: Vec<Key> = self.keys.partitions().iter().map(|n| key::partition(self.topic, *n)).collect();
         shard.added = self.reader.added(&streams).await?;
         let mut partitions = self.read_partitions(&mut shard).await?;
@@ -133,6 +134,7 @@ impl<'a> TopicReader<'a> {
         let add = |sum: Waiting, part: Waiting| Waiting {
             all: sum.all.saturating_add(part.all),
             overdue: sum.overdue.saturating_add(part.overdue),
+            overdue_ms: sum.overdue_ms.max(part.overdue_ms),
         };
         Ok(try_all(reads, IN_FLIGHT).await?.into_iter().fold(Waiting::default(), add))
     }
@@ -200,6 +202,7 @@ impl<'a> TopicReader<'a> {
         if (self.counts_only && is_name(name)) || keys.partitions_with_retries.contains(&partition) {
             let retries = self.reader.waiting(&key::retry_bucket(topic, partition, name).items).await?;
             (reading.figures.retrying, reading.figures.overdue_retries) = (retries.all, retries.overdue);
+            reading.figures.undelivered_ms = reading.figures.undelivered_ms.max(retries.overdue_ms);
         }
         if is_name(name) && self.keys.may_have_retry_stream(name, partition) {
             self.add_retry_stream(&mut reading, key::retry_stream(topic, partition, name)).await?;
@@ -239,6 +242,12 @@ impl<'a> TopicReader<'a> {
         for (first, last) in oldest.into_iter().flatten() {
             let age_ms = self.age_ms(&stream.key, first, last, writer).await?;
             reading.figures.oldest_ms = reading.figures.oldest_ms.max(Some(age_ms));
+            if last == StreamId::MAX {
+                // A retry or a replayed dead letter has waited only since it was added to the retry stream.
+                let since_added = self.reader.now_ms().saturating_sub(first.ms);
+                let waited_ms = if matches!(writer, Writer::Flota) { age_ms.min(since_added) } else { age_ms };
+                reading.figures.undelivered_ms = reading.figures.undelivered_ms.max(waited_ms);
+            }
         }
         if group.consumers > 0 && !self.counts_only {
             for (name, pending, idle_ms) in self.broker.consumers(&stream.key, &group.name).await? {

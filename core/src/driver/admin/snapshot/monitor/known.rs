@@ -1,11 +1,14 @@
 //! The last reading of each broker, which outlives the broker's membership if it held messages.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::missing::Members;
 use crate::config::Endpoint;
-use crate::driver::admin::snapshot::model::{BrokerSnapshot, BrokerState, TopicKind, TopicSnapshot};
+use crate::driver::admin::roster::Roster;
+use crate::driver::admin::snapshot::Requests;
+use crate::driver::admin::snapshot::model::{BrokerSnapshot, BrokerState, Counts, TopicKind, TopicSnapshot};
 use crate::driver::admin::snapshot::rates::{Counters, Rates};
 use crate::driver::admin::snapshot::shard::Shard;
 use crate::time::Mono;
@@ -19,11 +22,19 @@ pub(super) struct Reading {
     pub(super) broker: BrokerSnapshot,
     pub(super) at: Mono,
     pub(super) shards: Vec<Shard>,
+    pub(super) requests: Vec<(String, Requests)>,
+    pub(super) roster: Roster,
 }
 
-/// The members in fleet order, then the vanished brokers from newest to oldest.
 #[derive(Debug, Default)]
-pub(super) struct KnownBrokers(Vec<Known>);
+pub(super) struct KnownBrokers {
+    /// The members in fleet order, then the vanished brokers from newest to oldest.
+    known: Vec<Known>,
+    /// The addresses and store ids of the brokers that were last reported as vanished.
+    vanished: Vec<(Endpoint, Option<String>)>,
+    /// The stores that are not reported as vanished until they have been read again.
+    forgotten: BTreeSet<String>,
+}
 
 #[derive(Debug)]
 struct Known {
@@ -37,7 +48,7 @@ struct Known {
 impl KnownBrokers {
     /// Records the readings of all members, and returns the rates since their previous readings.
     pub(super) fn update(&mut self, readings: &[Reading]) -> Rates {
-        let (mut earlier, mut rates) = (core::mem::take(&mut self.0), Rates::default());
+        let (mut earlier, mut rates) = (core::mem::take(&mut self.known), Rates::default());
         // Stores that were read are matched first, because one may have moved from the address of an unavailable member.
         let mut matches: Vec<Option<Known>> = Vec::new();
         for Reading { broker, .. } in readings {
@@ -52,20 +63,42 @@ impl KnownBrokers {
                 let at = earlier.iter().position(|known| !known.is_replaced && known.broker.address == broker.address);
                 Known::unavailable(broker, at.map(|at| earlier.remove(at)))
             };
-            self.0.push(known);
+            self.known.push(known);
         }
         let vanished = earlier.into_iter().filter(|known| known.broker.counts.unprocessed > 0).take(MAX_VANISHED);
-        self.0.extend(vanished.map(|known| known.vanished(readings)));
+        self.known.extend(vanished.map(|known| known.vanished(readings)));
         rates
     }
 
-    pub(super) fn brokers(&self) -> Vec<BrokerSnapshot> {
-        self.0.iter().map(|known| known.broker.clone()).collect()
+    /// The known brokers without those that have left in order, followed by the other members of the roster.
+    pub(super) fn brokers(&mut self, members: &Members<'_>) -> Vec<BrokerSnapshot> {
+        self.known.retain(|known| known.broker.state != BrokerState::Vanished || !members.has_left(&known.broker));
+        let mut brokers = Vec::new();
+        for known in &mut self.known {
+            let is_unavailable = known.broker.state == BrokerState::Unavailable;
+            let is_retired = is_unavailable && members.is_retired(&known.broker);
+            if is_retired {
+                (known.broker.counts, known.unprocessed) = (Counts::default(), BTreeMap::new());
+            } else if let Some(store_id) = known.broker.store_id.as_ref().filter(|_| known.broker.state.was_read()) {
+                self.forgotten.remove(store_id);
+            }
+            let mut broker = BrokerSnapshot { is_retired, ..known.broker.clone() };
+            if is_unavailable {
+                members.fill_in(&mut broker);
+            }
+            brokers.push(broker);
+        }
+        let is_reported = |it: &BrokerSnapshot| it.store_id.as_ref().is_none_or(|id| !self.forgotten.contains(id));
+        let missing: Vec<_> = members.missing(&brokers).filter(is_reported).take(MAX_VANISHED).collect();
+        brokers.extend(missing);
+        let vanished = brokers.iter().filter(|broker| broker.state == BrokerState::Vanished);
+        self.vanished = vanished.map(|broker| (broker.address.clone(), broker.store_id.clone())).collect();
+        brokers
     }
 
     /// Adds the messages last seen on unread brokers to `topics`, which are sorted by kind and name.
     pub(super) fn add_stranded(&self, topics: &mut Vec<TopicSnapshot>) {
-        let unread = self.0.iter().filter(|known| !known.broker.state.was_read());
+        let unread = self.known.iter().filter(|known| !known.broker.state.was_read());
         for ((kind, name), count) in unread.flat_map(|known| &known.unprocessed) {
             let at = topics.binary_search_by(|topic| (topic.kind, &topic.name).cmp(&(*kind, name)));
             let at = at.unwrap_or_else(|at| {
@@ -77,9 +110,11 @@ impl KnownBrokers {
     }
 
     pub(super) fn forget(&mut self, address: &Endpoint) -> bool {
-        let before = self.0.len();
-        self.0.retain(|known| known.broker.state != BrokerState::Vanished || known.broker.address != *address);
-        self.0.len() < before
+        let before = self.vanished.len();
+        self.forgotten.extend(self.vanished.iter().filter(|(at, _)| at == address).filter_map(|(_, id)| id.clone()));
+        self.vanished.retain(|(at, _)| at != address);
+        self.known.retain(|known| known.broker.state != BrokerState::Vanished || known.broker.address != *address);
+        self.vanished.len() < before
     }
 }
 

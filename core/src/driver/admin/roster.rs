@@ -1,0 +1,178 @@
+//! The roster: the brokers that belong to the fleet, and what each last held.
+//!
+//! Every broker stores a copy, and the newest entry of each store wins. Only administration reads it, so a stale roster
+//! cannot affect sends or consumers. Every step skips the brokers that fail.
+
+mod entry;
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::sync::atomic::Ordering;
+use core::time::Duration;
+
+pub(super) use self::entry::Roster;
+pub use self::entry::{RosterEntry, RosterState};
+use super::scope::join_all;
+use super::{Admin, Broker, KeySpace, lua, word, words};
+use crate::config::Endpoint;
+use crate::driver::client::{BrokerInfo, Error};
+
+const KEY: &str = "streaming:mq:roster";
+/// How late an announcement may be.
+const MARGIN: Duration = Duration::from_millis(200);
+/// Listeners treat a longer announced interval as this one.
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Admin {
+    /// Returns the brokers that belong to the fleet, whether or not they are available, sorted by address.
+    ///
+    /// `flota announce` keeps its broker in the roster, and a [drain](Self::drain) removes it. A [`Snapshot`](super::Snapshot)
+    /// of a discovered fleet shows a missing member as [vanished](super::BrokerState::Vanished).
+    ///
+    /// # Errors
+    ///
+    /// When no broker is available.
+    pub async fn roster(&self) -> Result<Vec<RosterEntry>, Error> {
+        self.wait_for_fleet().await?;
+        let roster = self.read_roster().await;
+        let mut members: Vec<_> = roster.entries().filter(|entry| !entry.state.has_departed()).cloned().collect();
+        members.sort_by(|a, b| a.address.cmp(&b.address));
+        Ok(members)
+    }
+
+    /// Waits until discovery has found every member of the [roster](Self::roster), and returns those that it has not found.
+    /// Call it before the first send of a short-lived process, which would otherwise use the first broker that it hears.
+    ///
+    /// A member is awaited for two of its announcement intervals after the first broker was found, and for at most `limit`.
+    /// The call returns at once if no discovered broker is ready.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`] if the client is closed.
+    pub async fn wait_for_roster(&self, limit: Duration) -> Result<Vec<RosterEntry>, Error> {
+        let fleet = self.client.fleet();
+        let Some(first) = fleet.iter().filter(|info| !info.is_static).map(|info| info.joined).min() else {
+            return Ok(Vec::new());
+        };
+        self.client.admin_shared().has_awaited_roster.store(true, Ordering::Relaxed);
+        let began = self.client.now().await?;
+        let roster = self.read_roster().await;
+        let now_ms = began.wall.0.try_into().unwrap_or(0);
+        let mut missing: Vec<RosterEntry> = roster.entries().filter(|it| it.is_expected(now_ms)).cloned().collect();
+        let interval = missing.iter().map(|entry| entry.interval.min(MAX_INTERVAL)).max().unwrap_or_default();
+        let deadline = (first + 2 * interval + MARGIN).min(began.mono + limit.min(3 * MAX_INTERVAL));
+        let is_known = |fleet: &[BrokerInfo], entry: &RosterEntry| {
+            fleet.iter().any(|info| info.address == entry.address && (info.ready || info.unready.is_some()))
+        };
+        let left = deadline.since(self.client.now().await?.mono);
+        if self.wait(left, |fleet| missing.iter().all(|entry| is_known(fleet, entry))).await? {
+            return Ok(Vec::new());
+        }
+        // A store may have moved to another address.
+        let (fleet, brokers) = (self.client.fleet(), self.ready_in(&self.client.fleet()));
+        let stores: BTreeSet<String> =
+            join_all(brokers.iter().map(Broker::store).collect()).await.into_iter().flatten().collect();
+        missing.retain(|entry| !is_known(&fleet, entry) && !stores.contains(&entry.store_id));
+        Ok(missing)
+    }
+
+    /// Writes an entry to the [roster](Self::roster) on the available brokers, and repairs their copies of the other entries.
+    /// `namespace` is the full name of the namespace that the entry describes, whichever the client uses.
+    ///
+    /// # Errors
+    ///
+    /// The first error, if a broker that was ready did not store the entry. The other brokers have stored it.
+    pub async fn update_roster(&self, namespace: Option<&str>, entry: &RosterEntry) -> Result<(), Error> {
+        let key = KeySpace { database: None, namespace: namespace.map(String::from) }.key(KEY);
+        let now_ms = self.now_ms().await?;
+        self.edit_roster(&key, |roster| {
+            let known = roster.get(&entry.store_id);
+            let is_overruled = entry.state.has_departed() && known.is_some_and(|it| it.counted_ms >= entry.counted_ms);
+            let own = known.filter(|_| is_overruled).map_or_else(|| entry.clone(), |it| it.departed(entry.state, 0));
+            // A server that restarts without persistence has a new store id, and nothing is lost with the old one.
+            let is_replaced = |other: &&RosterEntry| {
+                let is_empty = other.state != RosterState::Left && other.unprocessed == 0;
+                other.address == entry.address && other.store_id != entry.store_id && is_empty
+            };
+            roster.entries().filter(is_replaced).map(|it| it.departed(RosterState::Left, now_ms)).chain([own]).collect()
+        })
+        .await
+    }
+
+    /// Removes the missing brokers at `address` from the [roster](Self::roster). Returns `false` if there is none. A broker that
+    /// is available there stays.
+    ///
+    /// # Errors
+    ///
+    /// When no broker is available, or one refuses the change.
+    pub async fn remove_from_roster(&self, address: &Endpoint) -> Result<bool, Error> {
+        let kept = match self.broker_at(address).await {
+            Ok(broker) if !broker.info.leaving => Some(broker.store().await?),
+            Ok(_) | Err(Error::NoSuchBroker(_)) => None,
+            Err(error) => return Err(error),
+        };
+        let (now_ms, mut was_listed) = (self.now_ms().await?, false);
+        let is_removed = |it: &&RosterEntry| {
+            it.address == *address && !it.state.has_departed() && kept.as_ref() != Some(&it.store_id)
+        };
+        self.edit_roster(&self.own_roster(), |roster| {
+            was_listed = roster.entries().any(|entry| is_removed(&entry));
+            roster.entries().filter(is_removed).map(|entry| entry.departed(RosterState::Left, now_ms)).collect()
+        })
+        .await?;
+        Ok(was_listed)
+    }
+
+    /// Records that a drain has emptied a broker, or that it no longer has.
+    pub(super) async fn set_drained(&self, broker: &Broker, is_drained: bool) -> Result<(), Error> {
+        let (store, now_ms) = (broker.store().await?, self.now_ms().await?);
+        let (new, state) = (
+            RosterEntry::new(store, broker.info.address.clone(), 0),
+            if is_drained { RosterState::Drained } else { RosterState::Left },
+        );
+        self.edit_roster(&self.own_roster(), |roster| {
+            let known = roster.get(&new.store_id).unwrap_or(&new);
+            let entry = RosterEntry { address: new.address.clone(), ..known.departed(state, now_ms) };
+            ((known.state == RosterState::Drained) != is_drained).then_some(entry).into_iter().collect()
+        })
+        .await
+    }
+
+    async fn read_roster(&self) -> Roster {
+        let brokers = self.ready_in(&self.client.fleet());
+        let copies = join_all(brokers.iter().map(Broker::roster).collect()).await;
+        copies.iter().flatten().flat_map(Roster::entries).cloned().collect()
+    }
+
+    /// Merges the brokers' copies, adds the entries that `edit` returns, and writes the differences.
+    async fn edit_roster(&self, key: &str, edit: impl FnOnce(&Roster) -> Vec<RosterEntry>) -> Result<(), Error> {
+        let brokers = self.ready_in(&self.client.fleet());
+        let run = async |broker: &Broker, changes: Vec<[String; 2]>| {
+            let args = [word(key)].into_iter().chain(changes.into_iter().flatten().map(Into::into));
+            broker.read(lua(include_str!("scripts/roster.lua"), &[], args), Roster::parse).await
+        };
+        let copies = join_all(brokers.iter().map(|broker| run(broker, Vec::new())).collect()).await;
+        let mut merged: Roster = copies.iter().flatten().flat_map(Roster::entries).cloned().collect();
+        edit(&merged).into_iter().for_each(|entry| merged.insert(entry));
+        let write = async |(broker, copy): (&Broker, Result<Roster, Error>)| match merged.changes_for(&copy?) {
+            changes if changes.is_empty() => Ok(()),
+            changes => run(broker, changes).await.map(drop),
+        };
+        join_all(brokers.iter().zip(copies).map(write).collect()).await.into_iter().collect()
+    }
+
+    fn own_roster(&self) -> String {
+        KeySpace { database: None, namespace: self.client.namespace().map(String::from) }.key(KEY)
+    }
+
+    async fn now_ms(&self) -> Result<u64, Error> {
+        Ok(self.client.now().await?.wall.0.try_into().unwrap_or(0))
+    }
+}
+
+impl Broker {
+    pub(super) async fn roster(&self) -> Result<Roster, Error> {
+        self.read(words(["HGETALL", KEY]), Roster::parse).await
+    }
+}

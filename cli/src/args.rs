@@ -16,6 +16,7 @@ mod lines;
 mod lists;
 mod messages;
 mod metrics;
+mod roster;
 mod scheduled;
 mod services;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub(crate) use self::help::examples;
 pub(crate) use self::lines::LineArgs;
 pub(crate) use self::lists::{ClearArgs, ListArgs, PopArgs, PushArgs};
 pub(crate) use self::messages::{ConsumeArgs, From, OrderBy, SendArgs, TailArgs};
+pub(crate) use self::roster::{RosterArgs, RosterCommand};
 pub(crate) use self::scheduled::{ScheduledArgs, ScheduledCancelArgs, ScheduledCommand, ScheduledListArgs};
 pub(crate) use self::services::{CallArgs, ServeArgs};
 pub(crate) use self::topics::{DeleteArgs, GrowArgs, RetainArgs, TopicArgs, TopicCommand, TopicsArgs};
@@ -53,7 +55,7 @@ use crate::commands::demo;
 ///
 /// Exit status: 0 success, 1 failure, 2 usage error, 130 interrupted.
 #[derive(Debug, Parser)]
-#[command(name = "flota", version, propagate_version = true, max_term_width = 100)]
+#[command(name = "flota", version, propagate_version = true, max_term_width = 100, args_override_self = true)]
 #[command(after_help = examples(&[
     ("Watch a fleet survive crashes without losing a message", "flota demo"),
     ("Start three local brokers; Redis is not needed", "flota dev"),
@@ -105,6 +107,7 @@ pub(crate) enum Command {
     Announce(AnnounceArgs),
     Watch(WatchArgs),
     Drain(DrainArgs),
+    Roster(Box<RosterArgs>),
     Decode(DecodeArgs),
     #[command(hide = true)]
     DemoBroker(demo::BrokerArgs),
@@ -175,6 +178,7 @@ impl Command {
             Self::Scheduled(args) => args.command.common().json,
             Self::Doctor(args) => args.json,
             Self::Drain(args) => args.json,
+            Self::Roster(args) => args.common().json,
             Self::Demo(args) => args.json,
             Self::Dash(args) => args.json,
             Self::Dev(args) => args.json,

@@ -16,6 +16,7 @@ pub(crate) mod groups;
 pub(crate) mod pop;
 pub(crate) mod publish;
 pub(crate) mod push;
+pub(crate) mod roster;
 pub(crate) mod scheduled;
 pub(crate) mod send;
 pub(crate) mod serve;

@@ -1,5 +1,6 @@
 //! Connects to the fleet, waits for its brokers, and explains why none is available.
 
+mod flags;
 mod options;
 
 use std::collections::BTreeMap;
@@ -13,19 +14,21 @@ use flota_core::diagnostic::SignatureRefusals;
 use flota_core::id::BrokerId;
 use flota_core::output::UnreadyReason;
 use flota_core::stats::Stats;
-use flota_tokio::{BrokerInfo, Client, Diagnostic, Inspection, Monitor, Options};
+use flota_tokio::{BrokerInfo, Client, Diagnostic, Doctor, Inspection, Monitor, Options};
 use tokio::time::{Instant, timeout_at};
 
 use crate::args::FleetArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::loopback;
-use crate::output::one_line;
+use crate::output::{count, one_line};
 use crate::signal::Signals;
 use crate::signatures;
 
 /// Discovery counts as complete when no new broker has appeared for this long. The default announcement interval is 1
 /// s.
 const DISCOVERY_QUIET: Duration = Duration::from_millis(1_200);
+
+const TOGETHER: Duration = Duration::from_millis(30);
 
 /// The timeout for closing a client that has no work in flight.
 pub(crate) const CLOSE: Duration = Duration::from_secs(1);
@@ -56,10 +59,26 @@ impl Fleet {
         Ok(Self { client: flota_tokio::connect_with(options.tracing(false)).await?, config })
     }
 
+    /// Like [`wait_for_announced`](Self::wait_for_announced), but also logs a warning for each missing member of the roster.
+    pub(crate) async fn wait_for_all(&self) -> Result<(), Failure> {
+        self.wait_for_announced().await?;
+        for entry in self.client.admin().wait_for_roster(self.wait()).await.unwrap_or_default() {
+            let held = (entry.unprocessed > 0)
+                .then(|| format!(", and held {}", count(entry.unprocessed, "unprocessed message")));
+            tracing::warn!(
+                code = "broker_vanished",
+                "skipping missing broker {}: it is in the roster but is not announced{}; see `flota doctor`",
+                entry.address,
+                held.unwrap_or_default()
+            );
+        }
+        Ok(())
+    }
+
     /// Waits until discovery is complete and each broker is either ready or has failed to connect.
     ///
     /// Logs a warning for each unavailable broker, and fails if no broker is available.
-    pub(crate) async fn wait_for_all(&self) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_announced(&self) -> Result<(), Failure> {
         let begun = Instant::now();
         let deadline = begun + self.wait();
         if !self.first_ready(deadline).await? {
@@ -78,6 +97,19 @@ impl Fleet {
         let deadline = Instant::now() + 2 * DISCOVERY_QUIET;
         if self.until(deadline, any_ready).await? {
             self.complete(deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits briefly for the members of the roster, so that a single message does not always go to the broker that is
+    /// announced first. Without a ready broker it returns after a moment, because the send waits for one itself.
+    pub(crate) async fn wait_for_choice(&self) -> Result<(), Failure> {
+        let deadline = Instant::now() + (2 * DISCOVERY_QUIET).min(self.wait() / 2);
+        if self.config.discovery.is_some() && self.until(deadline, any_ready).await? {
+            let admin = self.client.admin();
+            let roster = timeout_at(deadline, admin.wait_for_roster(DISCOVERY_QUIET));
+            // Brokers without a roster that started together are announced together.
+            drop(tokio::join!(roster, tokio::time::sleep(TOGETHER)));
         }
         Ok(())
     }
@@ -157,6 +189,12 @@ impl Fleet {
         self.client.admin().monitor().queue_prefix(prefix).map_err(|why| Failure::usage(format!("--prefix: {why}")))
     }
 
+    /// Returns a doctor that checks replicas, and whose suggested commands repeat `args`.
+    pub(crate) fn doctor(&self, args: &FleetArgs) -> Doctor {
+        let doctor = self.client.admin().doctor().command_flags(args.repeated());
+        doctor.connect_with(|options| Box::pin(flota_tokio::connect_with(options)))
+    }
+
     /// How long to wait for a broker.
     pub(crate) fn wait(&self) -> Duration {
         self.config.timing.send_init
@@ -172,7 +210,7 @@ fn all_rejected(fleet: &[BrokerInfo]) -> bool {
 }
 
 /// Whether the broker is unusable until an operator changes its settings or this client's.
-fn is_rejected(broker: &BrokerInfo) -> bool {
+pub(crate) fn is_rejected(broker: &BrokerInfo) -> bool {
     broker.unready.as_ref().is_some_and(|why| match why.reason {
         UnreadyReason::Auth | UnreadyReason::Tls => true,
         UnreadyReason::NotRedis => {

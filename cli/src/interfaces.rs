@@ -86,6 +86,12 @@ impl Local {
             || FOR_GUESTS.iter().any(|prefix| self.interface.starts_with(prefix))
     }
 
+    /// Whether `other` is the broadcast address of this address's subnet.
+    pub(crate) fn has_broadcast_address(&self, other: IpAddr) -> bool {
+        let is_last = |ip: std::net::Ipv4Addr| ip.to_bits().trailing_ones() + u32::from(self.prefix_bits) >= 32;
+        self.prefix_bits < 31 && self.is_in_subnet(other) && matches!(other, IpAddr::V4(ip) if is_last(ip))
+    }
+
     pub(crate) fn is_in_subnet(&self, other: IpAddr) -> bool {
         let common_bits = match (self.address, other) {
             (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),

@@ -125,6 +125,7 @@ fn run(command: &Command) -> Outcome {
         Command::Dlq(args) => in_runtime(dlq::run(args)),
         Command::Scheduled(args) => in_runtime(commands::scheduled::run(args)),
         Command::Doctor(args) => in_runtime(doctor::run(args)),
+        Command::Roster(args) => in_runtime(commands::roster::run(args)),
         Command::Drain(args) => in_runtime(drain::run(args)),
     }
 }

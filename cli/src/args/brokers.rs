@@ -62,6 +62,12 @@ pub(crate) struct AnnounceArgs {
     /// The fleet name to announce [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(long)]
     pub(crate) name: Option<String>,
+    /// Do not record this broker in the roster on the other brokers; see `flota roster`
+    ///
+    /// By default, an announcer with --drain-on-stop or a broadcast destination connects to every broker that it hears,
+    /// with the credentials of --user and --password-file.
+    #[arg(long)]
+    pub(crate) no_roster: bool,
     #[command(flatten)]
     pub(crate) drain: DrainOnStopArgs,
     #[command(flatten)]
@@ -255,6 +261,6 @@ fn destination(text: &str) -> Result<Destination, &'static str> {
     }
 }
 
-fn broker(text: &str) -> Result<Endpoint, &'static str> {
+pub(super) fn broker(text: &str) -> Result<Endpoint, &'static str> {
     text.parse().map(|url: BrokerUrl| url.endpoint().clone()).map_err(|error: ConfigError| error.must)
 }

@@ -9,8 +9,8 @@ use super::fleet::FleetArgs;
 
 /// Check the fleet for problems, and show how to fix each
 ///
-/// Checks the brokers' availability, eviction policy, persistence, memory, permissions, clocks, latency, store ids and
-/// certificates, and looks for abandoned groups, stuck messages and dead letters. It changes no message or setting.
+/// Checks that the brokers and their replicas are available and safely configured, and that the work waiting in topics,
+/// list queues and services is being finished. It changes no message or setting.
 ///
 /// Permissions are those of the user that this command connects as, so run it with the credentials of your services.
 ///
@@ -26,7 +26,7 @@ use super::fleet::FleetArgs;
 pub(crate) struct DoctorArgs {
     /// Report an error if fewer than N brokers are found [default: any number]
     ///
-    /// An announcer withdraws a broker that is frozen or dead, so discovery alone cannot tell that it is missing.
+    /// Only needed if the announcers keep no roster, which otherwise shows a missing broker.
     #[arg(long, value_name = "N")]
     pub(crate) expect_brokers: Option<NonZeroUsize>,
     /// The prefix of the Redis keys of list queues

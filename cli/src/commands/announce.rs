@@ -11,6 +11,7 @@ mod metrics;
 mod monitor;
 mod peers;
 mod role;
+mod roster;
 mod server;
 mod shutdown;
 mod space;
@@ -60,7 +61,7 @@ pub(crate) async fn run(args: &AnnounceArgs) -> Outcome {
         Some(false) => AnnouncePort::Plain,
         None => AnnouncePort::Any,
     };
-    let mut shutdown = Shutdown::prepare(args, &options, &what, destinations.port()).await?;
+    let mut shutdown = Shutdown::prepare(args, &options, &what, &destinations).await?;
     let client = start(options.announce_port(port), what.clone()).await?;
     metrics::set_draining(false);
     let mut diagnostics = client.diagnostics();

@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &DashArgs) -> Outcome {
     let fleet = Fleet::connect(&args.fleet).await?;
     let access =
         Access { hosts: Hosts::new(&args.allow_host, auth.is_some()), auth, allow_changes: args.allow_changes };
-    let doctor = fleet.client.admin().doctor().expect_brokers(args.expect_brokers.unwrap_or(0));
+    let doctor = fleet.doctor(&args.fleet).expect_brokers(args.expect_brokers.unwrap_or(0));
     let sources = Sources { monitor: fleet.monitor(&args.prefix)?, doctor };
     let mut dashboard = Dashboard::start(listener, &fleet.client, sources, access, args.interval)?;
     if args.json {

@@ -7,9 +7,9 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use flota_tokio::diagnostic::Level;
-use flota_tokio::{Finding, Snapshot};
+use flota_tokio::{Admin, BrokerInfo, BrokerState, Error, Finding, Snapshot};
 use serde::{Serialize, Serializer};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::args::DoctorArgs;
 use crate::error::{End, Failure, Outcome};
@@ -18,6 +18,8 @@ use crate::output::{self, Style};
 
 /// The default of `--wait`: enough for two announcements, or for a connection attempt to time out.
 const WAIT: Duration = Duration::from_secs(3);
+/// How long a backlog is watched to see whether it shrinks.
+const SECOND_LOOK: Duration = Duration::from_secs(2);
 
 /// A finding, as `--json` writes it.
 #[derive(Clone, Debug, Serialize)]
@@ -43,21 +45,33 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     let wait = args.fleet.wait.unwrap_or(WAIT);
     let mut options = args.fleet.options()?;
     options.config_mut().timing.send_init = wait;
-    let may_miss_brokers = options.config().discovery.is_some() && args.expect_brokers.is_none();
+    let is_uncounted = options.config().discovery.is_some() && args.expect_brokers.is_none();
     let expected = args.expect_brokers.map_or(0, NonZeroUsize::get);
     // The client's warnings would repeat the findings.
     let fleet = Fleet::connect_quietly(options).await?;
     let mut monitor = fleet.monitor(&args.prefix)?;
     // The snapshot waits for the other brokers.
     drop(timeout(wait, fleet.client.until(|brokers| brokers.len() >= expected.max(1))).await);
-    let admin = fleet.client.admin();
-    let snapshot = monitor.refresh().await.map_err(|error| Failure::new("internal", error.to_string()))?;
-    let mut lines: Vec<Line> =
-        admin.doctor().expect_brokers(expected).examine(&snapshot).await.iter().map(Line::from).collect();
-    add_discovery(&fleet, &snapshot, &mut lines).await?;
+    let (admin, internal) = (fleet.client.admin(), |error: Error| Failure::new("internal", error.to_string()));
+    let mut doctor = fleet.doctor(&args.fleet).expect_brokers(expected);
+    let has_answered = |fleet: &[BrokerInfo]| fleet.iter().all(|it| it.is_static || it.ready || it.unready.is_some());
+    if args.fleet.wait.is_none() && timeout(wait, fleet.client.until(has_answered)).await.is_ok() {
+        // A member with a long announcement interval is not missing yet.
+        admin.wait_for_roster(Duration::MAX).await.map_err(internal)?;
+    }
+    let mut snapshot = monitor.refresh().await.map_err(internal)?;
+    let mut findings = doctor.examine(&snapshot).await;
+    if findings.iter().any(|finding| finding.code() == "group_behind") {
+        sleep(SECOND_LOOK).await;
+        snapshot = monitor.refresh().await.map_err(internal)?;
+        findings = doctor.examine(&snapshot).await;
+    }
+    let mut lines: Vec<Line> = findings.iter().map(Line::from).collect();
+    explain_no_broker(&fleet, &snapshot, &mut lines).await?;
     let printed = if args.json {
         lines.iter().try_for_each(output::json)
     } else {
+        let may_miss_brokers = is_uncounted && !is_in_roster(&admin, &snapshot).await;
         let style = Style::for_stream(io::stdout().is_terminal());
         output::styled(&report::render(&snapshot, &lines, may_miss_brokers, style))
     };
@@ -66,8 +80,15 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     Ok(if lines.iter().any(|line| line.level >= Level::Error) { End::FoundErrors } else { End::Done })
 }
 
+/// Whether the roster has every broker, so that one that died would be noticed.
+async fn is_in_roster(admin: &Admin, snapshot: &Snapshot) -> bool {
+    let mut read = snapshot.brokers.iter().filter(|broker| broker.state == BrokerState::Ready).peekable();
+    let roster = if read.peek().is_some() { admin.roster().await.unwrap_or_default() } else { Vec::new() };
+    read.all(|broker| roster.iter().any(|entry| broker.store_id.as_ref() == Some(&entry.store_id)))
+}
+
 /// Adds what this process has observed of the announcements.
-async fn add_discovery(fleet: &Fleet, snapshot: &Snapshot, lines: &mut Vec<Line>) -> Result<(), Failure> {
+async fn explain_no_broker(fleet: &Fleet, snapshot: &Snapshot, lines: &mut Vec<Line>) -> Result<(), Failure> {
     if let Some(line) = lines.iter_mut().find(|line| line.code == "no_broker" && snapshot.brokers.is_empty()) {
         let failure = fleet.no_broker_error(fleet.wait()).await?;
         line.message = failure.in_one_line();
@@ -76,14 +97,6 @@ async fn add_discovery(fleet: &Fleet, snapshot: &Snapshot, lines: &mut Vec<Line>
                 "check that the servers answer, because a frozen or dead one is not announced; otherwise {remedy}"
             );
         }
-        return Ok(());
-    }
-    for refused in fleet.client.signature_refusals().await? {
-        let refused = refused.diagnostic();
-        let (message, hint) = (refused.message().into(), refused.remedy().unwrap_or("see `flota watch`").into());
-        let (level, code) = (Level::Warn, "announcement_refused");
-        let at = lines.partition_point(|line| line.level >= level);
-        lines.insert(at, Line { level, code, broker: None, topic: None, group: None, message, hint });
     }
     Ok(())
 }

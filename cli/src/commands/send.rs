@@ -125,9 +125,9 @@ impl<'a> Sending<'a> {
         fleet.check_accepted().await?;
         if self.many {
             // Wait for discovery, or the first ready broker would get all messages.
-            fleet.wait_for_discovery().await?;
+            return fleet.wait_for_discovery().await;
         }
-        Ok(())
+        fleet.wait_for_choice().await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Merges the announcer's destinations: the addresses and names in `--to`, and the pods of `--kubernetes`.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use flota_tokio::Client;
@@ -44,6 +44,14 @@ impl Destinations {
     /// The destinations that never change.
     pub(super) fn fixed(&self) -> Vec<SocketAddr> {
         self.listed.iter().filter_map(Destination::address).collect()
+    }
+
+    /// The first destination that is a broadcast address.
+    pub(super) fn broadcast(&self) -> Option<SocketAddr> {
+        let local = crate::interfaces::local().unwrap_or_default();
+        let is_broadcast =
+            |ip: IpAddr| ip == Ipv4Addr::BROADCAST || local.iter().any(|it| it.has_broadcast_address(ip));
+        self.fixed().into_iter().find(|to| is_broadcast(to.ip()))
     }
 
     /// Whether every announcement stays on this host.

@@ -64,6 +64,10 @@ impl Peers {
         Ok(Self { client, options, own })
     }
 
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// The other brokers that are being announced.
     pub(super) fn announced(&self) -> Vec<Endpoint> {
         let fleet = self.client.fleet();

@@ -6,17 +6,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use flota_core::driver::{Error, KeySpace};
+use flota_core::driver::{Drained, Error, KeySpace};
 use flota_core::op::OpError;
 use flota_core::reply::ErrorClass;
-use flota_tokio::{BrokerInfo, BrokerUrl, Client, Endpoint, Options};
-use tokio::sync::Mutex;
+use flota_tokio::{BrokerInfo, BrokerUrl, Client, Command, Endpoint, Options, RosterEntry};
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::contents::Contents;
 use super::role::Replica;
+use super::roster::{self, Entries};
 use crate::error::Failure;
 use crate::fleet::{any_ready, why_unready};
+use crate::output::wall_ms;
 
 /// How long an administrative call waits for a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -30,13 +32,15 @@ pub(super) struct Server {
     /// The client for the database and namespace that the announcer was given.
     own: Client,
     others: Mutex<BTreeMap<KeySpace, Client>>,
+    /// The roster entries from the last count.
+    entries: watch::Sender<Entries>,
 }
 
 impl Server {
     /// `options` must have `url` as their only broker.
     pub(super) async fn connect(url: BrokerUrl, options: Options) -> Result<Self, Failure> {
         let own = connect_quietly(options.clone()).await?;
-        Ok(Self { url, options, own, others: Mutex::default() })
+        Ok(Self { url, options, own, others: Mutex::default(), entries: watch::Sender::default() })
     }
 
     pub(super) fn url(&self) -> &BrokerUrl {
@@ -82,16 +86,29 @@ impl Server {
         let fail = |error: Error| Failure::new("count", error.to_string());
         let spaces = self.key_spaces().await.map_err(fail)?;
         self.others.lock().await.retain(|space, _| spaces.contains(space));
-        let mut contents = Contents::new();
+        let (mut contents, mut entries, counted_ms) = (Contents::new(), Entries::new(), wall_ms());
         for space in spaces {
-            let admin = self.client_in(space.clone()).await?.admin();
+            let client = self.client_in(space.clone()).await?;
+            let admin = client.admin();
             match admin.broker_contents(self.address()).await {
-                Ok(found) => contents.add(&found.contents, &admin.take_coverage(), found.unrecognized_keys),
+                Ok(found) => {
+                    contents.add(&found.contents, &admin.take_coverage(), found.unrecognized_keys);
+                    // Discovered brokers always use database 0.
+                    if space.database == Some(0) {
+                        let entry = roster_entry(&client, &found.contents, counted_ms).await;
+                        entries.extend(entry.map(|entry| (space.namespace, entry)));
+                    }
+                }
                 Err(error) if is_denied(&error) => contents.add_denied(&space),
                 Err(error) => return Err(fail(error)),
             }
         }
+        self.entries.send_replace(entries);
         Ok(contents)
+    }
+
+    pub(super) fn roster_entries(&self) -> watch::Receiver<Entries> {
+        self.entries.subscribe()
     }
 
     /// Why the server cannot be used.
@@ -119,6 +136,14 @@ impl Server {
         others.insert(space, client.clone());
         Ok(client)
     }
+}
+
+/// The entry for the namespace of `client`. `None` if the server has no store id there.
+async fn roster_entry(client: &Client, contents: &Drained, counted_ms: u64) -> Option<RosterEntry> {
+    let server = client.fleet().first()?.clone();
+    let store = client.command(server.id, Command::ReadStore).await.ok()?;
+    let entry = RosterEntry::new(store.view().as_str()?, server.address, counted_ms);
+    Some(roster::with_contents(entry, contents, !client.admin().draining().await.ok()?.is_empty()))
 }
 
 /// Whether the server refused a command because of the user's permissions.

@@ -8,10 +8,12 @@ use flota_tokio::{Client, Endpoint, Options};
 use tokio::time::{sleep, timeout};
 
 use super::contents::Contents;
+use super::destinations::Destinations;
 use super::drain::{Drainer, PRODUCERS_NOTICE};
 use super::monitor::Monitor;
 use super::peers::Peers;
 use super::role::Replica;
+use super::roster::{Ending, Roster};
 use super::server::Server;
 use super::{CLOSE, log};
 use crate::args::AnnounceArgs;
@@ -31,6 +33,7 @@ pub(super) struct Shutdown {
     monitor: Monitor,
     /// The other brokers and the time limit, with `--drain-on-stop`.
     drain: Option<(Peers, Duration)>,
+    roster: Option<Roster>,
     /// The announced address, by which operators know the broker.
     name: Endpoint,
     interval: Duration,
@@ -38,17 +41,17 @@ pub(super) struct Shutdown {
 }
 
 impl Shutdown {
-    /// `options` are those of the announcer's own connection. `port` is the port that announcements are sent to.
+    /// `options` are those of the announcer's own connection.
     pub(super) async fn prepare(
         args: &AnnounceArgs,
         options: &Options,
         what: &Announce,
-        port: u16,
+        to: &Destinations,
     ) -> Result<Self, Failure> {
         let url = flota_tokio::BrokerUrl::parse_list(args.redis.as_str())?.swap_remove(0);
         let server = Arc::new(Server::connect(url, options.clone()).await?);
         let drain = match args.drain.drain_on_stop {
-            Some(limit) => Some((Peers::connect(args, &server, what, port).await?, limit)),
+            Some(limit) => Some((Peers::connect(args, &server, what, to.port()).await?, limit)),
             None => None,
         };
         if let Some((_, limit)) = drain.as_ref().filter(|(_, limit)| *limit < PRODUCERS_NOTICE) {
@@ -57,9 +60,16 @@ impl Shutdown {
                  sending, so the drain will close their connections; allow at least 30s"
             );
         }
+        let fleet = match (&drain, to.broadcast()) {
+            _ if args.no_roster => None,
+            (Some((peers, _)), _) => Some(peers.client().clone()),
+            (None, Some(broadcast)) => Roster::discover(args, what, broadcast).await,
+            (None, None) => None,
+        };
+        let roster = fleet.map(|fleet| Roster::start(fleet, &server, what));
         let (name, json) = (what.advertise.clone(), args.json);
         let monitor = Monitor::start(server.clone(), name.clone(), json);
-        Ok(Self { server, monitor, drain, name, interval: what.interval, json })
+        Ok(Self { server, monitor, drain, roster, name, interval: what.interval, json })
     }
 
     /// Ends a drain that the server has inherited from its former primary.
@@ -109,6 +119,7 @@ impl Shutdown {
     async fn stop(&self, announcer: &mut Announcer) {
         // The server may have received the same signal, so the count does not wait for the announcements.
         let (contents, ()) = tokio::join!(self.count(), announcer.withdraw());
+        self.finish_roster(if contents.is_ok() { Ending::Counted } else { Ending::Uncounted }).await;
         match contents {
             Ok(contents) if contents.is_empty() => tracing::info!("{} stops with no messages", self.name),
             Ok(contents) => tracing::warn!(
@@ -124,6 +135,7 @@ impl Shutdown {
         let (name, log) = (&self.name, |line: &str| log(line, self.json));
         log(&format!("draining {name} for up to {limit:?}"));
         super::metrics::set_draining(true);
+        self.roster.iter().for_each(|roster| roster.start_stopping(limit));
         let mut drainer = Drainer::new(&self.server, peers, limit, self.interval);
         let result = timeout(limit, drainer.run(announcer, log)).await;
         let at_least = if result.is_err() && drainer.moved() > 0 { "at least " } else { "" };
@@ -146,12 +158,19 @@ impl Shutdown {
                 Some(format!("cannot confirm that {name} is empty"))
             }
         };
+        self.finish_roster(if failure.is_none() { Ending::Drained } else { Ending::Uncounted }).await;
         let Some(failure) = failure.map(|message| Failure::new("not_empty", message)) else {
             log(&format!("{name} is empty ({moved} moved): the server can be stopped"));
             return Ok(End::Done);
         };
         let failure = reason.into_iter().fold(failure, Failure::detail).detail(format!("{moved} moved"));
         Err(failure.hint("keep the broker's data: its messages are delivered when it is started again"))
+    }
+
+    async fn finish_roster(&self, ending: Ending) {
+        if let Some(roster) = &self.roster {
+            roster.finish(ending).await;
+        }
     }
 
     async fn count(&self) -> Result<Contents, String> {

@@ -10,7 +10,7 @@ use super::Line;
 use crate::output::{Style, count, one_line};
 
 /// Each check with its codes.
-const CHECKS: [(&str, &[&str]); 12] = [
+const CHECKS: [(&str, &[&str]); 15] = [
     (
         "availability",
         &[
@@ -24,6 +24,8 @@ const CHECKS: [(&str, &[&str]); 12] = [
     ),
     ("eviction policy", &["eviction_policy"]),
     ("persistence", &["no_persistence", "persistence_failing"]),
+    ("writes", &["writes_refused"]),
+    ("replication", &["replica_missing", "replica_lagging"]),
     ("memory", &["memory_unlimited", "memory_nearly_full", "memory_full"]),
     ("connections", &["connections_nearly_full"]),
     ("permissions", &["missing_permission"]),
@@ -32,19 +34,30 @@ const CHECKS: [(&str, &[&str]); 12] = [
     ("store ids", &["duplicate_store"]),
     ("certificates", &["certificate_expiry"]),
     (
-        "consumer groups",
-        &["abandoned_group", "no_consumers", "group_paused", "group_behind", "old_pending", "scheduled_overdue"],
+        "consumers",
+        &[
+            "abandoned_group",
+            "no_consumers",
+            "group_paused",
+            "group_stalled",
+            "group_behind",
+            "retries_failing",
+            "old_pending",
+            "scheduled_overdue",
+        ],
     ),
+    ("services", &["service_unanswered"]),
     ("dead letters", &["dead_letters"]),
 ];
 /// The checks that are not made on the brokers of `flota dev`.
-const SERVER_CHECKS: [&str; 5] = ["eviction policy", "persistence", "memory", "connections", "permissions"];
+const SERVER_CHECKS: [&str; 7] =
+    ["eviction policy", "persistence", "writes", "replication", "memory", "connections", "permissions"];
 /// The most brokers that the summary names.
 const NAMED: usize = 10;
 const WIDTH: usize = 100;
 const INDENT: &str = "       ";
 
-/// `may_miss_brokers`: the brokers were discovered, and their number was not checked.
+/// `may_miss_brokers`: the brokers were discovered, and neither the roster nor their number shows a missing one.
 pub(super) fn render(snapshot: &Snapshot, lines: &[Line], may_miss_brokers: bool, style: Style) -> String {
     let mut text = String::new();
     let groups = group_equal(lines);
@@ -60,7 +73,7 @@ pub(super) fn render(snapshot: &Snapshot, lines: &[Line], may_miss_brokers: bool
     }
     summarize(&mut text, snapshot, lines, style);
     if may_miss_brokers && !snapshot.brokers.is_empty() {
-        let note = "discovery cannot see a frozen or dead broker; pass --expect-brokers N to notice one";
+        let note = "the roster lacks some brokers, so a dead one can go unnoticed; pass --expect-brokers N";
         let _ = writeln!(text, "{}   {note}", style.dim("note"));
     }
     let number = |level| groups.iter().filter(|(line, _)| line.level == level).count() as u64;
@@ -109,8 +122,8 @@ fn summarize(text: &mut String, snapshot: &Snapshot, lines: &[Line], style: Styl
     let scope = format!("{topics} and {groups} on {read} of {all}{}", list(": ", &brokers));
     let _ = writeln!(text, "{}   {}", style.dim("read"), wrap(&scope));
     let has_passed = |(check, codes): &&(&str, &[&str])| {
-        let is_skipped =
-            |line: &Line| line.code == "check_skipped" && line.message.contains(check.trim_end_matches('s'));
+        let subject = if *check == "replication" { "replica" } else { check.trim_end_matches('s') };
+        let is_skipped = |line: &Line| line.code == "check_skipped" && line.message.contains(subject);
         !lines.iter().any(|line| (codes.contains(&line.code) && line.level > Level::Info) || is_skipped(line))
     };
     let is_embedded = snapshot.brokers.iter().all(|broker| broker.info.contains_key("flota_embedded"));

@@ -1,7 +1,7 @@
 // The JSON of the API, and the interface of a view. Only the type checker reads this file.
 
 export type Level = 'ok' | 'info' | 'warn' | 'error';
-export type Flow = 'idle' | 'flowing' | 'waiting' | 'no_groups' | 'paused' | 'behind' | 'stalled' | 'no_consumers' | 'stranded';
+export type Flow = 'idle' | 'flowing' | 'waiting' | 'no_groups' | 'paused' | 'behind' | 'failing' | 'stalled' | 'no_consumers' | 'stranded';
 export type Kind = 'topic' | 'channel' | 'queue';
 
 export interface Status {
@@ -39,6 +39,7 @@ export interface Finding {
   code: string;
   broker: string | null;
   topic: string | null;
+  kind: Kind | null;
   group: string | null;
   message: string;
   hint: string;
@@ -73,6 +74,7 @@ export interface Topic extends Traffic {
   name: string;
   kind: Kind;
   flow: Flow;
+  level: Level;
   stranded: number;
   groups_total: number;
 }
@@ -82,6 +84,7 @@ export interface Group {
   kind: Kind;
   name: string;
   flow: Flow;
+  level: Level;
   is_registered: boolean;
   lag: number;
   lag_is_lower_bound: boolean;

@@ -16,17 +16,18 @@ import { href, hrefWith, setParams } from './route.js';
  * @property {'ascending' | 'descending' | false} [order]
  */
 
-/** @type {Record<Flow, [Level, string]>} */
+/** @type {Record<Flow, string>} */
 const FLOWS = {
-  idle: ['info', 'Idle'],
-  flowing: ['ok', 'Flowing'],
-  waiting: ['info', 'Waiting'],
-  no_groups: ['info', 'No groups'],
-  paused: ['warn', 'Paused'],
-  behind: ['warn', 'Behind'],
-  stalled: ['error', 'Stalled'],
-  no_consumers: ['error', 'No consumers'],
-  stranded: ['error', 'Stranded'],
+  idle: 'Idle',
+  flowing: 'Flowing',
+  waiting: 'Waiting',
+  no_groups: 'No groups',
+  paused: 'Paused',
+  behind: 'Behind',
+  failing: 'Failing',
+  stalled: 'Stalled',
+  no_consumers: 'No consumers',
+  stranded: 'Stranded',
 };
 
 /** @type {Record<Level, [string, string]>} */
@@ -55,14 +56,9 @@ export function badge(level, text) {
   return h(`span.badge.${level}`, null, text);
 }
 
-/** @param {Flow} flow */
-export function flowBadge(flow) {
-  return badge(...FLOWS[flow]);
-}
-
-/** @param {Flow} flow */
-export function flowLevel(flow) {
-  return FLOWS[flow][0];
+/** @param {{ flow: Flow, level: Level }} state */
+export function flowBadge({ flow, level }) {
+  return badge(level, FLOWS[flow]);
 }
 
 /**

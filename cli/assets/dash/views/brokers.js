@@ -52,7 +52,7 @@ export const brokers = {
     return [
       heading('Brokers', null),
       h('div.card', null, brokerTable(columns, data.brokers)),
-      data.findings.length > 0 && card('Findings', null, problemList([], data.findings, false)),
+      data.findings.length > 0 && card('Findings', null, problemList(data.findings, false)),
     ];
   },
 };
@@ -97,7 +97,8 @@ function held(broker, name) {
  */
 function identity(broker, status) {
   const read = broker.read_ms === null ? 'It was never read.' : `Last figures from ${relative(broker.read_ms, status.now_ms)}.`;
-  const note = isUnread(broker) ? `${broker.cause ? sentence(broker.cause) : ''} ${read}` : broker.server;
+  const cause = broker.cause && sentence(broker.cause);
+  const note = isUnread(broker) ? `${cause ?? ''} ${read}` : cause ?? broker.server;
   const canDismiss = status.allow_changes && broker.state === 'vanished';
   return [
     h('b', null, broker.address),
@@ -115,8 +116,8 @@ function memory({ used_memory: used, max_memory: max }) {
 
 /** @param {Broker} broker */
 function dismiss({ address, counts }) {
-  const messages = count(counts.unprocessed, 'unprocessed message');
-  const text = `The dashboard and its metrics will forget this broker and its ${messages}. No data is deleted.`;
+  const messages = counts.unprocessed > 0 ? ` and its ${count(counts.unprocessed, 'unprocessed message')}` : '';
+  const text = `The dashboard, its metrics and the roster will forget this broker${messages}. No data is deleted.`;
   const question = { title: `Dismiss ${address}?`, text, button: 'Dismiss broker', isDestructive: true };
   return change('api/brokers/dismiss', { broker: address }, question, () => `Dismissed ${address}.`);
 }

@@ -43,11 +43,9 @@ function verdict({ verdict: { level, headline, problems }, brokers }, topics) {
 }
 
 /** @param {Overview} data */
-function attention({ findings, findings_total: total, waiting, waiting_total: waitingTotal }) {
-  const moreGroups = h('a', { href: href('topics', '', { only: 'problems' }) }, count(waitingTotal - waiting.length, 'more group'));
+function attention({ findings, findings_total: total }) {
   const moreFindings = prose(`\`flota doctor\` lists ${count(total - findings.length, 'more finding')}.`);
   return card('Needs attention', null,
-    problemList(waiting, findings, true) ?? empty('Nothing to do', 'No group is stuck, and the doctor has no findings.'),
-    waitingTotal > waiting.length && h('footer.pager', null, moreGroups),
+    problemList(findings, true) ?? empty('Nothing to do', 'No group is stuck, and the doctor has no findings.'),
     total > findings.length && h('footer.pager', null, h('span', null, moreFindings)));
 }

@@ -17,12 +17,12 @@ export const topic = {
   title: (route) => route.name,
   request: ({ name, params: { kind, group } }) => withQuery('api/topic', { name, kind, group }),
   render(data, _route, status) {
-    const problems = problemList(data.groups, data.findings, false);
+    const problems = problemList(data.findings, false);
     const stranded = `The figures leave out ${count(data.stranded, 'unprocessed message')} on unreachable brokers.`;
     return [
       heading(data.name, ['Topics', href('topics')],
         data.kind !== 'topic' && h('span.tag', null, data.kind),
-        flowBadge(data.flow),
+        flowBadge(data),
         data.retention && h('p.subtitle', null, `Keeps messages ${data.retention}.`)),
       data.stranded > 0 && notice('error', stranded),
       tiles(data, data.kind === 'topic' ? data.name : null),
@@ -45,7 +45,7 @@ function groups(data, status) {
   /** @type {Column<Group>[]} */
   const columns = [
     { label: 'Group', style: 'name.wide', cell: name },
-    { label: 'State', cell: (group) => flowBadge(group.flow) },
+    { label: 'State', cell: (group) => flowBadge(group) },
     { label: 'Consumers', style: 'num', cell: (group) => figure(group.name ? group.consumers_running : null) },
     { label: 'Consumed', style: 'num', cell: (group) => rate(group.consume_rate) },
     { label: 'Lag', style: 'num', cell: (group) => figure(group.lag, group.lag_is_lower_bound) },

@@ -13,7 +13,7 @@ import { choice, empty, figure, flowBadge, heading, pager, prose, searchBox, tab
 /** The columns, by the name under which the server sorts them. @satisfies {Record<string, Column>} */
 const COLUMNS = {
   name: { label: 'Topic', style: 'name.wide', cell: (topic) => name(topic, topicHref(topic.name, topic.kind)) },
-  flow: { label: 'State', cell: (topic) => flowBadge(topic.flow) },
+  flow: { label: 'State', cell: (topic) => flowBadge(topic) },
   sent: {
     label: 'Sent',
     style: 'num.trend',

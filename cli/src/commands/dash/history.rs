@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use flota_core::driver::{GroupSnapshot, GroupState, Snapshot, TopicKind, TopicSnapshot};
-use flota_tokio::{ConsumerStatus, Endpoint};
+use flota_core::driver::{GroupSnapshot, Snapshot, TopicKind, TopicSnapshot};
+use flota_tokio::Endpoint;
 use serde_json::{Value, json};
 
+use super::verdict::States;
 use crate::output::total;
 
 /// The points per series: ten minutes at the default interval, and 12 MB for 1,000 topics.
 pub(super) const POINTS: usize = 300;
-/// Averages cover this period, so that bursts do not make a verdict flicker.
+/// Averages cover this period, so that bursts do not make them flicker.
 const AVERAGE_MS: u64 = 10_000;
 
 /// A series is deleted when its broker or topic is no longer in the snapshot.
@@ -19,11 +20,14 @@ pub(super) struct History {
     fleet: Series,
     brokers: BTreeMap<Endpoint, Series>,
     topics: BTreeMap<TopicKind, BTreeMap<String, TopicHistory>>,
+    /// The states at the last reading.
+    states: States,
 }
 
 impl History {
-    pub(super) fn record(&mut self, snapshot: &Snapshot) {
+    pub(super) fn record(&mut self, snapshot: &Snapshot, states: States) {
         let at_ms = snapshot.taken_ms;
+        self.states = states;
         self.fleet.push(Point::of(at_ms, &snapshot.topics));
         let mut brokers = std::mem::take(&mut self.brokers);
         for broker in &snapshot.brokers {
@@ -62,10 +66,13 @@ impl History {
         self.find(topic).map_or(&EMPTY, |history| &history.series)
     }
 
-    pub(super) fn progress(&self, topic: &TopicSnapshot, group: &GroupSnapshot) -> Progress {
-        self.find(topic).and_then(|history| history.groups.get(&group.name)).map_or_else(Progress::default, |group| {
-            Progress { rate: group.recent.consume_rate(), quiet_ms: group.quiet_ms }
-        })
+    /// The recent average of messages that a group has settled per second.
+    pub(super) fn consume_rate(&self, topic: &TopicSnapshot, group: &GroupSnapshot) -> Option<f64> {
+        self.find(topic)?.groups.get(&group.name)?.consume_rate()
+    }
+
+    pub(super) fn states(&self) -> &States {
+        &self.states
     }
 
     fn find(&self, topic: &TopicSnapshot) -> Option<&TopicHistory> {
@@ -73,39 +80,20 @@ impl History {
     }
 }
 
-/// How a group has settled messages lately.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Progress {
-    /// The recent average of messages settled per second.
-    pub(super) rate: Option<f64>,
-    /// For how long the group has had running consumers and a backlog, but has settled nothing.
-    pub(super) quiet_ms: u64,
-}
-
 #[derive(Default)]
 struct TopicHistory {
     series: Series,
-    groups: BTreeMap<String, GroupHistory>,
-}
-
-#[derive(Default)]
-struct GroupHistory {
     /// Only the points that an average needs.
-    recent: Series,
-    quiet_ms: u64,
+    groups: BTreeMap<String, Series>,
 }
 
 impl TopicHistory {
     fn record(&mut self, at_ms: u64, topic: &TopicSnapshot) {
-        let elapsed_ms = self.series.0.back().map_or(0, |last| at_ms.saturating_sub(last.at_ms));
         self.series.push(Point::of(at_ms, std::slice::from_ref(topic)));
         let mut known = std::mem::take(&mut self.groups);
         for group in &topic.groups {
             let mut history = known.remove(&group.name).unwrap_or_default();
-            let is_working = group.state != GroupState::Paused && group.consumers.iter().any(ConsumerStatus::is_active);
-            let is_quiet = is_working && group.backlog > 0 && group.consume_rate == Some(0.0);
-            history.quiet_ms = if is_quiet { history.quiet_ms + elapsed_ms } else { 0 };
-            let points = &mut history.recent.0;
+            let points = &mut history.0;
             points.push_back(Point { at_ms, consumed: group.consume_rate.map(|rate| rate as f32), ..Point::default() });
             while points.get(1).is_some_and(|second| at_ms.abs_diff(second.at_ms) >= AVERAGE_MS) {
                 points.pop_front();

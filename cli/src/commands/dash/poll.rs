@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::history::History;
 use super::metrics;
 use super::refusal::Refusal;
+use super::verdict::States;
 use crate::error::Failure;
 
 /// The interval is at least this many times the duration of a reading, which limits the share of time spent reading.
@@ -134,7 +135,7 @@ impl Poller {
                 if has_changed { (Instant::now(), Duration::ZERO) } else { (started, started.elapsed()) };
             let interval = stretched(self.interval, took);
             let earliest = started + stretched(AFTER_FLEET_CHANGE, took);
-            lock(&self.history).record(&snapshot);
+            lock(&self.history).record(&snapshot, States::new(findings.iter().chain(doctor.unlisted())));
             let reading = Reading { snapshot, findings, interval, finished: Instant::now(), metrics: OnceLock::new() };
             self.publish.send_replace(Some(Arc::new(reading)));
             let fleet_changed = async {
@@ -149,7 +150,13 @@ impl Poller {
             // One reading serves all queued requests.
             while let Some(next) = request {
                 if let Request::Dismiss(broker, reply) = next {
-                    let _ = reply.send(monitor.forget(&broker));
+                    let has_vanished = monitor.forget(&broker);
+                    if has_vanished && let Err(error) = self.client.admin().remove_from_roster(&broker).await {
+                        tracing::warn!(
+                            "cannot remove {broker} from the roster, so `flota doctor` still reports it: {error}"
+                        );
+                    }
+                    let _ = reply.send(has_vanished);
                 }
                 request = self.inbox.try_recv().ok();
             }
@@ -157,8 +164,8 @@ impl Poller {
     }
 }
 
-fn membership(fleet: &[BrokerInfo]) -> Vec<(BrokerId, bool)> {
-    fleet.iter().map(|broker| (broker.id, broker.ready)).collect()
+fn membership(fleet: &[BrokerInfo]) -> Vec<(BrokerId, bool, bool)> {
+    fleet.iter().map(|broker| (broker.id, broker.ready, broker.leaving)).collect()
 }
 
 fn stretched(interval: Duration, took: Duration) -> Duration {

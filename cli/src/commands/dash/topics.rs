@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::history::{History, POINTS};
 use super::refusal::{Refusal, Reply};
-use super::verdict::Flow;
+use super::verdict::{Flow, State as FlowState};
 use super::views::{SPARKLINE, counts, findings, with_status};
 use super::{App, text};
 
@@ -82,16 +82,16 @@ fn select<'a>(snapshot: &'a Snapshot, history: &History, query: &ListQuery) -> V
         let mut names = [&topic.name].into_iter().chain(topic.groups.iter().map(|group| &group.name));
         part.is_empty() || names.any(|name| name.to_lowercase().contains(&part))
     };
-    let flow = |topic| Flow::of_topic(topic, history);
+    let state = |topic| FlowState::of_topic(topic, history);
     let is_wanted = |topic: &&'a TopicSnapshot| match query.only {
         None => true,
-        Some(Only::Problems) => flow(topic) > Flow::Waiting || topic.counts.dead > 0,
+        Some(Only::Problems) => state(topic).flow > Flow::Waiting || topic.counts.dead > 0,
         Some(Only::Dead) => topic.counts.dead > 0,
         Some(Only::Scheduled) => topic.counts.scheduled > 0,
     };
     let figure = |topic: &'a TopicSnapshot| match query.sort {
         Sort::Name => 0.0,
-        Sort::Flow => f64::from(flow(topic) as u8),
+        Sort::Flow => state(topic).rank(),
         Sort::Sent => history.topic(topic).send_rate().unwrap_or(0.0),
         Sort::Consumed => history.topic(topic).consume_rate().unwrap_or(0.0),
         Sort::Lag => topic.counts.lag as f64,
@@ -111,11 +111,12 @@ fn select<'a>(snapshot: &'a Snapshot, history: &History, query: &ListQuery) -> V
 }
 
 fn row(topic: &TopicSnapshot, history: &History, points: usize) -> Value {
-    let series = history.topic(topic);
+    let (series, state) = (history.topic(topic), FlowState::of_topic(topic, history));
     json!({
         "name": text::name(&topic.name),
         "kind": topic.kind.as_str(),
-        "flow": Flow::of_topic(topic, history),
+        "flow": state.flow,
+        "level": state.level(),
         "counts": counts([&topic.counts]),
         "lag_is_lower_bound": topic.groups.iter().any(|group| group.lag_is_lower_bound),
         "stranded": topic.stranded,
@@ -157,17 +158,18 @@ pub(super) async fn one(State(app): State<Arc<App>>, query: Result<Query<TopicQu
     view["partitions_group"] = chosen.map(text::name).into();
     view["partitions"] = partitions(topic, chosen);
     view["partitions_total"] = topic.shards.iter().map(|shard| shard.partitions.len()).sum::<usize>().into();
-    view["findings"] = findings(&reading, |finding| finding.topic() == Some(&topic.name));
+    view["findings"] = findings(&reading, |it| it.topic() == Some(&topic.name) && it.topic_kind() == Some(topic.kind));
     with_status(&app, &reading, view)
 }
 
 pub(super) fn group_row(topic: &TopicSnapshot, group: &GroupSnapshot, history: &History) -> Value {
-    let progress = history.progress(topic, group);
+    let state = FlowState::of_group(topic, group, history);
     json!({
         "topic": text::name(&topic.name),
         "kind": topic.kind.as_str(),
         "name": text::name(&group.name),
-        "flow": Flow::of_group(group, progress),
+        "flow": state.flow,
+        "level": state.level(),
         "is_registered": group.state != GroupState::Unregistered,
         "lag": group.lag,
         "lag_is_lower_bound": group.lag_is_lower_bound,
@@ -175,7 +177,7 @@ pub(super) fn group_row(topic: &TopicSnapshot, group: &GroupSnapshot, history: &
         "retrying": group.retrying,
         "backlog": group.backlog,
         "oldest_ms": group.oldest_ms,
-        "consume_rate": progress.rate,
+        "consume_rate": history.consume_rate(topic, group),
         "consumers_running": group.consumers.iter().filter(|consumer| consumer.is_active()).count(),
         "consumers_total": group.consumers.len(),
     })

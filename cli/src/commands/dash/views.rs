@@ -6,13 +6,13 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use flota_core::diagnostic::Level;
-use flota_core::driver::{BrokerSnapshot, Counts, Finding, Snapshot};
+use flota_core::driver::{BrokerSnapshot, Counts, Finding, Snapshot, TopicKind};
 use serde_json::{Value, json};
 
 use super::history::{History, POINTS};
 use super::poll::Reading;
 use super::refusal::Reply;
-use super::verdict::{Flow, Verdict};
+use super::verdict::{Flow, State as FlowState, Verdict};
 use super::{App, text, topics};
 use crate::output::{total, wall_ms};
 
@@ -66,7 +66,7 @@ pub(super) fn with_status(app: &App, reading: &Reading, mut view: Value) -> Repl
         "took_ms": snapshot.took.as_millis() as u64,
         "age_ms": reading.age().as_millis() as u64,
         "interval_ms": reading.interval.as_millis() as u64,
-        "level": Verdict::of(reading, &app.readings.history()).level(),
+        "level": Verdict::level(reading),
         "brokers": snapshot.brokers.len(),
         "unread_brokers": snapshot.brokers.iter().filter(|broker| !broker.state.was_read()).count(),
         "topics": snapshot.topics.len(),
@@ -104,6 +104,7 @@ pub(super) fn findings(reading: &Reading, wanted: impl Fn(&Finding) -> bool) -> 
             "code": finding.code(),
             "broker": finding.broker().map(ToString::to_string),
             "topic": finding.topic().map(text::name),
+            "kind": finding.topic_kind().map(TopicKind::as_str),
             "group": finding.group().map(text::name),
             "message": text::sentence(finding.message()),
             "hint": text::sentence(finding.hint()),
@@ -116,10 +117,10 @@ pub(super) fn findings(reading: &Reading, wanted: impl Fn(&Finding) -> bool) -> 
 fn waiting_groups(snapshot: &Snapshot, history: &History) -> (Value, usize) {
     let mut waiting = Vec::new();
     for topic in &snapshot.topics {
-        let groups = Flow::of_groups(topic, history).zip(&topic.groups).filter(|(flow, _)| *flow >= Flow::Paused);
-        waiting.extend(groups.map(|(flow, group)| (flow, topic, group)));
+        let groups = topic.groups.iter().map(|group| (FlowState::of_group(topic, group, history), topic, group));
+        waiting.extend(groups.filter(|(state, ..)| state.flow >= Flow::Paused));
     }
-    waiting.sort_by_key(|(flow, _, group)| Reverse((*flow, group.backlog)));
+    waiting.sort_by_key(|(state, _, group)| Reverse((*state, group.backlog)));
     let rows =
         waiting.iter().take(MOST_WAITING_GROUPS).map(|(_, topic, group)| topics::group_row(topic, group, history));
     (rows.collect(), waiting.len())

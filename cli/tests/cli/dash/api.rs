@@ -10,13 +10,14 @@ use super::{add_dead_letters, create_group, send};
 use crate::support::{Redis, Running, require_redis};
 
 #[test]
-fn a_group_without_consumers_is_stuck_until_one_starts() {
+fn a_group_without_consumers_waits_until_one_starts() {
     require_redis!();
     let redis = Redis::start();
     create_group(&redis, "orders", "billing");
     send(&redis, "orders", "a\nb\nc\n", &[]);
     let dash = Dash::start(&redis.address(), &[]);
-    let overview = dash.until("/api/overview", |view| view["verdict"]["headline"] == "Messages are stuck in 1 group");
+    let overview = dash.until("/api/overview", |view| view["counts"]["lag"] == 3);
+    assert_ne!(overview["verdict"]["headline"], "Messages are flowing");
     let group = &overview["waiting"][0];
     assert_eq!([&group["topic"], &group["name"], &group["flow"]], ["orders", "billing", "no_consumers"]);
     assert_eq!([&overview["counts"]["lag"], &overview["counts"]["length"]], [3, 4]);

@@ -38,61 +38,52 @@ tests:
               summary: "No broker accepts messages"
               action: "Run `flota doctor`"
 
-  - name: one broker freezes and another restarts
+  - name: each warning or error has one alert, and information has none
     interval: 1m
     input_series:
-      - {series: 'flota_broker_state{broker="a:1", state="unavailable"}', values: 1x10}
-      - {series: 'flota_broker_stranded{broker="a:1"}', values: 42x10}
-      - {series: 'flota_broker_state{broker="b:1", state="unavailable"}', values: 0 0 1 0x7}
-      - {series: 'flota_broker_stranded{broker="b:1"}', values: 0x5 7 0x4}
+      - {series: 'flota_doctor_findings{code="broker_unavailable", level="error", broker="a:1"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="broker_vanished", level="error", broker="a:1"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="memory_nearly_full", level="warn", broker="a:1"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="memory_full", level="error", broker="a:1"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="connections_nearly_full", level="warn", broker="a:1"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="group_behind", level="warn", topic="orders", group="billing"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="no_consumers", level="error", topic="orders", group="billing"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="group_paused", level="warn", topic="orders", group="billing"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="dead_letters", level="warn", topic="orders"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="writes_refused", level="error", broker="a:1"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="service_unanswered", level="warn", topic="orders"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="no_consumers", level="info", topic="deploying"}', values: 1x62}
+      - {series: 'flota_doctor_findings{code="broker_unavailable", level="error", broker="restarting:1"}', values: 1 1 stale}
     alert_rule_test:
-      - eval_time: 2m
+      - {eval_time: 30m, alertname: FlotaGroupPausedForLong, exp_alerts: []}
+      - eval_time: 3m
         alertname: FlotaBrokerUnavailable
         exp_alerts:
-          - exp_labels: {severity: warning, broker: "a:1", state: unavailable}
+          - exp_labels: {severity: critical, code: broker_unavailable, level: error, broker: "a:1"}
             exp_annotations:
               summary: "Broker a:1 does not respond"
               action: "Run `flota doctor` for the cause. The broker's messages wait until it returns"
       - eval_time: 6m
         alertname: FlotaMessagesStranded
         exp_alerts:
-          - exp_labels: {severity: critical, broker: "a:1"}
+          - exp_labels: {severity: critical, code: broker_vanished, level: error, broker: "a:1"}
             exp_annotations:
-              summary: "42 unprocessed messages were last seen on a:1, which cannot be read"
-              action: "Restart the broker with its data. If the data is lost, dismiss the broker on the dashboard"
-
-  - name: memory fills up
-    interval: 1m
-    input_series:
-      - {series: 'flota_broker_memory_used_bytes{broker="a:1"}', values: 90x6 100x4}
-      - {series: 'flota_broker_memory_limit_bytes{broker="a:1"}', values: 100x11}
-      - {series: 'flota_broker_state{broker="a:1", state="full"}', values: 0x6 1x4}
-      - {series: 'flota_broker_memory_used_bytes{broker="half:1"}', values: 50x11}
-      - {series: 'flota_broker_memory_limit_bytes{broker="half:1"}', values: 100x11}
-      - {series: 'flota_broker_memory_used_bytes{broker="unlimited:1"}', values: 500x11}
-    alert_rule_test:
+              summary: "Broker a:1 has vanished from the fleet"
+              action: "Restart it with its data. If the data is lost, run `flota roster remove` with its address"
       - eval_time: 6m
         alertname: FlotaBrokerMemoryHigh
         exp_alerts:
-          - exp_labels: {severity: warning, broker: "a:1"}
+          - exp_labels: {severity: warning, code: memory_nearly_full, level: warn, broker: "a:1"}
             exp_annotations:
-              summary: "Broker a:1 uses 90% of its memory"
+              summary: "Broker a:1 uses 80% or more of its memory"
               action: "Run `flota doctor` to find the backlog, or add a broker"
-      - {eval_time: 6m, alertname: FlotaBrokerFull, exp_alerts: []}
-      - eval_time: 9m
+      - eval_time: 2m
         alertname: FlotaBrokerFull
         exp_alerts:
-          - exp_labels: {severity: critical, broker: "a:1", state: full}
+          - exp_labels: {severity: critical, code: memory_full, level: error, broker: "a:1"}
             exp_annotations:
               summary: "Broker a:1 is full and refuses new messages"
               action: "Let consumers catch up, delete abandoned groups, raise maxmemory, or add a broker"
-
-  - name: connections run out
-    interval: 1m
-    input_series:
-      - {series: 'flota_doctor_findings{code="connections_nearly_full", level="warn", broker="a:1"}', values: 1x6}
-      - {series: 'flota_doctor_findings{code="no_persistence", level="warn", broker="b:1"}', values: 1x6}
-    alert_rule_test:
       - eval_time: 6m
         alertname: FlotaBrokerConnectionsHigh
         exp_alerts:
@@ -100,82 +91,47 @@ tests:
             exp_annotations:
               summary: "Broker a:1 uses 80% or more of its connections"
               action: "Raise maxclients and the server's limit on open files. Adding a broker does not help"
-
-  - name: each kind of stuck group has one alert
-    interval: 1m
-    input_series:
-      - {series: 'flota_group_backlog{topic="orders", group="slow"}', values: 900x70}
-      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="slow"}', values: 700x70}
-      - {series: 'flota_group_consumers{topic="orders", group="slow"}', values: 2x70}
-      - {series: 'flota_group_paused{topic="orders", group="slow"}', values: 0x70}
-      - {series: 'flota_group_backlog{topic="orders", group="abandoned"}', values: 500x70}
-      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="abandoned"}', values: 9000x70}
-      - {series: 'flota_group_consumers{topic="orders", group="abandoned"}', values: 0x70}
-      - {series: 'flota_group_paused{topic="orders", group="abandoned"}', values: 0x70}
-      - {series: 'flota_group_backlog{topic="orders", group="paused"}', values: 300x70}
-      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="paused"}', values: 9000x70}
-      - {series: 'flota_group_consumers{topic="orders", group="paused"}', values: 0x70}
-      - {series: 'flota_group_paused{topic="orders", group="paused"}', values: 1x70}
-      - {series: 'flota_group_backlog{topic="orders", group="scaled-to-zero"}', values: 0x70}
-      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="scaled-to-zero"}', values: 0x70}
-      - {series: 'flota_group_consumers{topic="orders", group="scaled-to-zero"}', values: 0x70}
-      - {series: 'flota_group_paused{topic="orders", group="scaled-to-zero"}', values: 0x70}
-      - {series: 'flota_group_backlog{topic="orders", group="starting"}', values: 5x70}
-      - {series: 'flota_group_oldest_age_seconds{topic="orders", group="starting"}', values: 30x70}
-      - {series: 'flota_group_consumers{topic="orders", group="starting"}', values: 0x8 1x61}
-      - {series: 'flota_group_paused{topic="orders", group="starting"}', values: 0x70}
-    alert_rule_test:
-      - eval_time: 11m
+      - eval_time: 6m
         alertname: FlotaBacklogOld
         exp_alerts:
-          - exp_labels: {severity: warning, topic: orders, group: slow}
+          - exp_labels: {severity: warning, code: group_behind, level: warn, topic: orders, group: billing}
             exp_annotations:
-              summary: "The oldest message of orders/slow has waited 11m 40s"
-              action: "Add consumers, or look for a stuck handler with `flota groups`"
-      - eval_time: 11m
+              summary: "The consumers of orders/billing do not finish its messages in time"
+              action: "Run `flota doctor` for the cause, and `flota jobs` for the messages"
+      - eval_time: 6m
         alertname: FlotaBacklogWithoutConsumers
         exp_alerts:
-          - exp_labels: {severity: warning, topic: orders, group: abandoned}
+          - exp_labels: {severity: critical, code: no_consumers, level: error, topic: orders, group: billing}
             exp_annotations:
-              summary: "orders/abandoned has 500 messages to handle and no consumer"
+              summary: "orders/billing has messages to handle and no consumer"
               action: "Start a consumer. If the group is abandoned, run `flota groups delete`, because it blocks trimming"
-      - {eval_time: 30m, alertname: FlotaGroupPausedForLong, exp_alerts: []}
       - eval_time: 61m
         alertname: FlotaGroupPausedForLong
         exp_alerts:
-          - exp_labels: {severity: warning, topic: orders, group: paused}
+          - exp_labels: {severity: warning, code: group_paused, level: warn, topic: orders, group: billing}
             exp_annotations:
-              summary: "orders/paused is paused with 300 messages to handle"
+              summary: "orders/billing is paused with messages to handle"
               action: "Run `flota groups resume`"
-
-  - name: a poison message is dead-lettered and later dropped
-    interval: 1m
-    input_series:
-      - {series: 'flota_topic_dead_letters{topic="orders"}', values: 0 3x7 0x2}
-      - {series: 'flota_topic_dead_letters{topic="mail"}', values: 0x11}
-    alert_rule_test:
-      - eval_time: 7m
+      - eval_time: 6m
         alertname: FlotaDeadLetters
         exp_alerts:
-          - exp_labels: {severity: warning, topic: orders}
+          - exp_labels: {severity: warning, code: dead_letters, level: warn, topic: orders}
             exp_annotations:
-              summary: "orders has 3 dead letters"
+              summary: "orders has new dead letters"
               action: "Read the reasons with `flota dlq list`, then replay or drop them"
-      - {eval_time: 10m, alertname: FlotaDeadLetters, exp_alerts: []}
-
-  - name: the doctor finds an evicting policy
-    interval: 1m
-    input_series:
-      - {series: 'flota_doctor_findings{code="eviction_policy", level="error", broker="a:1"}', values: 1x6}
-      - {series: 'flota_doctor_findings{code="memory_full", level="error", broker="a:1"}', values: 1x6}
-      - {series: 'flota_doctor_findings{code="dead_letters", level="warn", topic="orders"}', values: 1x6}
-    alert_rule_test:
       - eval_time: 6m
         alertname: FlotaDoctorError
         exp_alerts:
-          - exp_labels: {severity: critical, code: eviction_policy, level: error, broker: "a:1"}
+          - exp_labels: {severity: critical, code: writes_refused, level: error, broker: "a:1"}
             exp_annotations:
-              summary: "The doctor reports eviction_policy"
+              summary: "The doctor reports writes_refused"
+              action: "Run `flota doctor` for the details and the fix"
+      - eval_time: 6m
+        alertname: FlotaDoctorWarning
+        exp_alerts:
+          - exp_labels: {severity: warning, code: service_unanswered, level: warn, topic: orders}
+            exp_annotations:
+              summary: "The doctor reports service_unanswered"
               action: "Run `flota doctor` for the details and the fix"
 
   - name: a service loses its brokers

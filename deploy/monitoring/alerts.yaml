@@ -25,74 +25,91 @@ groups:
         annotations:
           summary: No broker accepts messages
           action: Run `flota doctor`
+      # The rules below add only a delay to the doctor's findings, so they agree with `flota doctor` and the page.
       - alert: FlotaBrokerUnavailable
-        expr: flota_broker_state{state="unavailable"} == 1
+        expr: flota_doctor_findings{level!="info", code="broker_unavailable"}
         for: 2m
-        labels: {severity: warning}
+        labels: &by-level
+          severity: '{{ if eq $labels.level "error" }}critical{{ else }}warning{{ end }}'
         annotations:
           summary: Broker {{ $labels.broker }} does not respond
           action: Run `flota doctor` for the cause. The broker's messages wait until it returns
       - alert: FlotaMessagesStranded
-        expr: flota_broker_stranded > 0
+        expr: flota_doctor_findings{level!="info", code="broker_vanished"}
         for: 5m
-        labels: {severity: critical}
+        labels: *by-level
         annotations:
-          summary: "{{ $value }} unprocessed messages were last seen on {{ $labels.broker }}, which cannot be read"
-          action: Restart the broker with its data. If the data is lost, dismiss the broker on the dashboard
+          summary: Broker {{ $labels.broker }} has vanished from the fleet
+          action: Restart it with its data. If the data is lost, run `flota roster remove` with its address
       - alert: FlotaBrokerMemoryHigh
-        expr: flota_broker_memory_used_bytes / flota_broker_memory_limit_bytes > 0.85
+        expr: flota_doctor_findings{level!="info", code="memory_nearly_full"}
         for: 5m
-        labels: {severity: warning}
+        labels: *by-level
         annotations:
-          summary: Broker {{ $labels.broker }} uses {{ $value | humanizePercentage }} of its memory
+          summary: Broker {{ $labels.broker }} uses 80% or more of its memory
           action: Run `flota doctor` to find the backlog, or add a broker
       - alert: FlotaBrokerFull
-        expr: flota_broker_state{state="full"} == 1
+        expr: flota_doctor_findings{level!="info", code="memory_full"}
         for: 1m
-        labels: {severity: critical}
+        labels: *by-level
         annotations:
           summary: Broker {{ $labels.broker }} is full and refuses new messages
           action: Let consumers catch up, delete abandoned groups, raise maxmemory, or add a broker
       - alert: FlotaBrokerConnectionsHigh
-        expr: flota_doctor_findings{code="connections_nearly_full"} > 0
+        expr: flota_doctor_findings{level!="info", code="connections_nearly_full"}
         for: 5m
-        labels: {severity: warning}
+        labels: *by-level
         annotations:
           summary: Broker {{ $labels.broker }} uses 80% or more of its connections
           action: Raise maxclients and the server's limit on open files. Adding a broker does not help
       - alert: FlotaBacklogOld
-        expr: flota_group_oldest_age_seconds > 600 and flota_group_consumers > 0 and flota_group_paused == 0
+        expr: flota_doctor_findings{level!="info", code=~"group_behind|group_stalled|retries_failing|old_pending"}
         for: 5m
-        labels: {severity: warning}
+        labels: *by-level
         annotations:
-          summary: The oldest message of {{ $labels.topic }}/{{ $labels.group }} has waited {{ $value | humanizeDuration }}
-          action: Add consumers, or look for a stuck handler with `flota groups`
+          summary: The consumers of {{ $labels.topic }}{{ with $labels.group }}/{{ . }}{{ end }} do not finish its messages in time
+          action: Run `flota doctor` for the cause, and `flota jobs` for the messages
       - alert: FlotaBacklogWithoutConsumers
-        expr: flota_group_backlog > 0 and flota_group_consumers == 0 and flota_group_paused == 0
-        for: 10m
-        labels: {severity: warning}
+        expr: flota_doctor_findings{level!="info", code=~"no_consumers|abandoned_group|scheduled_overdue"}
+        for: 5m
+        labels: *by-level
         annotations:
-          summary: "{{ $labels.topic }}/{{ $labels.group }} has {{ $value }} messages to handle and no consumer"
+          summary: "{{ $labels.topic }}{{ with $labels.group }}/{{ . }}{{ end }} has messages to handle and no consumer"
           action: Start a consumer. If the group is abandoned, run `flota groups delete`, because it blocks trimming
       - alert: FlotaGroupPausedForLong
-        expr: flota_group_backlog > 0 and flota_group_paused == 1
+        expr: flota_doctor_findings{level!="info", code="group_paused"}
         for: 1h
-        labels: {severity: warning}
+        labels: *by-level
         annotations:
-          summary: "{{ $labels.topic }}/{{ $labels.group }} is paused with {{ $value }} messages to handle"
+          summary: "{{ $labels.topic }}{{ with $labels.group }}/{{ . }}{{ end }} is paused with messages to handle"
           action: Run `flota groups resume`
       - alert: FlotaDeadLetters
-        expr: flota_topic_dead_letters > 0
+        expr: flota_doctor_findings{level!="info", code="dead_letters"}
         for: 5m
-        labels: {severity: warning}
+        labels: *by-level
         annotations:
-          summary: "{{ $labels.topic }} has {{ $value }} dead letters"
+          summary: "{{ $labels.topic }} has new dead letters"
           action: Read the reasons with `flota dlq list`, then replay or drop them
-      # Errors that have no alert of their own, such as an evicting policy or an expired certificate.
+      # Findings that have no alert of their own, such as an evicting policy, refused writes or unanswered calls.
       - alert: FlotaDoctorError
-        expr: flota_doctor_findings{level="error", code!~"no_broker|broker_unavailable|broker_vanished|memory_full"} > 0
+        expr: >-
+          flota_doctor_findings{level="error",
+          code!~"no_broker|broker_unavailable|broker_vanished|memory_nearly_full|memory_full|connections_nearly_full",
+          code!~"group_behind|group_stalled|retries_failing|old_pending|group_paused",
+          code!~"no_consumers|abandoned_group|scheduled_overdue|dead_letters"}
         for: 5m
         labels: {severity: critical}
+        annotations:
+          summary: The doctor reports {{ $labels.code }}
+          action: Run `flota doctor` for the details and the fix
+      - alert: FlotaDoctorWarning
+        expr: >-
+          flota_doctor_findings{level="warn",
+          code!~"no_broker|broker_unavailable|broker_vanished|memory_nearly_full|memory_full|connections_nearly_full",
+          code!~"group_behind|group_stalled|retries_failing|old_pending|group_paused",
+          code!~"no_consumers|abandoned_group|scheduled_overdue|dead_letters"}
+        for: 5m
+        labels: {severity: warning}
         annotations:
           summary: The doctor reports {{ $labels.code }}
           action: Run `flota doctor` for the details and the fix

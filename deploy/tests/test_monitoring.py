@@ -100,8 +100,8 @@ class MonitoringTest(support.TestCase):
         prometheus.expect('flota_topic_dead_letters{topic="orders"}', 1)
         prometheus.expect('flota_group_lag{topic="orders", group="old-audit"}', 20)
         prometheus.expect('flota_group_consumers{topic="orders", group="old-audit"}', 0)
-        alerts = "BrokerUnavailable|MessagesStranded|BrokerFull|DeadLetters|BacklogWithoutConsumers"
-        prometheus.expect(f'ALERTS{{alertname=~"Flota({alerts})"}}', 1, 1, 1, 1, 1)
+        alerts = "BrokerUnavailable|BrokerFull|DeadLetters|BacklogWithoutConsumers"
+        prometheus.expect(f'ALERTS{{alertname=~"Flota({alerts})"}}', 1, 1, 1, 1)
 
         causes = {
             "broker_unavailable": {"broker": text(frozen)},

@@ -185,6 +185,8 @@ mod session;
 pub mod stats;
 #[cfg(feature = "std")]
 mod sync;
+#[doc(hidden)]
+pub mod text;
 pub mod time;
 pub mod timers;
 #[cfg(feature = "std")]

@@ -15,6 +15,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::access::{Access, Login};
 use crate::config::{ConfigError, Credentials, Endpoint, redact};
+use crate::text::unquoted;
 
 /// One broker: `HOST`, `HOST:PORT` or `SCHEME://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`.
 ///
@@ -47,10 +48,8 @@ impl BrokerUrl {
     /// The first entry that is invalid, without its credentials.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, ConfigError> {
         let mut brokers = Vec::new();
-        let text = text.trim_start_matches('\u{feff}').trim_matches(SEPARATORS);
-        // `docker run --env-file` keeps the quotes around a value.
-        let unquoted = |quote| text.strip_prefix(quote)?.strip_suffix(quote);
-        let mut rest = unquoted('"').or_else(|| unquoted('\'')).unwrap_or(text).trim_start_matches(SEPARATORS);
+        let text = without_spaces_at_ports(unquoted(text));
+        let mut rest = text.trim_start_matches(SEPARATORS);
         while !rest.is_empty() {
             let (entry, more) = rest.split_at(entry_length(rest));
             brokers.push(entry.parse()?);
@@ -80,6 +79,15 @@ impl BrokerUrl {
     pub(crate) fn access(&self) -> &Access {
         &self.access
     }
+}
+
+/// `@imqueue` accepts `HOST : PORT` in `REDIS_CLUSTER`. A list with credentials is unchanged, because a password may have spaces.
+fn without_spaces_at_ports(list: &str) -> String {
+    let join = |entry: &str| match entry.rsplit_once(':').filter(|_| !list.contains('@')) {
+        Some((host, port)) => format!("{}:{}", host.trim_end(), port.trim_start()),
+        None => entry.into(),
+    };
+    list.split(',').map(join).collect::<Vec<_>>().join(",")
 }
 
 /// The length of a list's first entry. A password may contain separators, so the entry includes every `@` before the next

@@ -10,7 +10,8 @@ use core::time::Duration;
 use super::task::password::without_line_end;
 use crate::config::{Config, ConfigError, Credentials, Discovery, Timing, redact};
 use crate::options::Options;
-use crate::parse::boolean;
+use crate::parse::{boolean, listen_address};
+use crate::text::{trimmed, unquoted};
 use crate::url::BrokerUrl;
 
 #[cfg(test)]
@@ -36,7 +37,8 @@ impl Options {
     /// | `IMQ_REDIS_TLS`, `IMQ_REDIS_TLS_*` | the TLS variables of `@imqueue/core` |
     /// | `IMQ_SEND_INIT_TIMEOUT` | how long a send waits for a broker, in milliseconds; 0 or an invalid value means 30 s |
     ///
-    /// `FLOTA_*` variables override the others. An empty variable counts as unset.
+    /// `FLOTA_*` variables override the others. An empty variable counts as unset. Quotes around a value are removed,
+    /// except from a password and the namespace.
     ///
     /// # Errors
     ///
@@ -57,7 +59,7 @@ impl Options {
         if let Some(file) = env.get("FLOTA_ANNOUNCE_KEY_FILE") {
             options = options.announce_key_file(file);
         }
-        Ok(match env.get("FLOTA_NAMESPACE") {
+        Ok(match namespace(env) {
             Some(name) => options.namespace(name),
             None => options,
         })
@@ -86,7 +88,7 @@ impl Config {
         if tls::is_on_for_imqueue(env) {
             tracing::warn!("Config::from_env ignores IMQ_REDIS_TLS*; use Options::from_env and connect_with for TLS");
         }
-        let options = Options::from_lookup(|name| env.get(name).filter(|_| !name.starts_with("IMQ_REDIS_TLS")));
+        let options = Options::from_lookup(|name| env.literal(name).filter(|_| !name.starts_with("IMQ_REDIS_TLS")));
         options.map_err(|error| ConfigError { field: config_field(error.field), ..error })?.into_plain()
     }
 }
@@ -107,12 +109,30 @@ struct Env<'a>(&'a dyn Fn(&str) -> Option<String>);
 
 impl Env<'_> {
     fn get(self, name: &str) -> Option<String> {
-        (self.0)(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty())
+        (self.0)(name).map(|value| unquoted(&value).to_string()).filter(|value| !value.is_empty())
+    }
+
+    /// The value with its quotes.
+    fn literal(self, name: &str) -> Option<String> {
+        (self.0)(name).map(|value| trimmed(&value).to_string()).filter(|value| !value.is_empty())
     }
 
     fn secret(self, name: &str) -> Option<String> {
         (self.0)(name).map(|value| without_line_end(&value).to_string()).filter(|value| !value.is_empty())
     }
+}
+
+/// Quotes stay in a namespace, because keys may already be stored under it.
+fn namespace(env: Env<'_>) -> Option<String> {
+    let name = env.literal("FLOTA_NAMESPACE")?;
+    if unquoted(&name) != name {
+        tracing::warn!(
+            code = "quoted_namespace",
+            "the quotes in the namespace {name} are part of every key, so clients without them see other data; unless \
+             it already holds messages, remove them from FLOTA_NAMESPACE"
+        );
+    }
+    Some(name)
 }
 
 fn fleet(env: Env<'_>) -> Result<Options, ConfigError> {
@@ -147,7 +167,7 @@ fn fleet(env: Env<'_>) -> Result<Options, ConfigError> {
 }
 
 fn discovery(text: &str) -> Result<Option<Discovery>, ConfigError> {
-    match (boolean(text), text.parse()) {
+    match (boolean(text), listen_address(text)) {
         (Some(on), _) => Ok(on.then(Discovery::default)),
         (None, Ok(listen)) => Ok(Some(Discovery { listen, ..Discovery::default() })),
         (None, Err(_)) => Err(ConfigError::new("FLOTA_DISCOVER", &redact(text), "use IP:PORT, \"on\" or \"off\"")),

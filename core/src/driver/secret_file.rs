@@ -3,11 +3,12 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use super::sockets::out_of_descriptors;
 use crate::config::ConfigError;
+use crate::text::Decoder;
 use crate::tls::is_contents;
 
 /// A bundle of all public root certificates has about 250 KiB.
@@ -47,9 +48,9 @@ impl SecretFile {
         Ok(core::mem::replace(&mut self.contents, contents) != self.contents)
     }
 
-    /// The contents without a UTF-8 byte order mark.
+    /// The contents, converted to UTF-8 if the file has a byte order mark.
     pub(super) fn contents(&self) -> &[u8] {
-        self.contents.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.contents)
+        &self.contents
     }
 
     pub(super) fn error(&self, problem: &'static str) -> ConfigError {
@@ -58,15 +59,14 @@ impl SecretFile {
 
     fn read(&self) -> Result<Vec<u8>, ConfigError> {
         let mut contents = Vec::new();
-        match File::open(&self.path).and_then(|file| file.take(LIMIT + 1).read_to_end(&mut contents)) {
+        let file = File::open(&self.path).map(|file| Decoder::new(BufReader::new(file)));
+        match file.and_then(|text| text.take(LIMIT + 1).read_to_end(&mut contents)) {
             Ok(length) if length as u64 > LIMIT => Err(self.error("the file is larger than 4 MiB")),
-            Ok(_) if contents.starts_with(b"\xff\xfe") || contents.starts_with(b"\xfe\xff") => {
-                Err(self.error("the file is in UTF-16; save it as UTF-8"))
-            }
             Ok(_) => Ok(contents),
             Err(error) => Err(self.error(match error.kind() {
                 io::ErrorKind::NotFound => "the file does not exist",
                 io::ErrorKind::PermissionDenied => "permission to read the file is denied",
+                io::ErrorKind::InvalidData => "the file does not match its byte order mark; save it as UTF-8",
                 io::ErrorKind::IsADirectory => "this is a directory",
                 _ if out_of_descriptors(&error).is_some() => NO_DESCRIPTOR,
                 _ => "the file cannot be read",

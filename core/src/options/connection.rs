@@ -98,8 +98,8 @@ impl Options {
 
     /// Reads the fleet's password from a file, in place of [`Config::credentials`]. `user` is empty for `requirepass`.
     ///
-    /// A byte order mark and a final line end are ignored. While a broker rejects the password, the driver reads the file
-    /// again every second, so a rotation needs no restart.
+    /// The file is in UTF-8, or in UTF-16 with a byte order mark. Final line ends and blank lines are ignored. While a broker
+    /// rejects the password, the driver reads the file again every second, so a rotation needs no restart.
     pub fn password_file(mut self, user: impl Into<String>, path: impl Into<PathBuf>) -> Self {
         self.settings.connection.password_file = Some((user.into(), path.into()));
         self

@@ -63,6 +63,16 @@ impl Admin {
         };
         Ok(Grown { from: known.partitions, brokers: scope.each(grow).await? })
     }
+
+    /// Whether a broker stores a partition count or a retention for the topic, which may have no streams yet.
+    #[doc(hidden)]
+    pub async fn has_settings(&self, topic: &str) -> Result<bool, Error> {
+        check(topic)?;
+        let read = |broker: Broker| async move {
+            Ok(broker.count(topic).await?.partitions > 0 || broker.versioned_retention(topic).await?.version > 0)
+        };
+        Ok(self.scope(Access::Read).await?.each(read).await?.contains(&true))
+    }
 }
 
 impl Broker {

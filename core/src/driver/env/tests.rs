@@ -155,3 +155,31 @@ fn tls_variables_follow_their_precedence() {
     let by_url = options(&[("FLOTA_TLS", "off"), ("FLOTA_BROKERS", "rediss://a:1")]).unwrap();
     assert!(by_url.uses_tls(&"a:1".parse().unwrap()));
 }
+
+#[test]
+fn quotes_are_removed_except_from_passwords_and_the_namespace() {
+    let config = from(&[
+        ("FLOTA_DISCOVER", "\"localhost:9000\""),
+        ("REDIS_BROADCAST_NAME", "'*'"),
+        ("FLOTA_ALLOW", "\"10.0.0.0/8\"\r"),
+        ("IMQ_SEND_INIT_TIMEOUT", "\"1500\""),
+        ("FLOTA_TLS", "\"off\""),
+        ("FLOTA_PASSWORD_FILE", "\"\""),
+        ("FLOTA_USER", "\"u\""),
+        ("FLOTA_PASSWORD", "\"p\""),
+    ])
+    .unwrap();
+    let (discovery, login) = (config.discovery.unwrap(), config.credentials.unwrap());
+    assert_eq!((&*discovery.listen.to_string(), discovery.name, discovery.allow.len()), ("127.0.0.1:9000", None, 1));
+    assert_eq!((config.timing.send_init.as_millis(), &*login.user, &*login.password), (1_500, "u", "\"p\""));
+    let quoted = options(&[("FLOTA_NAMESPACE", "\"shop\"")]).unwrap();
+    assert_eq!(quoted.settings().namespace.as_deref(), Some("\"shop\""));
+}
+
+#[test]
+fn redis_cluster_may_have_spaces_around_colons() {
+    let config = from(&[("DISABLE_CLUSTER_MANAGER", "1"), ("REDIS_CLUSTER", "a : 1 , b: 2,[::1] :3")]).unwrap();
+    assert_eq!(brokers(&config), ["a:1", "b:2", "[::1]:3"]);
+    let with_password = from(&[("FLOTA_BROKERS", "redis://:p : q,r@a")]).unwrap();
+    assert_eq!(with_password.credentials.unwrap().password, "p : q,r");
+}

@@ -17,6 +17,7 @@ use super::verifier::Verifier;
 use crate::config::ConfigError;
 use crate::driver::secret_file::{NO_DESCRIPTOR, SecretFile};
 use crate::driver::sockets::shortage;
+use crate::text::{trimmed, unquoted};
 use crate::tls::Tls;
 
 /// The files of a [`Tls`] value as last read.
@@ -116,7 +117,7 @@ pub(super) fn provider() -> Result<Arc<CryptoProvider>, ConfigError> {
 }
 
 fn certificates(file: &SecretFile) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    match CertificateDer::pem_slice_iter(file.contents()).collect::<Result<Vec<_>, _>>() {
+    match CertificateDer::pem_slice_iter(pem_text(file).as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
         Ok(_) => Err(file.error("the file has no certificate in PEM format (BEGIN CERTIFICATE)")),
         Err(_) => Err(file.error("the file has a damaged or incomplete PEM section")),
@@ -124,12 +125,12 @@ fn certificates(file: &SecretFile) -> Result<Vec<CertificateDer<'static>>, Confi
 }
 
 fn private_key(file: &SecretFile, passphrase: Option<&str>) -> Result<PrivateKeyDer<'static>, ConfigError> {
-    let text = String::from_utf8_lossy(file.contents());
+    let text = pem_text(file);
     if text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(file.error("the key uses legacy OpenSSL encryption; convert it with `openssl pkcs8 -topk8`"));
     }
     let Some(section) = encrypted_section(&text) else {
-        return PrivateKeyDer::from_pem_slice(file.contents())
+        return PrivateKeyDer::from_pem_slice(text.as_bytes())
             .map_err(|_| file.error("the file has no private key in PEM format (BEGIN PRIVATE KEY)"));
     };
     let passphrase =
@@ -138,8 +139,16 @@ fn private_key(file: &SecretFile, passphrase: Option<&str>) -> Result<PrivateKey
         || file.error("the key's encryption is not supported; use `openssl pkcs8 -topk8 -v2 aes-256-cbc`");
     let (_, document) = SecretDocument::from_pem(section).map_err(|_| unsupported())?;
     let encrypted = EncryptedPrivateKeyInfo::try_from(document.as_bytes()).map_err(|_| unsupported())?;
-    let key = encrypted.decrypt(passphrase).map_err(|_| file.error("cannot decrypt the key: wrong passphrase"))?;
+    // The passphrase as given comes first, because quotes and spaces may belong to it.
+    let key = encrypted.decrypt(passphrase).or_else(|_| encrypted.decrypt(unquoted(passphrase)));
+    let key = key.map_err(|_| file.error("cannot decrypt the key: wrong passphrase"))?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
+}
+
+/// The file's lines without the indentation and blank lines that copying from YAML or a web page adds.
+fn pem_text(file: &SecretFile) -> String {
+    let text = String::from_utf8_lossy(file.contents());
+    text.split(['\r', '\n']).map(trimmed).filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
 }
 
 fn encrypted_section(text: &str) -> Option<&str> {

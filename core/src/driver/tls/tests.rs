@@ -205,6 +205,12 @@ fn unusable_files_are_named_with_the_reason() {
     let text = fs::read_to_string(&client.cert).unwrap() + &fs::read_to_string(&client.key).unwrap();
     fs::write(&combined, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
     assert!(connector(&base().client_cert(&combined, &combined)).is_ok());
+
+    // Copied from YAML and saved by PowerShell, with the passphrase from an env file.
+    let text = fs::read_to_string(&client.cert).unwrap() + &fs::read_to_string(&encrypted).unwrap();
+    let text = format!("\u{feff}tls.pem: |\n  {}", text.replace('\n', "\n  "));
+    fs::write(&combined, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    assert!(connector(&base().client_cert(&combined, &combined).key_passphrase("\"phrase\"")).is_ok());
 }
 
 fn connector(settings: &Tls) -> Result<Connector, crate::config::ConfigError> {

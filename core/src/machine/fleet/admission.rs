@@ -18,6 +18,7 @@ use crate::config::{Discovery, Limits};
 use crate::effect::{Cx, Timer};
 use crate::output::{Event, NotAdmitted, Warning};
 use crate::stats::Stats;
+use crate::text::unquoted;
 use crate::time::Mono;
 use crate::timers::TimerSlot;
 
@@ -27,7 +28,8 @@ pub(super) fn check(
     from: SocketAddr,
     announcement: &Announcement<'_>,
 ) -> Result<(), NotAdmitted> {
-    if discovery.name.as_deref().is_some_and(|name| name != announcement.name) {
+    // Announcers keep the quotes that an env file leaves around REDIS_BROADCAST_NAME.
+    if discovery.name.as_deref().is_some_and(|name| unquoted(name) != unquoted(announcement.name)) {
         return Err(NotAdmitted::OtherName);
     }
     let announced = match announcement.address.host {

@@ -18,6 +18,7 @@ use crate::effect::{Cx, Effect, Own, Route};
 use crate::id::ConnId;
 use crate::output::UnreadyReason;
 use crate::reply::{ErrorClass, ErrorReply, Reply, View};
+use crate::text::unquoted;
 
 /// Replaces the server's reply, which is a page long.
 const PROTECTED_MODE: &str = "DENIED: the server is in protected mode, and accepts connections only from its own host";
@@ -29,7 +30,7 @@ impl Links {
             Own::Hello => self.on_hello(id, reply, cx),
             Own::Auth => {
                 if let Reply::Error(error) = reply {
-                    self.fail(id, refusal_reason(error.class()), without_arguments(error.text()), cx);
+                    self.on_login_refused(id, error.class(), error.text(), cx);
                 }
             }
             // The server is usable even if it refuses the client name.
@@ -85,8 +86,21 @@ impl Links {
             }
             _ if remedy::is_maxclients(error.text()) => self.fail(id, UnreadyReason::Closed, error.text(), cx),
             _ if remedy::is_protected_mode(error.text()) => self.fail(id, UnreadyReason::Auth, PROTECTED_MODE, cx),
-            class => self.fail(id, refusal_reason(class), without_arguments(error.text()), cx),
+            class => self.on_login_refused(id, class, error.text(), cx),
         }
+    }
+
+    /// Points out white space or quotes around a rejected password. They are not removed, because they may belong to it.
+    fn on_login_refused(&mut self, id: ConnId, class: ErrorClass, error: &str, cx: &mut Cx<'_>) {
+        let note = match self.credentials(id, cx).filter(|_| class == ErrorClass::WrongPass) {
+            Some(login) if login.password.is_empty() => " (the password is empty)",
+            Some(login) if login.password.trim() != login.password => " (the password starts or ends with white space)",
+            Some(login) if unquoted(&login.password) != login.password => {
+                " (the password includes the quotes around it)"
+            }
+            _ => "",
+        };
+        self.fail(id, refusal_reason(class), &[without_arguments(error), note].concat(), cx);
     }
 
     pub(super) fn credentials(&self, id: ConnId, cx: &Cx<'_>) -> Option<Arc<Credentials>> {

@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use metrics::Label;
 
 use crate::config::Endpoint;
+use crate::text::label_value;
 
 /// The most distinct values in each of the sets below.
 const LIMIT: usize = 500;
@@ -65,7 +66,7 @@ impl<'a> Destination<'a> {
         let topic = self.topic_value();
         let is_admitted = CONSUMERS.admit(format!("{topic} {group}")) != OVERFLOW;
         let (topic, group) = if is_admitted { (&*topic, group) } else { (OVERFLOW, OVERFLOW) };
-        [Label::new("topic", String::from(topic)), Label::new("group", String::from(group))]
+        [Label::new("topic", label_value(topic)), Label::new("group", label_value(group))]
     }
 
     /// A topic's name has no colon, so the prefixes keep equal names of different kinds apart.
@@ -92,12 +93,12 @@ impl Admitted {
         Self(Mutex::new(BTreeSet::new()))
     }
 
-    /// Returns `value`, or [`OVERFLOW`] if there is no room for it.
+    /// Returns `value` with its control characters escaped, or [`OVERFLOW`] if there is no room for it.
     fn admit(&self, value: String) -> String {
         let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if values.len() < LIMIT {
             values.insert(value.clone());
         }
-        if values.contains(&value) { value } else { OVERFLOW.into() }
+        if values.contains(&value) { label_value(&value) } else { OVERFLOW.into() }
     }
 }

@@ -23,6 +23,7 @@ mod services;
 mod tests;
 mod topics;
 mod values;
+mod yes;
 
 use std::net::SocketAddr;
 
@@ -44,6 +45,7 @@ pub(crate) use self::roster::{RosterArgs, RosterCommand};
 pub(crate) use self::scheduled::{ScheduledArgs, ScheduledCancelArgs, ScheduledCommand, ScheduledListArgs};
 pub(crate) use self::services::{CallArgs, ServeArgs};
 pub(crate) use self::topics::{DeleteArgs, GrowArgs, RetainArgs, TopicArgs, TopicCommand, TopicsArgs};
+pub(crate) use self::values::count;
 use crate::commands::demo;
 
 /// Use a fleet of plain Redis or Valkey servers as one message layer
@@ -122,6 +124,7 @@ pub(crate) enum Command {
     ]))]
     Completion {
         /// The shell to generate the script for
+        #[arg(ignore_case = true)]
         shell: Shell,
     },
 }
@@ -167,7 +170,7 @@ impl Command {
             Self::Tail(args) => args.json,
             Self::Topic(TopicArgs { command: TopicCommand::Grow(args) }) => args.json,
             Self::Topic(TopicArgs { command: TopicCommand::Delete(args) }) => args.json,
-            Self::Groups(args) => args.command.as_ref().map_or(args.json, |command| command.group().json),
+            Self::Groups(args) => args.common().1,
             Self::Topic(TopicArgs { command: TopicCommand::Retain(args) }) => args.json,
             Self::Dlq(args) => match &args.command {
                 DlqCommand::List(args) => args.of.json,

@@ -19,6 +19,7 @@ use crate::error::Failure;
 use crate::output::{self, Style};
 use crate::sink::STDERR;
 use crate::terminal;
+use crate::variables::variable;
 
 /// Installs the logger. The level comes from the flags, then from `RUST_LOG`, and is `warn` by default.
 pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
@@ -29,13 +30,9 @@ pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
         (false, 2) => Some(LevelFilter::DEBUG),
         (false, _) => Some(LevelFilter::TRACE),
     };
-    let filter = match (level, std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty())) {
-        (Some(level), _) => Targets::new().with_default(level),
-        (None, None) => Targets::new().with_default(LevelFilter::WARN),
-        (None, Some(text)) => text.parse().map_err(|error| {
-            Failure::usage(format!("RUST_LOG={text:?} is invalid: {error}"))
-                .hint("use a filter such as `info` or `flota=debug`")
-        })?,
+    let filter = match level {
+        Some(level) => Targets::new().with_default(level),
+        None => filter_of(&variable("RUST_LOG").unwrap_or_default())?,
     };
     // `follow` logs these after a delay.
     let filter = filter.with_target("flota::settings", LevelFilter::OFF);
@@ -56,6 +53,25 @@ pub(crate) fn start(args: &LogArgs, json: bool) -> Result<(), Failure> {
     let (lines, objects) = if json { (None, Some(Objects)) } else { (Some(lines), None) };
     tracing_subscriber::registry().with(filter).with(lines).with(objects).init();
     Ok(())
+}
+
+/// Parses `RUST_LOG`, which may be meant for another program. Warnings stay on unless a level applies to Flota, and only an
+/// invalid directive that names Flota is an error.
+fn filter_of(text: &str) -> Result<Targets, Failure> {
+    let mut filter = Targets::new().with_default(LevelFilter::WARN);
+    for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+        match directive.parse::<Targets>() {
+            Ok(parsed) => {
+                filter = parsed.default_level().into_iter().fold(filter, Targets::with_default).with_targets(parsed)
+            }
+            Err(error) if directive.starts_with("flota") => {
+                return Err(Failure::usage(format!("RUST_LOG={text:?} is invalid: {error}"))
+                    .hint("use a filter such as `info` or `flota=debug`"));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(filter)
 }
 
 fn escaped_field(out: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
@@ -147,5 +163,26 @@ pub(crate) fn warn_if_risky(warning: &Warning) {
     if let Warning::Risky { .. } = warning {
         let diagnostic = Diagnostic::from(warning);
         tracing::warn!(code = diagnostic.code(), "{diagnostic}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn only_a_level_that_applies_to_flota_hides_warnings() {
+        let shows = |text, level| filter_of(text).unwrap().would_enable("flota::commands", &level);
+        for text in
+            ["", "warning", "myapp=debug", "myapp=off,", "myapp=loud", "app[span{a=b}]=debug", "off, flota=warn"]
+        {
+            assert!(shows(text, Level::WARN) && !shows(text, Level::INFO), "{text}");
+        }
+        for text in ["error", "OFF", "myapp=debug,error", "flota=error"] {
+            assert!(!shows(text, Level::WARN), "{text}");
+        }
+        assert!(shows("myapp=loud, flota=debug", Level::DEBUG) && filter_of("flota=loud").is_err());
     }
 }

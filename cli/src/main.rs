@@ -24,6 +24,8 @@ mod signatures;
 mod sink;
 mod terminal;
 mod timestamp;
+mod unknown;
+mod variables;
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -72,7 +74,7 @@ fn report_parse_error(error: &clap::Error, given: &[OsString]) -> ExitCode {
     let text = secrets::without_secrets(&error.to_string(), given);
     if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand || !json {
         // clap repeats a rejected argument without escaping it.
-        let has_controls = given.iter().any(|arg| arg.to_string_lossy().contains(char::is_control));
+        let has_controls = given.iter().any(|arg| arg.to_string_lossy().contains(flota_core::text::is_control));
         if error.use_stderr() && (has_controls || text != error.to_string()) {
             output::show(format_args!("{text}"));
         } else {

@@ -1,14 +1,14 @@
 //! Signed announcements: finds the key file, and explains refusals.
 
-use std::env;
 use std::path::{Path, PathBuf};
 
 use flota_core::diagnostic::{SignatureFault, SignatureRefusals};
 
+use crate::variables::variable;
+
 /// The key file of a command that has no connection flags: the flag's value, or else `FLOTA_ANNOUNCE_KEY_FILE`.
 pub(crate) fn key_file(flag: Option<&Path>) -> Option<PathBuf> {
-    let variable = || env::var("FLOTA_ANNOUNCE_KEY_FILE").ok().map(|path| PathBuf::from(path.trim()));
-    flag.map(PathBuf::from).or_else(|| variable().filter(|path| !path.as_os_str().is_empty()))
+    flag.map(PathBuf::from).or_else(|| variable("FLOTA_ANNOUNCE_KEY_FILE").map(PathBuf::from))
 }
 
 /// The count and the reason, such as `3 without a signature`.

@@ -4,7 +4,7 @@ export const UNKNOWN = '–';
 
 const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
-const time = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
+const time = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', second: '2-digit', timeZoneName: 'shortOffset' });
 /** The latest time that a `Date` can hold. */
 const LAST_MS = 8.64e15;
 
@@ -66,7 +66,7 @@ export function relative(ms, nowMs) {
 }
 
 /**
- * The time of day in the browser's time zone.
+ * The time of day in the browser's time zone, such as `19:30:05 GMT+1`. Flags read a time without a zone as UTC.
  * @param {number} ms
  */
 export function clock(ms) {

@@ -10,7 +10,7 @@ use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
 use super::metrics::MetricsArgs;
-use super::values::{header, name, positive_seconds};
+use super::values::{count, header, name, positive_seconds};
 
 /// Broadcast messages to all subscribers of a channel
 ///
@@ -34,9 +34,9 @@ pub(crate) struct PublishArgs {
     #[arg(long)]
     pub(crate) key: Option<String>,
     /// The number of messages that each broker keeps for slow or reconnecting subscribers, at least 100
-    #[arg(long, value_name = "N", default_value_t = KEPT, value_parser = clap::value_parser!(u32).range(100..))]
+    #[arg(long, value_name = "N", default_value_t = KEPT, value_parser = count::<u32>(100..))]
     pub(crate) keep: u32,
-    /// Add a header to each message; may be repeated
+    /// Add a header to each message, as NAME=VALUE or "NAME: VALUE"; may be repeated
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     pub(crate) headers: Vec<(String, String)>,
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub(crate) struct SubscribeArgs {
     #[arg(long)]
     pub(crate) drop_oldest: bool,
     /// Exit after N messages [default: no limit]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count::<u64>(1..))]
     pub(crate) max: Option<u64>,
     /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
     /// [default: keep waiting]

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use clap::Args;
 use flota_core::config::{ConfigError, Endpoint};
+use flota_core::parse::listen_address;
 use flota_tokio::BrokerUrl;
 
 use super::drain_on_stop::DrainOnStopArgs;
 use super::examples;
 use super::fleet::{ConnectionArgs, FleetArgs, Urls};
 use super::metrics::MetricsArgs;
-use super::values::seconds;
+use super::values::{count, seconds};
 
 /// Announce a Redis or Valkey server so that services discover it
 ///
@@ -97,11 +98,11 @@ pub(crate) struct AnnounceArgs {
 ]))]
 pub(crate) struct DevArgs {
     /// The number of brokers, 1 to 50 [default: 3, or the number stored in --dir]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=50))]
+    #[arg(long, value_name = "N", value_parser = count::<u16>(1..=50))]
     pub(crate) brokers: Option<u16>,
     /// Send announcements to this UDP address [default: 127.255.255.255:63000, or 127.0.0.1:63000 without loopback
     /// broadcast]
-    #[arg(long, value_name = "ADDR:PORT")]
+    #[arg(long, value_name = "ADDR:PORT", value_parser = listen_address)]
     pub(crate) to: Option<SocketAddr>,
     /// Store the brokers' data and addresses in DIR [default: memory only]
     #[arg(long, value_name = "DIR")]
@@ -159,7 +160,8 @@ pub(crate) struct DecodeArgs {
     /// Read each line as hexadecimal bytes; by default it is text with escapes
     #[arg(long)]
     pub(crate) hex: bool,
-    /// Keep a leading byte order mark and the CR of each CRLF; by default they are removed
+    /// Keep input lines as they are; by default UTF-16 becomes UTF-8, and a leading byte order mark and the CR of each
+    /// CRLF are removed
     #[arg(long)]
     pub(crate) raw: bool,
     /// Verify signatures with the keys in FILE [default: do not verify] [env: FLOTA_ANNOUNCE_KEY_FILE]

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use flota_core::parse::listen_address;
 
-use super::values::seconds;
+use super::values::{count, seconds};
 use super::{FleetArgs, examples};
 
 /// Serve a live web page and Prometheus metrics for the whole fleet
@@ -25,7 +26,7 @@ use super::{FleetArgs, examples};
 ]))]
 pub(crate) struct DashArgs {
     /// Listen on this address; port 0 picks a free port, and any address but loopback requires --token-file
-    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8630", value_parser = address)]
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8630", value_parser = listen_address)]
     pub(crate) listen: SocketAddr,
     /// Let viewers replay and drop dead letters, pause and resume groups, cancel scheduled messages and dismiss vanished
     /// brokers; each change is logged
@@ -48,7 +49,7 @@ pub(crate) struct DashArgs {
     ///
     /// An announcer withdraws a broker that is frozen or dead. Without this flag, such a broker stays on the page only if
     /// it held unprocessed messages.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = count::<usize>(..))]
     pub(crate) expect_brokers: Option<usize>,
     /// The prefix of the Redis keys of list queues
     #[arg(long, value_name = "NAME", default_value = flota_core::list::PREFIX)]
@@ -58,10 +59,6 @@ pub(crate) struct DashArgs {
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-}
-
-fn address(text: &str) -> Result<SocketAddr, &'static str> {
-    text.parse().map_err(|_| "expected IP:PORT, such as 127.0.0.1:8630")
 }
 
 fn host(text: &str) -> Result<String, &'static str> {

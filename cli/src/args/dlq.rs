@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use flota_core::driver::Moment;
-use flota_core::parse::moment;
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::name;
+use super::values::{count, moment, name};
+use super::yes::OptionalYes;
 
 /// List, show, replay or delete dead letters
 ///
@@ -82,7 +82,7 @@ pub(crate) struct DlqFilterArgs {
     #[arg(help_heading = FILTERS, long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
     /// Select dead letters of partition N, counted from 0
-    #[arg(help_heading = FILTERS, long, value_name = "N")]
+    #[arg(help_heading = FILTERS, long, value_name = "N", value_parser = count::<u32>(..))]
     pub(crate) partition: Option<u32>,
     /// Select messages dead-lettered since WHEN: an age (15m, 2h, 3d) or a time (2026-01-31T18:30:00Z)
     #[arg(help_heading = FILTERS, long, value_name = "WHEN", value_parser = moment)]
@@ -119,11 +119,13 @@ pub(crate) struct DlqReplayArgs {
     #[command(flatten)]
     pub(crate) which: DlqIdArgs,
     /// Replay at most N messages per second [default: no limit]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count::<u32>(1..))]
     pub(crate) rate: Option<u32>,
     /// Count the selected dead letters, without replaying them
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    _yes: OptionalYes,
 }
 
 #[derive(Debug, Args)]
@@ -133,4 +135,6 @@ pub(crate) struct DlqDropArgs {
     /// Count the selected dead letters, without deleting them
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    _yes: OptionalYes,
 }

@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::examples;
 use super::fleet::FleetArgs;
+use super::values::count;
 
 /// Check the fleet for problems, and show how to fix each
 ///
@@ -27,7 +28,7 @@ pub(crate) struct DoctorArgs {
     /// Report an error if fewer than N brokers are found [default: any number]
     ///
     /// Only needed if the announcers keep no roster, which otherwise shows a missing broker.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = count(NonZeroUsize::MIN..))]
     pub(crate) expect_brokers: Option<NonZeroUsize>,
     /// The prefix of the Redis keys of list queues
     #[arg(long, value_name = "NAME", default_value = flota_core::list::PREFIX)]

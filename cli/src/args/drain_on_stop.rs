@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use flota_core::config::Network;
+use flota_core::parse::listen_address;
 
 use super::fleet::{DISCOVER, Urls};
 use super::values::positive_seconds;
@@ -24,7 +25,7 @@ pub(crate) struct DrainOnStopArgs {
     /// 0.0.0.0 and the port that announcements are sent to] [env: FLOTA_DISCOVER]
     #[arg(
         help_heading = HEADING, long, value_name = "ADDR:PORT", num_args = 0..=1, require_equals = true,
-        default_missing_value = DISCOVER, requires = "drain_on_stop"
+        default_missing_value = DISCOVER, value_parser = listen_address, requires = "drain_on_stop"
     )]
     pub(crate) discover: Option<SocketAddr>,
     /// Move messages to this broker instead of discovered ones: HOST[:PORT] or a URL; repeat the flag or use commas for

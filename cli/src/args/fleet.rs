@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use flota_core::config::{Network, redact};
+use flota_core::parse::listen_address;
 
 use super::values::seconds;
 
@@ -35,7 +36,7 @@ pub(crate) struct FleetArgs {
     /// 0.0.0.0:63000] [env: FLOTA_DISCOVER]
     ///
     /// The next argument is taken as the address only if it looks like ADDR:PORT.
-    #[arg(help_heading = FINDING, long, value_name = "ADDR:PORT", num_args = 0..=1, require_equals = true, default_missing_value = DISCOVER)]
+    #[arg(help_heading = FINDING, long, value_name = "ADDR:PORT", num_args = 0..=1, require_equals = true, default_missing_value = DISCOVER, value_parser = listen_address)]
     pub(crate) discover: Option<SocketAddr>,
     /// Accept announcements with this fleet name, or `*` for any [default: imq-broker] [env: REDIS_BROADCAST_NAME]
     #[arg(help_heading = FINDING, long)]

@@ -6,6 +6,7 @@ use flota_core::driver::Position;
 use super::examples;
 use super::fleet::FleetArgs;
 use super::values::{name, position};
+use super::yes::OptionalYes;
 
 /// List the consumer groups of a topic, or pause, resume, reset or delete one
 ///
@@ -25,15 +26,53 @@ use super::values::{name, position};
 ]))]
 pub(crate) struct GroupsArgs {
     #[command(subcommand)]
-    pub(crate) command: Option<GroupsCommand>,
+    action: Option<Action>,
     /// The topic whose groups to list
     #[arg(value_parser = name, required = true)]
-    pub(crate) topic: Option<String>,
+    topic: Option<String>,
     #[command(flatten)]
-    pub(crate) fleet: FleetArgs,
+    fleet: FleetArgs,
     /// Print one JSON object per group
     #[arg(long)]
-    pub(crate) json: bool,
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List the groups of a topic, like `flota groups TOPIC`
+    #[command(after_help = examples(&[("List the groups and their consumers", "flota groups list orders")]))]
+    List(GroupListArgs),
+    #[command(flatten)]
+    Change(GroupsCommand),
+}
+
+#[derive(Debug, Args)]
+struct GroupListArgs {
+    /// The topic whose groups to list
+    // `flota groups list` has always shown the topic named `list`.
+    #[arg(value_parser = name, default_value = "list", hide_default_value = true)]
+    topic: String,
+    #[command(flatten)]
+    fleet: FleetArgs,
+    /// Print one JSON object per group
+    #[arg(long)]
+    json: bool,
+}
+
+impl GroupsArgs {
+    /// The change to make, or `None` to list the groups.
+    pub(crate) fn change(&self) -> Option<&GroupsCommand> {
+        if let Some(Action::Change(command)) = &self.action { Some(command) } else { None }
+    }
+
+    /// The topic, the value of `--json` and the fleet, wherever on the command line they are.
+    pub(crate) fn common(&self) -> (&str, bool, &FleetArgs) {
+        match &self.action {
+            None => (self.topic.as_deref().unwrap_or_default(), self.json, &self.fleet),
+            Some(Action::List(args)) => (&args.topic, args.json, &args.fleet),
+            Some(Action::Change(command)) => (&command.group().topic, command.group().json, &command.group().fleet),
+        }
+    }
 }
 
 /// The changes to a group.
@@ -107,6 +146,8 @@ pub(crate) struct ResetArgs {
     /// Count the unprocessed messages that the group would lose, without changing it
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    _yes: OptionalYes,
 }
 
 #[derive(Debug, Args)]
@@ -119,6 +160,8 @@ pub(crate) struct GroupDeleteArgs {
     /// Count the unprocessed messages that the group would lose, without changing it
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    _yes: OptionalYes,
 }
 
 impl GroupsCommand {

@@ -10,7 +10,7 @@ use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
 use super::metrics::MetricsArgs;
-use super::values::{positive_seconds, seconds};
+use super::values::{count, positive_seconds, seconds};
 
 /// Identifies a list queue.
 #[derive(Debug, Args)]
@@ -90,7 +90,7 @@ pub(crate) struct PopArgs {
     #[command(flatten)]
     pub(crate) of: ListArgs,
     /// Exit after N messages [default: no limit]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count::<u64>(1..))]
     pub(crate) max: Option<u64>,
     /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
     /// [default: keep waiting]

@@ -9,7 +9,7 @@ use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
 use super::metrics::MetricsArgs;
-use super::values::{header, name, positive_seconds, rate, seconds};
+use super::values::{count, header, name, positive_seconds, rate, seconds};
 
 /// Send messages to a topic
 ///
@@ -39,7 +39,7 @@ pub(crate) struct SendArgs {
     pub(crate) key: Option<String>,
     /// The number of partitions per broker, 1 to 1000; the send fails if the topic already has a different number
     /// [default: the topic's current number, or 1]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, value_name = "N", value_parser = count::<u32>(1..=1000))]
     pub(crate) partitions: Option<u32>,
     /// Delay delivery by DURATION, such as 30s or 2h; the broker stores the message until then [default: no delay]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
@@ -53,12 +53,12 @@ pub(crate) struct SendArgs {
     pub(crate) unique: Option<String>,
     /// Wait until N replicas of the broker have each message, 0 to 100; the exit status is 1 if they have not confirmed
     /// it within --wait [default: 0, wait only for the primary]
-    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = clap::value_parser!(u32).range(0..=100))]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = count::<u32>(0..=100))]
     pub(crate) replicas: Option<u32>,
     /// Never move a key to another broker, even while its own is unavailable; requires a fixed fleet (--broker)
     #[arg(long)]
     pub(crate) strict: bool,
-    /// Add a header to each message; may be repeated
+    /// Add a header to each message, as NAME=VALUE or "NAME: VALUE"; may be repeated
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     pub(crate) headers: Vec<(String, String)>,
     /// Print the id of each stored message, one per line in input order; a failed message prints nothing. The summary
@@ -125,24 +125,24 @@ pub(crate) struct ConsumeArgs {
     #[arg(long)]
     pub(crate) partitioned: bool,
     /// Handle messages in order, per key or per partition; implies --partitioned [default: unordered]
-    #[arg(long, value_name = "BY", value_enum)]
+    #[arg(long, value_name = "BY", value_enum, ignore_case = true)]
     pub(crate) order: Option<OrderBy>,
     /// While a message waits for a retry, hold back the later messages of its key or partition; by default they
     /// overtake it
     #[arg(long, requires = "order")]
     pub(crate) block_retries: bool,
     /// The maximum number of messages fetched but not yet acknowledged [default: --concurrency plus 10 ms of work]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count::<u32>(1..))]
     pub(crate) in_flight: Option<u32>,
     /// Where a new group starts; an existing group keeps its position
-    #[arg(long, value_enum, default_value_t = From::Start)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = From::Start)]
     pub(crate) from: From,
     /// Take over the messages of a consumer that has been unresponsive for DURATION [default: 30s; with --partitioned
     /// 15s, minimum 3s]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) claim_after: Option<Duration>,
     /// Dead-letter a message after N failed deliveries
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = count::<u32>(1..))]
     pub(crate) max_deliveries: u32,
     /// Skip messages whose id this group has handled in the last DURATION, such as 10m [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
@@ -152,7 +152,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = rate)]
     pub(crate) rate: Option<f64>,
     /// Exit after N messages, counting each retry and snooze [default: no limit]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count::<u64>(1..))]
     pub(crate) max: Option<u64>,
     /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
     /// [default: keep waiting]
@@ -162,20 +162,20 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "CMD")]
     pub(crate) exec: Option<OsString>,
     /// The maximum number of --exec commands that run at once
-    #[arg(long, value_name = "N", default_value_t = 1, requires = "exec", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "exec", value_parser = count::<u32>(1..))]
     pub(crate) concurrency: u32,
     /// Kill a command and its descendants after DURATION, and retry the message
     #[arg(long, value_name = "DURATION", default_value = "25s", requires = "exec", value_parser = positive_seconds)]
     pub(crate) handler_timeout: Duration,
     /// Postpone the message without using a delivery if the command exits with STATUS, such as 75 [default: none]
-    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..=125))]
+    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = count::<u8>(1..=125))]
     pub(crate) snooze_exit: Option<u8>,
     /// How long --snooze-exit postpones a message, unless the last line of the command's standard error is a duration
     /// with a unit, such as 90s
     #[arg(long, value_name = "DURATION", default_value = "30s", requires = "snooze_exit", value_parser = positive_seconds)]
     pub(crate) snooze_for: Duration,
     /// Dead-letter the message at once if the command exits with STATUS, such as 65 [default: none]
-    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = clap::value_parser!(u8).range(1..=125))]
+    #[arg(long, value_name = "STATUS", requires = "exec", value_parser = count::<u8>(1..=125))]
     pub(crate) reject_exit: Option<u8>,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
@@ -200,10 +200,10 @@ pub(crate) struct TailArgs {
     #[arg(value_parser = name)]
     pub(crate) topic: String,
     /// Where to start reading
-    #[arg(long, value_enum, default_value_t = From::Now)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = From::Now)]
     pub(crate) from: From,
     /// Exit after N messages [default: no limit]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = count::<u64>(1..))]
     pub(crate) max: Option<u64>,
     /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
     /// [default: keep waiting]

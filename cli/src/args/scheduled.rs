@@ -5,7 +5,8 @@ use flota_core::topic::MessageId;
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::name;
+use super::values::{count, name};
+use super::yes::OptionalYes;
 
 /// List or cancel scheduled messages
 ///
@@ -69,7 +70,7 @@ pub(crate) struct ScheduledListArgs {
     #[command(flatten)]
     pub(crate) common: ScheduledTopicArgs,
     /// List at most the N earliest messages
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = count::<u32>(1..))]
     pub(crate) limit: u32,
 }
 
@@ -86,6 +87,8 @@ pub(crate) struct ScheduledCancelArgs {
     /// Count the selected messages, without cancelling them
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    _yes: OptionalYes,
 }
 
 impl ScheduledCancelArgs {

@@ -8,7 +8,7 @@ use clap::Args;
 use super::examples;
 use super::fleet::FleetArgs;
 use super::metrics::MetricsArgs;
-use super::values::positive_seconds;
+use super::values::{count, positive_seconds};
 
 /// Send a request to a service and print the reply
 ///
@@ -55,7 +55,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "CMD")]
     pub(crate) exec: OsString,
     /// The maximum number of commands that run at once
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = count::<u32>(1..))]
     pub(crate) concurrency: u32,
     /// Kill a command and its descendants after DURATION, and return an error to the caller
     #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = positive_seconds)]

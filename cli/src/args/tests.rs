@@ -45,7 +45,7 @@ fn discover_takes_only_a_socket_address_as_its_value() {
         assert_eq!((send.topic.as_str(), send.body.unwrap().to_str()), ("orders", Some("hello")), "{args:?}");
     }
     assert_eq!(sent(&["send", "--discover", "[::]:7000", "t"]).fleet.discover, Some("[::]:7000".parse().unwrap()));
-    assert!(parse(&["send", "--discover", "localhost:7000", "t"]).is_err(), "a name is no address to listen on");
+    assert!(parse(&["send", "--discover", "example.com:7000", "t"]).is_err(), "a name is no address to listen on");
     let send = sent(&["send", "t", "--", "--discover"]);
     assert_eq!((send.fleet.discover, send.body.unwrap().to_str()), (None, Some("--discover")));
 }
@@ -75,8 +75,11 @@ fn names_are_checked_before_anything_runs() {
 
 #[test]
 fn groups_are_shown_by_topic_and_changed_by_name() {
-    let Command::Groups(shown) = parse(&["groups", "orders", "--json"]).unwrap().command else { panic!() };
-    assert_eq!((shown.topic.as_deref(), shown.command.is_none()), (Some("orders"), true));
+    for (args, topic) in [("orders", "orders"), ("list orders", "orders"), ("list", "list")] {
+        let args: Vec<&str> = ["groups"].into_iter().chain(args.split(' ')).chain(["--json"]).collect();
+        let Command::Groups(shown) = parse(&args).unwrap().command else { panic!() };
+        assert_eq!((shown.common().0, shown.common().1, shown.change().is_none()), (topic, true, true));
+    }
     let paused = parse(&["groups", "pause", "orders", "billing", "--json"]).unwrap().command;
     assert!(paused.json());
     assert!(parse(&["groups"]).is_err() && parse(&["groups", "pause", "orders"]).is_err());
@@ -135,4 +138,43 @@ fn every_duration_flag_takes_units_and_shows_an_example() {
 fn a_group_cannot_be_reset_to_the_future() {
     assert!(values::position("2999-01-01").unwrap_err().contains("future"));
     assert!(values::position("1900-01-01").is_ok());
+}
+
+#[test]
+fn every_count_keyword_and_listen_address_is_read_alike() {
+    fn check(command: &clap::Command, checked: &mut usize) {
+        for arg in command.get_arguments().filter(|arg| arg.get_action().takes_values()) {
+            let (parser, flag) = (arg.get_value_parser(), format!("{} {}", command.get_name(), arg.get_id()));
+            let alone = clap::Command::new("flota").arg(clap::Arg::new("value").value_parser(parser.clone()));
+            let accepts = |text| alone.clone().try_get_matches_from(["flota", text]).is_ok();
+            if arg.get_value_names().is_some_and(|names| names[0] == "N") && accepts("1000") {
+                assert!(["1,000", "1_000", "1 000"].into_iter().all(accepts) && !accepts("1,0"), "{flag}: use `count`");
+            } else if parser.type_id() == clap::value_parser!(SocketAddr).type_id() {
+                assert!(accepts("localhost:1"), "{flag}: use `listen_address`");
+            } else if parser.possible_values().is_some() {
+                assert!(arg.is_ignore_case_set(), "{flag}: set `ignore_case`");
+            } else {
+                continue;
+            }
+            *checked += 1;
+        }
+        command.get_subcommands().filter(|command| !command.is_hide_set()).for_each(|command| check(command, checked));
+    }
+    let (mut command, mut checked) = (Cli::command(), 0);
+    command.build();
+    check(&command, &mut checked);
+    assert!(checked > 50, "{checked}");
+}
+
+#[test]
+fn every_command_that_deletes_messages_accepts_yes() {
+    for command in [
+        "dlq drop t --all",
+        "scheduled cancel t --all",
+        "groups delete t g",
+        "groups reset t g --to now",
+        "topic retain t",
+    ] {
+        assert!(parse(&command.split(' ').chain(["--yes"]).collect::<Vec<_>>()).is_ok(), "{command}");
+    }
 }

@@ -8,7 +8,8 @@ use flota_core::op::Retention;
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::{name, positive_seconds, topic_or_queue};
+use super::values::{count, name, positive_seconds, topic_or_queue};
+use super::yes::OptionalYes;
 
 /// List topics, channels and list queues with their length and lag
 ///
@@ -98,7 +99,7 @@ pub(crate) struct GrowArgs {
     #[arg(value_parser = name)]
     pub(crate) topic: String,
     /// The new number of partitions per broker, 1 to 1000
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(value_parser = count::<u32>(1..=1_000))]
     pub(crate) partitions: u32,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
@@ -129,7 +130,7 @@ pub(crate) struct RetainArgs {
     #[arg(long, conflicts_with = "forever")]
     pub(crate) acked: bool,
     /// Keep at most N messages per partition on each broker [default: no limit]
-    #[arg(long, value_name = "N", conflicts_with = "forever")]
+    #[arg(long, value_name = "N", value_parser = count::<u64>(..), conflicts_with = "forever")]
     pub(crate) max_len: Option<u64>,
     /// Delete messages older than DURATION, such as 12h or 7d [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds, conflicts_with = "forever")]
@@ -145,6 +146,8 @@ pub(crate) struct RetainArgs {
     /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    _yes: OptionalYes,
 }
 
 impl RetainArgs {

@@ -32,6 +32,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::logs::notice as log;
 use crate::signal::Signals;
 use crate::signatures;
+use crate::variables::variable;
 
 pub(crate) const PORT: u16 = 63000;
 /// The timeout for closing an announcer. The final datagrams normally leave at once; this allows for a slow network
@@ -174,13 +175,11 @@ async fn announcement(
     Ok(Announce { name, advertise, interval, to: to.fixed(), transport })
 }
 
-fn variable(name: &str) -> Option<String> {
-    env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// The fleet name: `given`, then `REDIS_BROADCAST_NAME`, then the default.
+/// The fleet name: `given`, then `REDIS_BROADCAST_NAME`, then the default. Quotes stay, because older services with the
+/// same variable expect them; current services ignore them.
 pub(crate) fn fleet_name(given: Option<&str>) -> String {
-    given.map(str::to_string).or_else(|| variable("REDIS_BROADCAST_NAME")).unwrap_or("imq-broker".to_string())
+    let literal = || variable("REDIS_BROADCAST_NAME").and(env::var("REDIS_BROADCAST_NAME").ok());
+    given.map(str::to_string).or_else(literal).unwrap_or("imq-broker".to_string())
 }
 
 /// Parses the interval as existing announcers do: a whole number of seconds, or 1 s if the value is invalid or zero.

@@ -45,7 +45,7 @@ fn request(args: &CallArgs) -> Result<String, Failure> {
     let not_utf8 = || not_utf8("the request");
     match &args.body {
         Some(body) if body != "-" => body.to_str().map(String::from).ok_or_else(not_utf8),
-        _ => String::from_utf8(input::all(std::io::stdin().lock(), input::body_limit())?).map_err(|_| not_utf8()),
+        _ => String::from_utf8(input::all_text(std::io::stdin().lock(), input::body_limit())?).map_err(|_| not_utf8()),
     }
 }
 

@@ -10,6 +10,7 @@ use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::Loss;
 use crate::output::{self, count, total};
 use crate::partial::PartialAdmin;
+use crate::unknown;
 
 pub(crate) async fn run(args: &ClearArgs) -> Outcome {
     interruptible(async {
@@ -35,6 +36,9 @@ async fn clear(fleet: &Fleet, args: &ClearArgs) -> Result<(), Failure> {
     let failed = |why| Failure::new("clear", format!("cannot clear queue {name}: {why}"));
     let mut marked = PartialAdmin::new(fleet);
     let queues = marked.admin.queues(&args.of.prefix, Some(name)).await.map_err(failed)?;
+    if queues.is_empty() {
+        unknown::warn_of_empty_queue(fleet, &args.of.prefix, name).await;
+    }
     // Messages in flight are not deleted, so they are not counted.
     let (length, scheduled) = queues.first().map_or((0, 0), |queue| (queue.lag, queue.scheduled));
     let what = format!("{} and {}", count(length, "waiting message"), count(scheduled, "delayed message"));

@@ -32,7 +32,7 @@ use self::sender::Pace;
 pub(crate) use self::servers::Ports;
 use self::servers::{Segment, Server};
 use self::table::Screen;
-use crate::args::examples;
+use crate::args::{count, examples};
 use crate::error::{End, Failure, Outcome};
 use crate::loopback;
 use crate::output;
@@ -72,17 +72,17 @@ const STOP: Duration = Duration::from_secs(10);
 ]))]
 pub(crate) struct DemoArgs {
     /// The initial number of brokers, 1 to 50
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = count::<u16>(1..=50))]
     brokers: u16,
     /// The initial number of workers, 1 to 50
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = count::<u16>(1..=50))]
     workers: u16,
     /// The number of messages to send; at least 1000 unless --calm is given
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = count::<u32>(1..=10_000_000))]
     messages: u32,
     /// The maximum number of messages per second; without --calm, the rate is lowered so that sending takes at least 18
     /// seconds
-    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = count::<u32>(1..=100_000))]
     rate: u32,
     /// Use built-in brokers; by default the demo uses redis-server or valkey-server if one is in PATH
     #[arg(long)]

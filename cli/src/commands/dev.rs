@@ -164,9 +164,9 @@ fn count(args: &DevArgs) -> Result<u16, Failure> {
 /// Starts a broker that has a data directory, on its stored address if there is one.
 async fn start_persistent(folder: &Path, ports: &mut Ports) -> Result<Embedded, Failure> {
     let file = folder.join(ADDRESS);
-    match fs::read_to_string(&file) {
+    match crate::input::value_in(&file) {
         Ok(text) => {
-            let address = text.trim().parse().map_err(|_| {
+            let address = flota_core::parse::listen_address(&text).map_err(|_| {
                 Failure::new("dev", format!("{} does not contain a valid address: {text:?}", file.display()))
                     .hint("write ADDR:PORT to the file, or delete it to get a new address")
             })?;

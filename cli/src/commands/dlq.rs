@@ -13,6 +13,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Progress, Style, Table, ago, one_line, wall_ms};
 use crate::partial::PartialAdmin;
+use crate::unknown;
 
 pub(crate) async fn run(args: &DlqArgs) -> Outcome {
     match &args.command {
@@ -25,6 +26,7 @@ pub(crate) async fn run(args: &DlqArgs) -> Outcome {
         let topic = args.command.topic();
         let fleet = Fleet::connect(&topic.fleet).await?;
         fleet.wait_for_all().await?;
+        unknown::warn_of_dead_letters(&fleet, &topic.topic, args.command.filter().group.as_deref()).await;
         let mut marked = PartialAdmin::new(&fleet);
         let outcome = match &args.command {
             DlqCommand::List(args) => list(&mut marked, args).await.and_then(|()| marked.end_read(topic.json)),
@@ -41,6 +43,15 @@ pub(crate) async fn run(args: &DlqArgs) -> Outcome {
 }
 
 impl DlqCommand {
+    fn filter(&self) -> &DlqFilterArgs {
+        match self {
+            Self::List(args) => &args.filter,
+            Self::Show(args) => &args.filter,
+            Self::Drop(args) => &args.which.filter,
+            Self::Replay(args) => &args.which.filter,
+        }
+    }
+
     fn topic(&self) -> &DlqTopicArgs {
         match self {
             Self::List(args) => &args.of,
@@ -119,25 +130,11 @@ async fn list(marked: &mut PartialAdmin, args: &DlqListArgs) -> Result<(), Failu
         Ok(())
     };
     for_each_selected(marked, topic, letters, row).await?;
-    if count == 0 {
-        warn_if_unknown_topic(marked, topic).await;
-    }
     match count {
         _ if args.of.json => Ok(()),
         0 if everything => output::line(&format!("topic {topic} has no dead letters")),
         0 => output::line(&format!("no dead letters in topic {topic} match the filters")),
         _ => output::styled(&table.render(Style::for_stream(io::stdout().is_terminal()))),
-    }
-}
-
-/// Explains an empty result if the topic does not exist, which is usually a misspelt name or a wrong namespace.
-pub(super) async fn warn_if_unknown_topic(admin: &PartialAdmin, topic: &str) {
-    // The result stands without this check, so its errors are ignored.
-    if admin.admin.topics(Some(topic)).await.is_ok_and(|topics| topics.is_empty()) {
-        tracing::warn!(
-            code = "unknown_topic",
-            "topic {topic} does not exist on any available broker; `flota topics` lists the topics"
-        );
     }
 }
 

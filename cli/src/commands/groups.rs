@@ -16,28 +16,31 @@ use crate::loss::{Loss, check_groups, counted};
 use crate::output::{self, Cell, Style, Table, ago};
 use crate::partial::{PartialAdmin, lag_cell};
 use crate::timestamp::utc;
+use crate::unknown;
 
 /// The name that the table shows for [`FREE`]. JSON output keeps the stored name.
 const RELEASED: &str = "(released)";
 
 pub(crate) async fn run(args: &GroupsArgs) -> Outcome {
     interruptible(async {
-        let fleet = Fleet::connect(args.command.as_ref().map_or(&args.fleet, |command| &command.group().fleet)).await?;
+        let (topic, json, fleet) = args.common();
+        let fleet = Fleet::connect(fleet).await?;
         fleet.wait_for_all().await?;
+        let unknown = unknown::find(&fleet, topic, args.change().map(|command| &*command.group().group)).await;
         let mut marked = PartialAdmin::new(&fleet);
-        let outcome = match (&args.command, &args.topic) {
-            (Some(GroupsCommand::Reset(reset)), _) if reset.dry_run => {
+        let outcome = match args.change() {
+            Some(GroupsCommand::Reset(reset)) if reset.dry_run => {
                 dry_run(&mut marked, &reset.of, Some(reset.to), reset.force).await
             }
-            (Some(GroupsCommand::Delete(delete)), _) if delete.dry_run => {
+            Some(GroupsCommand::Delete(delete)) if delete.dry_run => {
                 dry_run(&mut marked, &delete.of, None, delete.force).await
             }
-            (Some(command), _) => {
-                change(&mut marked, command).await.and_then(|()| marked.end_propagated(command.group().json))
-            }
-            (None, topic) => show(&mut marked, topic.as_deref().unwrap_or_default(), args.json)
-                .await
-                .and_then(|()| marked.end_read(args.json)),
+            Some(command) => change(&mut marked, command).await.and_then(|()| marked.end_propagated(json)),
+            None => show(&mut marked, topic, json).await.and_then(|()| marked.end_read(json)),
+        };
+        let outcome = match unknown {
+            Some(unknown) => outcome.inspect(|()| unknown.warn()).map_err(|failure| failure.hint(unknown.advice)),
+            None => outcome,
         };
         fleet.client.close(CLOSE).await?;
         outcome.map(|()| End::Done)

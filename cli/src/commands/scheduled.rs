@@ -9,13 +9,13 @@ use flota_core::driver::{Error, ScheduledMessage, ScheduledSelection};
 use flota_core::topic::MessageId;
 use serde::Serialize;
 
-use super::dlq::warn_if_unknown_topic;
 use crate::args::{ScheduledArgs, ScheduledCancelArgs, ScheduledCommand, ScheduledListArgs};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, ago, wall_ms};
 use crate::partial::PartialAdmin;
 use crate::timestamp;
+use crate::unknown::warn_of_topic;
 
 /// The most characters of a key or body that the table shows.
 const PREVIEW: usize = 40;
@@ -31,6 +31,7 @@ pub(crate) async fn run(args: &ScheduledArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.command.common().fleet).await?;
         fleet.wait_for_all().await?;
+        warn_of_topic(&fleet, &args.command.common().topic).await;
         let mut admin = PartialAdmin::new(&fleet);
         let outcome = match &args.command {
             ScheduledCommand::List(args) => list(&mut admin, args).await,
@@ -56,9 +57,6 @@ async fn list(admin: &mut PartialAdmin, args: &ScheduledListArgs) -> Result<(), 
         }
     }
     let total = selection.total();
-    if total == 0 {
-        warn_if_unknown_topic(admin, topic).await;
-    }
     if !json && listed == 0 {
         output::line(&format!("topic {topic} has no scheduled messages"))?;
     } else if !json {
@@ -122,9 +120,6 @@ async fn cancel(admin: &mut PartialAdmin, args: &ScheduledCancelArgs) -> Result<
         admin.admin.find_scheduled(topic, &args.message_ids()).await
     };
     let selection = selection.map_err(why)?;
-    if selection.total() == 0 {
-        warn_if_unknown_topic(admin, topic).await;
-    }
     let (selected, unknown) = (selection.ids().len() as u64, unknown_ids(&args.ids, &selection));
     let cancelled = if args.dry_run { selected } else { selection.cancel().await.map_err(why)? };
     let gone = selected.saturating_sub(cancelled);

@@ -17,6 +17,7 @@ use crate::output::{self, Style, one_line};
 use crate::signal::Signals;
 use crate::terminal::escape;
 use crate::timestamp::utc;
+use crate::unknown::warn_of_topic;
 
 /// The polling interval while no messages arrive: short enough to look live, and long enough to add little load.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -41,6 +42,8 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
     let why = |why| Failure::new("tail", format!("cannot read topic {}: {why}", args.topic));
     let admin = fleet.client.admin();
     let mut tail = admin.tail(&args.topic, start).await.map_err(why)?;
+    // The position comes first, so that the check does not delay it.
+    warn_of_topic(fleet, &args.topic).await;
     tracing::info!("tailing topic {}", args.topic);
     let (mut shown, mut quiet_since) = (0, Instant::now());
     loop {

@@ -12,6 +12,7 @@ use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::{Loss, counted};
 use crate::output::{self, count};
 use crate::partial::PartialAdmin;
+use crate::unknown::warn_of_topic;
 
 pub(crate) async fn run(args: &TopicArgs) -> Outcome {
     match &args.command {
@@ -39,6 +40,7 @@ async fn grow(args: &GrowArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.wait_for_all().await?;
+        warn_of_topic(&fleet, &args.topic).await;
         let mut marked = PartialAdmin::new(&fleet);
         let (admin, topic) = (&marked.admin, &args.topic);
         let grown = async {
@@ -96,6 +98,7 @@ async fn retain(args: &RetainArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.wait_for_all().await?;
+        warn_of_topic(&fleet, &args.topic).await;
         let mut marked = PartialAdmin::new(&fleet);
         let (admin, topic) = (&marked.admin, &args.topic);
         let verb = if args.retention().is_some() { "set" } else { "read" };

@@ -14,6 +14,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, ago};
 use crate::partial::{PartialAdmin, lag_cell};
+use crate::unknown;
 
 pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
     interruptible(async {
@@ -23,6 +24,9 @@ pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
         let found = read_all(&marked.admin, args).await;
         let coverage = marked.update();
         let found = found.map_err(|why| Failure::new("topics", format!("cannot list topics: {why}")))?;
+        if let Some(name) = args.topic.as_deref().filter(|_| found.is_empty()) {
+            unknown::warn_of_any_kind(&fleet, &args.prefix, name).await;
+        }
         fleet.client.close(CLOSE).await?;
         if found.iter().any(|topic| pending_is_estimate(topic, &coverage)) && !args.json {
             tracing::warn!(

@@ -6,6 +6,7 @@ use std::env;
 use std::net::SocketAddr;
 
 use flota_core::config::{ConfigError, Network};
+use flota_core::text::unquoted;
 use flota_tokio::Options;
 
 use crate::args::{ConnectionArgs, FleetArgs, Urls};
@@ -106,7 +107,7 @@ impl ConnectionArgs {
         }
         let user = self.user.clone().or_else(|| environment("FLOTA_USER")).unwrap_or_default();
         Ok(match &self.password_file {
-            Some(file) => options.password_file(user.trim(), file),
+            Some(file) => options.password_file(unquoted(&user), file),
             None => options,
         })
     }

@@ -1,5 +1,3 @@
-use std::io::BufReader;
-
 use super::*;
 
 /// The lines of `input` under a limit of 8 bytes; `!` stands for an oversized line. The input arrives byte by byte.
@@ -44,11 +42,14 @@ fn endless_input_is_refused() {
 }
 
 #[test]
-fn utf16_and_utf32_are_refused_unless_raw() {
-    for (input, encoding) in
-        [(&b"\xff\xfea\0"[..], "UTF-16"), (b"\xfe\xff\0a", "UTF-16"), (b"\xff\xfe\0\0a\0\0\0", "UTF-32")]
-    {
-        assert!(Lines::new(input, 8, false).next().unwrap().unwrap_err().in_one_line().contains(encoding));
+fn utf16_and_utf32_are_converted_unless_raw() {
+    for input in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"\xff\xfe\0\0a\0\0\0"] {
+        assert_eq!(lines(input, false), ["a"]);
         assert_eq!(Lines::new(input, 8, true).next().unwrap().unwrap().bytes.unwrap(), input);
     }
+    // U+010A has the byte of a line feed.
+    assert_eq!(lines(b"\xff\xfe\x0a\x01\r\0\n\0b\0", false), ["\u{10a}", "b"]);
+    assert!(command_from_line(2).starts_with("iconv -f UTF-"));
+    let cut = Lines::new(&b"\xff\xfea\0b"[..], 8, false).next().unwrap();
+    assert!(cut.unwrap_err().in_one_line().contains("not valid UTF-16"));
 }

@@ -48,6 +48,25 @@ fn the_dashboard_and_the_doctor_read_list_queues_under_another_prefix() {
 }
 
 #[test]
+fn labels_have_no_control_characters_and_keep_names_apart() {
+    require_redis!();
+    let redis = Redis::start();
+    send(&redis, "t", "x\n", &[]);
+    for group in ["a\u{1b}\u{202e}", r"a\u{1b}\u{202e}"] {
+        redis.text(&["XGROUP", "CREATE", "stream:topic:t:p:0", group, "0"]);
+    }
+    let metrics = first_metrics(&redis, &[]);
+    assert!(!metrics.contains(['\u{1b}', '\u{202e}']), "{metrics:?}");
+    for label in [r"a\\u{1b}\\u{202e}", r"a\\u{5c}u{1b}\\u{5c}u{202e}"] {
+        assert_eq!(
+            metrics.matches(&format!("flota_group_lag{{topic=\"t\",group=\"{label}\"}} 1")).count(),
+            1,
+            "{metrics}"
+        );
+    }
+}
+
+#[test]
 fn fewer_brokers_than_expected_are_an_error() {
     require_redis!();
     let redis = Redis::start();

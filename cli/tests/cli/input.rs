@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
+use crate::saved::utf16;
 use crate::support::{Folder, Redis, Running, Said, flota, require_redis, run};
 
 const LIMIT: usize = 16 << 20;
@@ -61,13 +62,17 @@ fn bom_crlf_and_blank_lines_are_handled_alike_by_every_command() {
         assert_eq!(at(&redis, &[verb, &name("raw"), "--raw"], input).succeeded().err, "");
         assert_eq!(stored(&redis, verb, &name("raw")), ["\u{feff}a\r", "\r", "b\r", " \r"], "{verb}");
 
-        let utf16 = at(&redis, &[verb, &name("utf16")], b"\xff\xfea\0\r\0\n\0");
-        assert!(utf16.code() == 2 && utf16.err.contains("iconv -f UTF-16"), "{utf16:?}");
-        assert!(!utf16.err.contains("tail -n"), "nothing was sent, so there is nothing to resume: {utf16:?}");
-        assert!(stored(&redis, verb, &name("utf16")).is_empty());
+        at(&redis, &[verb, &name("utf16")], &utf16("größe\n🍎\n")).succeeded();
+        assert_eq!(stored(&redis, verb, &name("utf16")), ["größe", "🍎"], "{verb}");
+        let cut = at(&redis, &[verb, &name("cut")], b"\xff\xfea\0b");
+        assert!(cut.code() == 2 && cut.err.contains("not valid UTF-16"), "{cut:?}");
+        assert!(!cut.err.contains("tail -n"), "nothing was sent, so there is nothing to resume: {cut:?}");
+        assert!(stored(&redis, verb, &name("cut")).is_empty());
     }
     at(&redis, &["send", "whole", "-"], input).succeeded();
     assert_eq!(stored(&redis, "send", "whole"), [str::from_utf8(input).unwrap()]);
+    at(&redis, &["send", "binary", "-"], &utf16("a")).succeeded();
+    assert_eq!(at(&redis, &["tail", "binary", "--from", "START", "--max", "1"], b"").out, b"\xff\xfea\0\n");
     let decoded = run(&["decode", "--hex"], "\u{feff}00\r\n".as_bytes()).succeeded();
     assert_eq!(decoded.text(), run(&["decode", "--hex"], b"00\n").text());
 }

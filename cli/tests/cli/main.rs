@@ -42,6 +42,7 @@ mod probes;
 mod prometheus;
 mod rate;
 mod replicas;
+mod saved;
 mod scheduled;
 #[cfg(feature = "monitoring")]
 mod scraped;
@@ -50,6 +51,7 @@ mod spread;
 mod tail;
 mod terminal;
 mod tls;
+mod unknown;
 mod unready;
 mod upgrade;
 mod usage;

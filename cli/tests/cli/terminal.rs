@@ -64,8 +64,8 @@ fn errors_are_in_colour_and_in_lines() {
     shown(&args, &[], &["\u{1b}[31merror:\u{1b}[0m no broker", "\r\n  ", "\u{1b}[32mhint:\u{1b}[0m"]);
 }
 
-const HOSTILE: &str = "<\u{1b}]0;title\u{7}\r\u{9b}2J>";
-const ESCAPED: &str = r"<\u{1b}]0;title\u{7}\r\u009b2J>";
+const HOSTILE: &str = "<\u{1b}]0;title\u{7}\r\u{9b}2J\u{202e}>";
+const ESCAPED: &str = r"<\u{1b}]0;title\u{7}\r\u009b2J\u202e>";
 
 #[test]
 fn control_characters_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
@@ -93,7 +93,7 @@ fn control_characters_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
     ] {
         let args: Vec<&str> = command.split(' ').chain(["--broker", &address]).collect();
         let text = shown(&args, &[], &[ESCAPED]);
-        assert!(!text.contains(['\u{7}', '\u{9b}']), "{command:?}: {text:?}");
+        assert!(!text.contains(['\u{7}', '\u{9b}', '\u{202e}']), "{command:?}: {text:?}");
     }
     let json = shown(&["consume", "t", "-g", "c", "--max", "1", "--json", "-q", "--broker", &address], &[], &["}\r\n"]);
     assert!(!json.contains('\u{9b}'), "{json:?}");
@@ -120,5 +120,5 @@ fn log_lines_keep_their_colour_and_escape_server_replies() {
 #[test]
 fn a_rejected_argument_is_not_echoed_as_a_terminal_command() {
     let text = shown(&["send", HOSTILE, "x"], &[], &["a name must be"]);
-    assert!(!text.contains(['\u{7}', '\u{9b}']) && !text.contains("\u{1b}]"), "{text:?}");
+    assert!(!text.contains(['\u{7}', '\u{9b}', '\u{202e}']) && !text.contains("\u{1b}]"), "{text:?}");
 }

@@ -1,8 +1,6 @@
 //! The access token, and the browser sessions that it opens.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -35,21 +33,17 @@ impl Auth {
             Failure::usage(format!("cannot use the token file {}: {why}", path.display()))
                 .hint("create a token with `openssl rand -hex 32 > FILE`")
         };
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(4 * LONGEST_TOKEN as u64).read_to_end(&mut bytes));
-        read.map_err(|error| invalid(&error.to_string()))?;
-        if bytes.contains(&0) {
-            return Err(invalid("it is UTF-16 or binary").hint("save the file as UTF-8"));
+        let token = crate::input::value_in(path).map_err(|error| invalid(&error.to_string()))?;
+        if token.contains('\0') {
+            return Err(invalid("it is binary, or UTF-16 without a byte order mark").hint("save the file as UTF-8"));
         }
-        let text = String::from_utf8_lossy(&bytes);
-        let token = text.trim_start_matches('\u{feff}').trim();
         if !(SHORTEST_TOKEN..=LONGEST_TOKEN).contains(&token.len()) {
             return Err(invalid(&format!("the token must have {SHORTEST_TOKEN} to {LONGEST_TOKEN} characters")));
         }
         if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(invalid("the token must be one line of ASCII characters without spaces"));
         }
-        Ok(Self { token: token.into(), sessions: Mutex::default() })
+        Ok(Self { token, sessions: Mutex::default() })
     }
 
     /// Whether the request has the token or the cookie of a current session.

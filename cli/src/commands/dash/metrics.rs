@@ -195,7 +195,7 @@ fn has_details(group: &GroupSnapshot) -> bool {
 }
 
 fn label(name: &str, value: &str) -> String {
-    format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+    format!("{name}=\"{}\"", flota_core::text::label_value(value).replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 fn count(value: u64) -> Option<f64> {

@@ -144,11 +144,8 @@ pub(crate) fn not_utf8(subject: &str) -> Failure {
 }
 
 fn read_all(is_text: bool) -> Result<Vec<u8>, Failure> {
-    let mut bytes = input::all(io::stdin().lock(), input::body_limit())?;
-    if is_text {
-        input::drop_bom(&mut bytes)?;
-    }
-    Ok(bytes)
+    let (stdin, limit) = (io::stdin().lock(), input::body_limit());
+    if is_text { input::all_text(stdin, limit) } else { input::all(stdin, limit) }
 }
 
 fn read_lines(raw: bool, sender: &mpsc::Sender<Result<Line, Failure>>, room: &Semaphore, runtime: &Handle) {

@@ -176,7 +176,8 @@ impl Tally {
     /// How to resume after an early stop. `None` if the command stopped before it took a line.
     pub(super) fn resume(&self) -> Option<String> {
         let line = self.stopped_at_line().filter(|_| self.sent > 0 || self.first_missing.is_some())?;
-        let how = if line == 1 { "send the input again".to_string() } else { format!("resume with `tail -n +{line}`") };
+        let rest = crate::input::command_from_line(line);
+        let how = if line == 1 { "send the input again".to_string() } else { format!("resume with `{rest}`") };
         // Every body before the first missing one is stored.
         let repeats = match self.first_missing.map_or(0, |first| self.sent - first.index) {
             0 => String::new(),

@@ -12,11 +12,13 @@ use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::{Loss, check_groups, counted};
 use crate::output::{self, count, total};
 use crate::partial::{PartialAdmin, at_least};
+use crate::unknown::warn_of_topic;
 
 pub(super) async fn run(args: &DeleteArgs) -> Outcome {
     interruptible(async {
         let fleet = Fleet::connect(&args.fleet).await?;
         fleet.wait_for_all().await?;
+        warn_of_topic(&fleet, &args.topic).await;
         let mut marked = PartialAdmin::new(&fleet);
         warn_if_channel(&fleet, &args.topic).await;
         let done = if args.dry_run {

@@ -164,8 +164,8 @@ impl Watch {
 
 fn read_token(path: &str) -> Result<String, Problem> {
     let problem = |why: &str| Problem::new(Kind::Credentials, &format!("cannot read the token in {path}: {why}"));
-    let text = std::fs::read_to_string(path).map_err(|error| problem(&error.to_string()))?;
-    match text.trim_start_matches('\u{feff}').trim() {
+    let text = crate::input::value_in(path.as_ref()).map_err(|error| problem(&error.to_string()))?;
+    match text.as_str() {
         "" => Err(problem("the file is empty")),
         token if !token.bytes().all(|byte| byte.is_ascii_graphic()) => Err(problem("expected one line of ASCII text")),
         token => Ok(token.into()),

@@ -1,0 +1,136 @@
+//! Reports a name that exists on no available broker, which usually means a typing error or a wrong namespace.
+//!
+//! A command's result stands without these checks, so their errors are ignored and the exit status does not change.
+
+use std::time::Duration;
+
+use flota_core::driver::{Admin, Error, Letters, TopicKind, TopicSnapshot};
+use tokio::time::timeout;
+
+use crate::fleet::Fleet;
+use crate::output::one_line;
+
+/// How long to search for a similar name. Listing all names scans every broker.
+const SEARCH: Duration = Duration::from_secs(1);
+
+/// A name that was not found.
+pub(crate) struct Unknown {
+    code: &'static str,
+    /// The start of the warning, such as `topic ordres does not exist`.
+    subject: String,
+    /// A similar name, or the command that lists the names.
+    pub(crate) advice: String,
+}
+
+impl Unknown {
+    pub(crate) fn warn(&self) {
+        tracing::warn!(code = self.code, "{} on any available broker; {}", self.subject, self.advice);
+    }
+}
+
+/// Warns if the topic does not exist. Call it before a change that could create or delete the topic.
+pub(crate) async fn warn_of_topic(fleet: &Fleet, topic: &str) {
+    find(fleet, topic, None).await.inspect(Unknown::warn);
+}
+
+/// Like [`warn_of_topic`], and also warns if `group` neither exists nor has left dead letters.
+pub(crate) async fn warn_of_dead_letters(fleet: &Fleet, topic: &str, group: Option<&str>) {
+    let Some(unknown) = find(fleet, topic, group).await else { return };
+    let first_letter = async |group| admin(fleet).dead_letter_pages(topic, Letters::all().group(group))?.next().await;
+    match group {
+        Some(group) if !matches!(first_letter(group).await, Ok(None)) => {}
+        _ => unknown.warn(),
+    }
+}
+
+/// Warns about a name under which `flota topics` found nothing, unless it is a topic that has only settings.
+pub(crate) async fn warn_of_any_kind(fleet: &Fleet, prefix: &str, name: &str) {
+    let admin = admin(fleet);
+    if matches!(groups_of(&admin, name).await, Ok(None) | Err(Error::Name(_))) {
+        let advice = advice(name, &all(&admin, prefix).await, None);
+        let subject = format!("no topic, channel or list queue is named {name}");
+        Unknown { code: "unknown_topic", subject, advice }.warn();
+    }
+}
+
+/// Warns about a list queue without messages. Redis deletes an empty list, so the name may also be right.
+pub(crate) async fn warn_of_empty_queue(fleet: &Fleet, prefix: &str, queue: &str) {
+    let advice = advice(queue, &all(&admin(fleet), prefix).await, Some(TopicKind::Queue));
+    let subject = format!("list queue {queue} is empty or does not exist");
+    Unknown { code: "unknown_queue", subject, advice }.warn();
+}
+
+/// The topic if it does not exist, or else the group if that does not.
+pub(crate) async fn find(fleet: &Fleet, topic: &str, group: Option<&str>) -> Option<Unknown> {
+    let admin = admin(fleet);
+    let Some(groups) = groups_of(&admin, topic).await.ok()? else {
+        let advice = advice(topic, &all(&admin, flota_core::list::PREFIX).await, Some(TopicKind::Topic));
+        let subject = format!("topic {topic} does not exist");
+        return Some(Unknown { code: "unknown_topic", subject, advice });
+    };
+    let group = group.filter(|group| !groups.iter().any(|known| known == group))?;
+    let advice = suggestion(group, groups.iter().map(String::as_str));
+    let advice = advice.unwrap_or_else(|| format!("`flota groups {topic}` lists the groups"));
+    let subject = format!("group {group} of topic {topic} does not exist");
+    Some(Unknown { code: "unknown_group", subject, advice })
+}
+
+/// A handle of its own, so that a broker that only a check misses does not mark the command's result as partial.
+fn admin(fleet: &Fleet) -> Admin {
+    fleet.client.admin().allow_partial()
+}
+
+/// The names of the topic's groups, or `None` if no broker has data, groups or settings for the topic.
+async fn groups_of(admin: &Admin, topic: &str) -> Result<Option<Vec<String>>, Error> {
+    let found = admin.topic_snapshots(Some(topic)).await?.pop();
+    if let Some(found) = found.filter(|found| !found.shards.is_empty() || !found.groups.is_empty()) {
+        return Ok(Some(found.groups.into_iter().map(|group| group.name).collect()));
+    }
+    Ok(admin.has_settings(topic).await?.then(Vec::new))
+}
+
+/// The topics, channels and list queues that can be read within [`SEARCH`].
+async fn all(admin: &Admin, prefix: &str) -> Vec<TopicSnapshot> {
+    let mut found = Vec::new();
+    let search = async {
+        found.extend(admin.topic_snapshots(None).await.unwrap_or_default());
+        found.extend(admin.queue_snapshots(prefix, None).await.unwrap_or_default());
+        found.extend(admin.channel_snapshots(None).await.unwrap_or_default());
+    };
+    let _ = timeout(SEARCH, search).await;
+    found
+}
+
+/// What to do about a `name` that was not found as a `kind`, or as any kind for `None`.
+fn advice(name: &str, all: &[TopicSnapshot], kind: Option<TopicKind>) -> String {
+    let other_kind = all.iter().find(|other| other.name == name && kind.is_some_and(|kind| other.kind != kind));
+    if let Some(other) = other_kind {
+        let kind = if other.kind == TopicKind::Queue { "list queue" } else { other.kind.as_str() };
+        return format!("a {kind} has this name");
+    }
+    let names = all.iter().filter(|other| kind.is_none_or(|kind| other.kind == kind)).map(|other| other.name.as_str());
+    suggestion(name, names).unwrap_or_else(|| "`flota topics` lists the names".into())
+}
+
+/// Suggests the closest name that differs by letter case and at most one edit in three characters, or two in all.
+fn suggestion<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+    let (typed, most) = (name.to_lowercase(), (name.len() / 3).min(2));
+    let candidates = known.filter(|other| *other != name && other.len().abs_diff(name.len()) <= most);
+    let (edits, closest) =
+        candidates.map(|other| (strsim::osa_distance(&typed, &other.to_lowercase()), other)).min()?;
+    (edits <= most).then(|| format!("did you mean {}?", one_line(closest)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_close_name_is_suggested() {
+        let suggested = |name| suggestion(name, ["a", "borders", "orders", "invoices"].into_iter());
+        for name in ["ordres", "ORDERS", "order"] {
+            assert_eq!(suggested(name).unwrap(), "did you mean orders?");
+        }
+        assert_eq!((suggested("b"), suggested("payments")), (None, None));
+    }
+}

@@ -1,0 +1,78 @@
+//! Mistyped names of topics, groups and list queues.
+
+use crate::support::{Redis, Said, require_redis, run};
+
+/// Commands on the topic `NAME`, with their exit status if it does not exist. The last ones create or delete it.
+const COMMANDS: [(&str, i32); 15] = [
+    ("topics NAME", 0),
+    ("groups NAME", 0),
+    ("groups list NAME --json", 0),
+    ("groups resume NAME billing", 1),
+    ("groups reset NAME billing --to start --dry-run", 1),
+    ("dlq list NAME", 0),
+    ("dlq show NAME --group billing", 0),
+    ("dlq replay NAME --all", 0),
+    ("dlq drop NAME --all", 0),
+    ("scheduled list NAME", 0),
+    ("scheduled cancel NAME --all", 0),
+    ("tail NAME --idle 100ms", 0),
+    ("topic retain NAME", 0),
+    ("topic delete NAME --dry-run", 0),
+    ("topic grow NAME 2", 0),
+];
+
+fn on(brokers: &str, command: &str) -> Said {
+    run(&command.split(' ').chain(["--broker", brokers]).collect::<Vec<_>>(), b"")
+}
+
+#[test]
+fn every_command_reports_a_mistyped_topic_and_accepts_one_that_a_single_broker_has() {
+    require_redis!();
+    let servers = Redis::several(2, &[]);
+    let (first, both) = (servers[0].address(), format!("{},{}", servers[0].address(), servers[1].address()));
+    on(&first, "send orders x").succeeded();
+    on(&first, "consume orders -g billing --max 1").succeeded();
+    for (command, status) in COMMANDS {
+        let said = on(&both, &command.replace("NAME", "ordres"));
+        assert_eq!(said.code(), status, "{command}: {said:?}");
+        assert!(said.err.contains("ordres") && said.err.contains("did you mean orders?"), "{command}: {said:?}");
+        let said = on(&both, &command.replace("NAME", "orders")).succeeded();
+        assert!(!said.err.contains("unknown_"), "{command}: {said:?}");
+    }
+}
+
+#[test]
+fn a_topic_with_only_settings_or_scheduled_messages_exists() {
+    require_redis!();
+    let redis = Redis::start();
+    let at = |command: &str| on(&redis.address(), command).succeeded().err;
+    for create in ["topic grow t 4", "topic retain t --forever", "send t x --delay 1h"] {
+        at(create);
+        assert_eq!([at("topics t"), at("groups t"), at("topic delete t --yes")], [""; 3], "{create}");
+        assert!(at("topic delete t --yes").contains("unknown_topic"), "{create}");
+    }
+}
+
+#[test]
+fn a_deleted_group_is_known_while_it_has_dead_letters() {
+    require_redis!();
+    let redis = Redis::start();
+    let at = |command: &str| on(&redis.address(), command).succeeded().err;
+    at("send t x");
+    at("consume t -g billing --max 1 --max-deliveries 1 --exec false");
+    assert!(at("dlq list t -g biling").contains("did you mean billing?"));
+    at("groups delete t billing --force");
+    assert_eq!(at("dlq drop t -g billing"), "");
+    assert!(at("dlq drop t -g billing").contains("unknown_group"));
+}
+
+#[test]
+fn a_list_queue_is_suggested_and_told_from_a_topic() {
+    require_redis!();
+    let redis = Redis::start();
+    let at = |command: &str| on(&redis.address(), command).succeeded().err;
+    at("push mail 1");
+    assert!(at("clear mial --yes").contains("did you mean mail?") && at("topics mial").contains("did you mean mail?"));
+    assert!(at("dlq list mail").contains("a list queue has this name"));
+    assert_eq!([at("topics mail"), at("clear mail --yes")], [""; 2]);
+}

@@ -36,9 +36,8 @@ pub(crate) async fn warn_of_topic(fleet: &Fleet, topic: &str) {
 /// Like [`warn_of_topic`], and also warns if `group` neither exists nor has left dead letters.
 pub(crate) async fn warn_of_dead_letters(fleet: &Fleet, topic: &str, group: Option<&str>) {
     let Some(unknown) = find(fleet, topic, group).await else { return };
-    let first_letter = async |group| admin(fleet).dead_letter_pages(topic, Letters::all().group(group))?.next().await;
     match group {
-        Some(group) if !matches!(first_letter(group).await, Ok(None)) => {}
+        Some(group) if has_dead_letters(&admin(fleet), topic, group).await.unwrap_or(true) => {}
         _ => unknown.warn(),
     }
 }
@@ -87,6 +86,16 @@ async fn groups_of(admin: &Admin, topic: &str) -> Result<Option<Vec<String>>, Er
         return Ok(Some(found.groups.into_iter().map(|group| group.name).collect()));
     }
     Ok(admin.has_settings(topic).await?.then(Vec::new))
+}
+
+async fn has_dead_letters(admin: &Admin, topic: &str, group: &str) -> Result<bool, Error> {
+    let mut pages = admin.dead_letter_pages(topic, Letters::all().group(group))?;
+    while let Some(page) = pages.next().await? {
+        if !page.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The topics, channels and list queues that can be read within [`SEARCH`].

@@ -149,7 +149,7 @@ fn every_count_keyword_and_listen_address_is_read_alike() {
             let accepts = |text| alone.clone().try_get_matches_from(["flota", text]).is_ok();
             if arg.get_value_names().is_some_and(|names| names[0] == "N") && accepts("1000") {
                 assert!(["1,000", "1_000", "1 000"].into_iter().all(accepts) && !accepts("1,0"), "{flag}: use `count`");
-            } else if parser.type_id() == clap::value_parser!(SocketAddr).type_id() {
+            } else if parser.type_id() == clap::builder::ValueParser::new(flota_core::parse::listen_address).type_id() {
                 assert!(accepts("localhost:1"), "{flag}: use `listen_address`");
             } else if parser.possible_values().is_some() {
                 assert!(arg.is_ignore_case_set(), "{flag}: set `ignore_case`");

@@ -68,7 +68,7 @@ function chart(title, times, lines, format) {
   const grid = [0, 0.5, 1].map((y) => h('line.grid', { x2: SIZE, y1: y * SIZE, y2: y * SIZE }));
   const marker = isPointed && h('line.cursor', { x1: xs[index], x2: xs[index], y2: SIZE });
   const [start, end] = span(times);
-  const xLabels = isPointed ? ['', clock(times[index] ?? end), ''] : [start, (start + end) / 2, end].map(clock);
+  const xLabels = isPointed ? ['', clock(times[index] ?? end), ''] : [start, end].map(clock);
   const plot = { role: 'img', tabindex: 0, 'aria-label': `${title} chart; the arrow keys show earlier values` };
   return h('figure.card.chart', null,
     h('figcaption', null, h('h2', null, title), h('div.legend', null, legend)),

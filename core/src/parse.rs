@@ -189,7 +189,7 @@ fn timestamp(text: &str) -> Option<Wall> {
     let (year, shift_ms) = if year < 1970 { (year + 2000, MS_IN_2000_YEARS) } else { (year, 0) };
     let (time, zone_minutes) =
         if time.is_empty() { ("00:00", 0) } else { zone(time.strip_prefix(['T', 't', ' '])?.trim_start())? };
-    if !time.ends_with(|c: char| c.is_ascii_digit()) {
+    if !time.ends_with(|c: char| c.is_ascii_digit()) || time.contains(char::is_alphabetic) {
         return None;
     }
     // `date -Ins` writes a decimal comma.

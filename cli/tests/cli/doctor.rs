@@ -97,3 +97,47 @@ fn no_broker_is_a_finding() {
     assert!(refused.code() == 1 && refused.text().contains("broker_unavailable"), "{refused:?}");
     assert!(!refused.text().contains("passed"), "{refused:?}");
 }
+
+#[test]
+fn every_suggested_command_works_when_pasted() {
+    require_redis!();
+    let server = Redis::start();
+    let flags = ["--broker", &server.address(), "--namespace", "shop", "--prefix", "app"];
+    let flota = |args: &[&str], flags: &[&str]| run(&[args, flags].concat(), b"").succeeded();
+    for group in ["old", "new"] {
+        flota(&["consume", "orders", "-g", group, "--idle=1"], &flags[..4]);
+    }
+    flota(&["send", "orders", "x"], &flags[..4]);
+    flota(&["consume", "orders", "-g", "new", "--max=1"], &flags[..4]);
+    flota(&["send", "ordres", "x"], &flags[..4]);
+    flota(&["push", "jobs", "1"], &flags);
+    server.text(&["RPUSH", "shop:streaming:mq:list:app:jobs:rejected", "rejected"]);
+
+    let lines = flota(&["doctor", "--json"], &flags).json();
+    for code in ["abandoned_group", "no_consumers", "dead_letters", "memory_unlimited", "no_persistence"] {
+        find(&lines, code);
+    }
+    for command in lines.iter().flat_map(|line| line["hint"].as_str().unwrap().split('`').skip(1).step_by(2)) {
+        match &command.split(' ').collect::<Vec<_>>()[..] {
+            ["flota", args @ ..] => drop(flota(args, &[])),
+            words @ ["LRANGE", ..] => assert_eq!(server.ask(words), ["rejected"]),
+            words @ ["CONFIG", ..] => assert_eq!(server.text(words), "OK", "{command}"),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn protected_mode_is_not_taken_for_another_program() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    // A real server sends this only to other hosts.
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = std::io::Write::write_all(&mut stream, b"-DENIED Redis is running in protected mode because\r\n");
+            let _ = std::io::copy(&mut stream, &mut std::io::sink());
+        }
+    });
+    let lines = run(&["doctor", "--json", "--wait=30", "--broker", &address], b"").json();
+    assert!(find(&lines, "broker_unavailable")["hint"].as_str().unwrap().contains("requirepass"), "{lines:?}");
+}

@@ -42,6 +42,7 @@ mod probes;
 mod prometheus;
 mod rate;
 mod replicas;
+mod roster;
 mod saved;
 mod scheduled;
 #[cfg(feature = "monitoring")]

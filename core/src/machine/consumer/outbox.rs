@@ -188,8 +188,8 @@ impl Consumer {
                 Some(delivery) => outbox.acks.push_awaited(stream, entry, delivery),
                 None => outbox.acks.push(stream, entry),
             },
-            Verdict::Retry { after, .. } if !is_last => {
-                let retry = Retry::new(held, after.unwrap_or(self.spec.retry_base), cx);
+            Verdict::Retry { reason, after } if !is_last => {
+                let retry = Retry::new(held, after.unwrap_or(self.spec.retry_base), reason, cx);
                 outbox.retries.push(Queued::new(held, confirm, retry));
             }
             Verdict::Retry { reason, .. } | Verdict::Reject { reason } => {

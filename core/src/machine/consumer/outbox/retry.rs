@@ -9,6 +9,7 @@
 //! retried *in place*: when its delay is over, it is released and claimed again, which needs no copy. Waiting for
 //! memory instead would deadlock, because a pending entry blocks the trim that frees memory.
 
+use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::copy_queue::BACKOFF;
@@ -28,6 +29,8 @@ use crate::time::Mono;
 
 /// The longest delay. Added to the server's time, it must still be exact as a Lua number.
 const MAX_DELAY_MS: u64 = 1 << 50;
+/// The most bytes of a handler's error that are stored with its retry.
+const REASON_BYTES: usize = 256;
 
 /// A retry to store in the retry bucket.
 #[derive(Debug)]
@@ -39,17 +42,25 @@ pub(super) struct Retry {
     counts: bool,
     /// The number of the attempt that the retry will be.
     attempt: u32,
+    /// The start of the handler's error. Empty if the handler did not fail.
+    reason: Arc<str>,
 }
 
 impl Retry {
-    pub(super) fn new(held: &Held, delay: Duration, cx: &Cx<'_>) -> Self {
+    pub(super) fn new(held: &Held, delay: Duration, reason: Arc<str>, cx: &Cx<'_>) -> Self {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).min(MAX_DELAY_MS);
         let delay_ms = delay_ms >> u32::from(cx.mutant(Mutant::BackoffHalved));
         let delay_ms = if cx.mutant(Mutant::RetryNotDue) { 0 } else { delay_ms };
         let counts = held.charge != Charge::Waived;
         let attempt = if cx.mutant(Mutant::AttemptForgotten) { 1 } else { held.attempt + u32::from(counts) };
         let due = cx.now.mono + Duration::from_millis(delay_ms);
-        Self { delay_ms, due, counts, attempt }
+        let reason = if reason.len() > REASON_BYTES {
+            let end = (0..=REASON_BYTES).rfind(|end| reason.is_char_boundary(*end)).unwrap_or(0);
+            alloc::format!("{}…", &reason[..end]).into()
+        } else {
+            reason
+        };
+        Self { delay_ms, due, counts, attempt, reason }
     }
 }
 
@@ -96,6 +107,7 @@ impl Consumer {
             args.push(tag.into());
             args.push(0u32.into());
         }
+        args.extend(batch.iter().map(|retry| Arg::Text(retry.detail.reason.clone())));
         let eval = Eval { script: Script::Retry, keys, args };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Retry, cx);
     }

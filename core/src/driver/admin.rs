@@ -8,6 +8,8 @@ mod doctor;
 mod drain;
 mod groups;
 mod grow;
+mod job_sources;
+mod jobs;
 mod key_spaces;
 mod keys;
 mod letters;
@@ -22,6 +24,7 @@ mod remove;
 mod reports;
 mod retain;
 mod roster;
+mod run_now;
 mod scheduled;
 mod scheduled_list;
 mod scope;
@@ -54,6 +57,7 @@ pub use doctor::{Doctor, Finding};
 pub use drain::{Drain, DrainPreview, Drained, Left, LeftKind};
 pub use groups::{ConsumerStatus, GroupChange, GroupState, GroupStatus};
 pub use grow::Grown;
+pub use jobs::{JobList, JobState, ListedJob};
 pub use key_spaces::KeySpace;
 pub use letters::Letters;
 pub use newest::NewestDeadLetters;
@@ -89,7 +93,7 @@ const SCRIPT_VALUES: usize = 7_900;
 /// | --- | --- | --- |
 /// | reads | `Ok`, without that broker | `partial_result`, once per outage |
 /// | group changes, `grow`, `retain` | `Ok`; services apply the change to the broker when it returns | `partial_change` |
-/// | `delete_topic`, `cancel`, `replay`, `drop` | [`Error::NoSuchBroker`] after the others were changed, unless every requested id was found | `partial_change` |
+/// | `delete_topic`, `cancel`, `retry_now`, `replay`, `drop` | [`Error::NoSuchBroker`] after the others were changed, unless every requested id was found | `partial_change` |
 #[derive(Clone, Debug)]
 pub struct Admin {
     client: Client,

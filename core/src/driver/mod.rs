@@ -42,7 +42,7 @@ pub use admin::{
     ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
 pub use admin::{Doctor, Finding, RosterEntry, RosterState};
-pub use admin::{ScheduledMessage, ScheduledSelection};
+pub use admin::{JobList, JobState, ListedJob, ScheduledMessage, ScheduledSelection};
 pub use alarm::{Alarm, Timer};
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
 pub use client::group::{Group, Subscription};
@@ -88,7 +88,9 @@ pub mod app {
         ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
     };
     pub use super::{Doctor, Finding, Health, HealthStatus, RosterEntry, RosterState};
-    pub use super::{InvalidRate, NoBrokerReady, ScheduledMessage, ScheduledSelection, Worker};
+    pub use super::{
+        InvalidRate, JobList, JobState, ListedJob, NoBrokerReady, ScheduledMessage, ScheduledSelection, Worker,
+    };
     #[cfg(feature = "lists")]
     pub use super::{List, Mail, Mails};
     pub use crate::call::{Answer, CallError, Content};

@@ -9,7 +9,7 @@
 //! interruption loses nothing, but the next drain copies the message again under the same message id.
 
 mod backlog;
-mod container;
+pub(super) mod container;
 mod courier;
 mod inventory;
 mod item;

@@ -1,4 +1,4 @@
-//! Selecting scheduled messages by due time or id, and reading or cancelling the selection.
+//! Selecting scheduled messages by due time or id, and reading, running or cancelling the selection.
 //!
 //! A selection holds only ids and due times. Bodies are read afterwards, one per reply, so no reply is larger than a message.
 //! Reading uses no script, because a monitoring user may not run any.
@@ -164,6 +164,26 @@ impl ScheduledSelection {
         let cancelled = self.scope.each(|broker| broker.cancel_items(&self.topic, items)).await?;
         self.scope.require_all()?;
         Ok(cancelled.into_iter().fold(0, u64::saturating_add))
+    }
+
+    /// Ends the delay of the selected messages that have not been read, and returns how many were still scheduled. It
+    /// has the guarantees and delays of [`Admin::retry_now`].
+    ///
+    /// # Errors
+    ///
+    /// As [`cancel`](Self::cancel).
+    pub async fn run_now(mut self) -> Result<u64, Error> {
+        let (topic, items) = (&self.topic, &self.items);
+        let run = |broker: Broker| async move {
+            let mut done = 0;
+            for item in items.iter().filter(|item| item.broker == broker.info.id) {
+                done += broker.run_now(topic, item.partition, None, &item.id.to_string()).await?;
+            }
+            Ok(done)
+        };
+        let done = self.scope.each(run).await?;
+        self.scope.require_all()?;
+        Ok(done.into_iter().sum())
     }
 }
 

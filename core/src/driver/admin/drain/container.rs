@@ -17,7 +17,7 @@ use crate::reply::{Entries, Reply, StreamId, View};
 use crate::script::Script;
 
 /// Messages due sooner than this are left to running consumers, which may be moving them already.
-const MARGIN_MS: u32 = 5_000;
+pub(in crate::driver::admin) const MARGIN_MS: u32 = 5_000;
 
 /// A partition of a topic.
 #[derive(Clone, Copy)]

@@ -12,6 +12,7 @@ mod drain_on_stop;
 mod fleet;
 mod groups;
 mod help;
+mod jobs;
 mod lines;
 mod lists;
 mod messages;
@@ -38,6 +39,7 @@ pub(crate) use self::doctor::DoctorArgs;
 pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, Urls, with_discover_joined};
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
 pub(crate) use self::help::examples;
+pub(crate) use self::jobs::{JobsArgs, JobsCommand, JobsListArgs, JobsRunArgs, State};
 pub(crate) use self::lines::LineArgs;
 pub(crate) use self::lists::{ClearArgs, ListArgs, PopArgs, PushArgs};
 pub(crate) use self::messages::{ConsumeArgs, From, OrderBy, SendArgs, TailArgs};
@@ -95,6 +97,7 @@ pub(crate) enum Command {
     Topics(TopicsArgs),
     Topic(TopicArgs),
     Groups(Box<GroupsArgs>),
+    Jobs(Box<JobsArgs>),
     Dlq(DlqArgs),
     Scheduled(ScheduledArgs),
     Doctor(DoctorArgs),
@@ -179,6 +182,7 @@ impl Command {
                 DlqCommand::Replay(args) => args.which.of.json,
             },
             Self::Scheduled(args) => args.command.common().json,
+            Self::Jobs(args) => args.common().json,
             Self::Doctor(args) => args.json,
             Self::Drain(args) => args.json,
             Self::Roster(args) => args.common().json,

@@ -13,6 +13,7 @@ pub(crate) mod dlq;
 pub(crate) mod doctor;
 pub(crate) mod drain;
 pub(crate) mod groups;
+pub(crate) mod jobs;
 pub(crate) mod pop;
 pub(crate) mod publish;
 pub(crate) mod push;

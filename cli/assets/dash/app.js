@@ -8,6 +8,7 @@ import { currentRoute, href } from './route.js';
 import { banners, footer, signInForm, topBar } from './shell.js';
 import { brokers } from './views/brokers.js';
 import { deadLetters } from './views/dead-letters.js';
+import { jobs } from './views/jobs.js';
 import { overview } from './views/overview.js';
 import { scheduled } from './views/scheduled.js';
 import { topic } from './views/topic.js';
@@ -20,6 +21,7 @@ import { empty, heading, notice } from './widgets.js';
 const SECTIONS = new Map(Object.entries({
   brokers: [brokers],
   topics: [topics, topic],
+  jobs: [topics, jobs],
   'dead-letters': [topicsWithDeadLetters, deadLetters],
   scheduled: [topicsWithScheduled, scheduled],
 }));

@@ -47,6 +47,19 @@ export async function change(path, body, confirmation, describe) {
 }
 
 /**
+ * A button that ends the delay of a retry or a scheduled message.
+ * @param {string} path
+ * @param {{ topic: string, id: string, group?: string | null }} body
+ * @param {string} text Explains the effect.
+ */
+export function runNowButton(path, body, text) {
+  const describe = (/** @type {{ run: number }} */ { run }) =>
+    run ? 'The message is ready for its next consumer.' : 'Nothing was changed: the message was not found, and may have been delivered.';
+  const onclick = () => change(path, body, { title: 'Run this message now?', text, button: 'Run now' }, describe);
+  return h('button.small', { key: 'run', 'aria-label': `Run now ${body.id}`, onclick }, 'Run now');
+}
+
+/**
  * A success disappears after a while. Anything else stays until it is dismissed or replaced.
  * @param {Level} level
  * @param {string} text
@@ -67,7 +80,7 @@ export function changeOverlays() {
   ];
 }
 
-function hideToast() {
+export function hideToast() {
   toast = null;
   redraw();
 }

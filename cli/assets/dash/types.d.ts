@@ -154,6 +154,35 @@ export interface Scheduled extends Contents {
   overdue: boolean;
 }
 
+export type JobState = 'waiting' | 'running' | 'retrying';
+
+export interface Job {
+  id: string;
+  group: string | null;
+  broker: string;
+  partition: number;
+  attempt: number;
+  worker: string | null;
+  last_error: string | null;
+  stored_ms: number;
+  active_ms: number | null;
+  due_ms: number | null;
+  key: Payload | null;
+  body: Payload;
+}
+
+export interface JobList extends Paged {
+  state: JobState;
+  counts: Record<JobState, number>;
+  waiting_is_lower_bound: boolean;
+  groups: string[];
+  listed: number;
+  has_more: boolean;
+  missed: string[];
+  jobs: Job[];
+  opened: Job | null;
+}
+
 export interface Paged {
   page: number;
   pages: number;

@@ -191,22 +191,22 @@ export function choice(label, param, value, options) {
  * @param {string | null} topic `null` for channels and list queues, whose messages the page cannot list.
  */
 export function tiles({ counts, ...traffic }, topic) {
-  /** @type {(label: string, value: string, note: string, section?: string, level?: string) => Child} */
-  const tile = (label, value, note, section, level = '') => {
-    const link = section && topic !== null ? href(section, topic) : null;
-    return h(`${link ? 'a' : 'div'}.tile.${level}`, { key: label, href: link, 'data-label': label },
+  /** @type {(label: string, value: string, note: string, link?: string | null, level?: string) => Child} */
+  const tile = (label, value, note, link, level = '') =>
+    h(`${link ? 'a' : 'div'}.tile.${level}`, { key: label, href: link, 'data-label': label },
       h('span.label', null, label), h('b', null, value), h('span.note', null, note));
-  };
+  const list = (/** @type {string} */ section) => (topic === null ? null : href(section, topic));
+  const jobs = (/** @type {string} */ state) => (topic ? href('jobs', topic, { state }) : null);
   const oldest = traffic.oldest_ms === null ? 'not yet delivered' : `oldest ${duration(traffic.oldest_ms)}`;
   const retrying = counts.retrying ? `${number(counts.retrying)} more to retry` : 'being handled';
   const overdue = counts.overdue ? `${number(counts.overdue)} overdue` : 'due later';
   return h('div.tiles', null,
     tile('Sent', rate(traffic.send_rate), `${number(counts.length)} stored`),
     tile('Consumed', rate(traffic.consume_rate), 'by all groups'),
-    tile('Lag', number(counts.lag, traffic.lag_is_lower_bound), oldest),
-    tile('Pending', number(counts.pending), retrying),
-    tile('Scheduled', number(counts.scheduled), overdue, 'scheduled'),
-    tile('Dead letters', number(counts.dead), 'rejected or failed', 'dead-letters', counts.dead ? 'error' : ''));
+    tile('Lag', number(counts.lag, traffic.lag_is_lower_bound), oldest, jobs('waiting')),
+    tile('Pending', number(counts.pending), retrying, jobs('running')),
+    tile('Scheduled', number(counts.scheduled), overdue, list('scheduled')),
+    tile('Dead letters', number(counts.dead), 'rejected or failed', list('dead-letters'), counts.dead ? 'error' : ''));
 }
 
 /**

@@ -88,17 +88,17 @@ fn row(message: &ScheduledMessage) -> Vec<Cell> {
         when,
         Cell::text(&message.broker),
         Cell::number(message.partition),
-        Cell::text(message.key.as_deref().map_or_else(|| "-".to_string(), preview)),
-        Cell::text(preview(&message.body)),
+        Cell::text(message.key.as_deref().map_or_else(|| "-".to_string(), |key| preview(key, key.len() as u64))),
+        Cell::text(preview(&message.body, message.body.len() as u64)),
     ]
 }
 
-/// The start of a text, with its size if it is cut off.
-fn preview(bytes: &[u8]) -> String {
+/// The start of a text, with its whole `size` if it is cut off.
+pub(super) fn preview(bytes: &[u8], size: u64) -> String {
     // A character has at most 4 bytes.
     let start = String::from_utf8_lossy(&bytes[..bytes.len().min(4 * (PREVIEW + 1))]);
     match start.char_indices().nth(PREVIEW) {
-        Some((end, _)) => format!("{}... ({} bytes)", &start[..end], bytes.len()),
+        Some((end, _)) => format!("{}... ({size} bytes)", &start[..end]),
         None => start.into_owned(),
     }
 }

@@ -34,7 +34,7 @@ test('replay, drop, pause, resume and cancel change exactly what was chosen', as
   await page.getByRole('searchbox').fill('ORDER-1');
   await becomes(() => column(page, 'Dead letters', 'Group'), ['audit', 'billing']);
   await page.getByRole('checkbox', { name: 'of group billing' }).check();
-  await page.getByRole('button', { name: 'Replay' }).click();
+  await page.getByRole('button', { name: 'Replay', exact: true }).click();
   await confirm(page, 'Replay');
   await page.getByText('Replayed 1 dead letter.').waitFor();
   assert.equal(lab.run(['consume', 'orders', '-g', 'billing', '--max', '1']), 'order-1\n');

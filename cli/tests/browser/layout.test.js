@@ -40,6 +40,13 @@ test('every view is readable and fits, in light and dark, on a desktop and a pho
   await lab.reject(topic, group, 2, `echo ${'r'.repeat(300)} >&2; exit 1`);
   lab.run(['send', topic, 'waiting']);
   lab.run(['send', topic, 's'.repeat(500), '--delay', '1d']);
+  broker.cli('XREADGROUP', 'GROUP', group, 'w'.repeat(300), 'STREAMS', `stream:topic:${topic}:p:0`, '>');
+  lab.run(['send', topic, 'b'.repeat(3000)]);
+  const retry = `redis.call('ZADD', KEYS[1], 4e12, 0); redis.call('ZADD', KEYS[2], 4e12, '0:1-0')
+    redis.call('HSET', KEYS[2] .. ':body', '0:1-0', cmsgpack.pack(ARGV))`;
+  const [index, failure] = [`streaming:mq:retry:${topic}:${group}`, `2 ${'w'.repeat(60)} ${'r'.repeat(256)}`];
+  const fields = ['payload', 'b'.repeat(3000), 'dead-last-error', failure, 'attempt', '2', 'origin', '1-0'];
+  broker.cli('EVAL', retry, '2', index, `${index}:0`, ...fields);
   const { url } = await lab.dash('--allow-changes', '--broker', `${broker.address},127.0.0.1:${await freePort()}`);
   const views = ['', 'brokers', 'topics', `topics/${topic}`, 'scheduled', `scheduled/${topic}`, 'dead-letters', `dead-letters/${topic}`];
   const page = await lab.open(browser, url);
@@ -52,7 +59,7 @@ test('every view is readable and fits, in light and dark, on a desktop and a pho
       assert.deepEqual(found, expected, `${view.slice(0, 20)}, ${colorScheme}, ${width}px: ${JSON.stringify(found)}`);
     }
   };
-  for (const view of views) {
+  for (const view of [...['waiting', 'running', 'retrying'].map((state) => `jobs/${topic}?state=${state}`), ...views]) {
     await page.goto(`${url}#/${view}`);
     await page.reload();
     await page.locator('td').first().waitFor();

@@ -4,6 +4,7 @@ mod api;
 mod changes;
 mod guards;
 pub(crate) mod http;
+mod jobs;
 
 use self::http::Dash;
 use crate::support::{Redis, Running, eventually, require_redis, run};

@@ -27,6 +27,7 @@ mod failover;
 mod foreign;
 mod groups;
 mod input;
+mod jobs;
 #[cfg(target_os = "linux")]
 mod limits;
 mod lists;

@@ -121,6 +121,32 @@ fn a_build_adopts_the_dead_list_consumer_of_the_other() {
     });
 }
 
+#[test]
+fn a_release_handles_a_retry_that_has_an_error_and_was_run_now() {
+    for_each_release(|released| {
+        let server = Redis::start();
+        let [old, new] = [released, CURRENT].map(|program| Cli::new(program, &server.address(), None));
+        let run = |words: &str| new.start(words, &[]).ended().succeeded();
+        run("send t order");
+        let failing = new.start("consume t -g g --exec", &["exit 1"]);
+        let retries = || run("jobs t --state retrying --json").json();
+        let retry = eventually(retries, |all| all.iter().any(|job| job["last_error"] == "exit status 1")).remove(0);
+        failing.signal("TERM");
+        failing.ended().succeeded();
+        let snoozing = new.start("consume t -g g --snooze-exit 75 --snooze-for 1h --exec", &["exit 75"]);
+        let in_an_hour = retry["stored_ms"].as_u64().map(|ms| ms + 3_600_000);
+        eventually(retries, |all| all.iter().any(|job| job["due_ms"].as_u64() >= in_an_hour));
+        drop(snoozing);
+        let later = run("send t later --delay 1h --print-ids").text();
+
+        let consumer = old.start("consume t -g g --json --max 2", &[]);
+        run(&format!("jobs run t {} {}", retry["id"].as_str().unwrap(), later.trim()));
+        let said = consumer.ended().succeeded();
+        let bodies: BTreeSet<String> = said.json().iter().map(|job| job["body"].as_str().unwrap().into()).collect();
+        assert!(bodies.iter().eq(["later", "order"]) && !said.text().contains("exit status"), "{said:?}");
+    });
+}
+
 /// Runs `test` with the program of each release in turn.
 fn for_each_release(test: impl Fn(&str)) {
     let Ok(programs) = std::env::var("FLOTA_RELEASED_BINS") else {

@@ -1,7 +1,7 @@
 // The dead letters of one topic: search, details, replay and drop.
 
-import { asApiError, get, withQuery } from '../api.js';
-import { change, showToast } from '../changes.js';
+import { asApiError, get, send, withQuery } from '../api.js';
+import { change, hideToast, showToast } from '../changes.js';
 import { h, redraw } from '../dom.js';
 import { count, number, relative, sentence, utc } from '../format.js';
 import { contents, preview } from '../payload.js';
@@ -21,6 +21,7 @@ const MOST_SEARCH_WORDS = 8;
 let selection = { scope: '', keys: new Map() };
 /** The dead letter in the drawer. @type {{ path: string, letter?: Letter & Contents, error?: string }} */
 let opened = { path: '' };
+let isCounting = false;
 
 /** @type {View<LetterList>} */
 export const deadLetters = {
@@ -40,7 +41,8 @@ export const deadLetters = {
       h('div.card', null,
         h('div.toolbar', null,
           searchBox('Search reason, body, headers or id', route),
-          choice('Group', 'group', group, [['', 'All groups'], ...options])),
+          choice('Group', 'group', group, [['', 'All groups'], ...options]),
+          status.allow_changes && data.total > 0 && h('button', { onclick: () => replayAll(route) }, 'Replay all matching')),
         data.matches > 1 && reasons(data),
         status.allow_changes && data.matches > 0 && actions(data, route),
         data.matches > 0 ? letterTable(data, status) : none,
@@ -117,6 +119,32 @@ function actions(data, route) {
     h('button.quiet', { key: 'all', onclick: selectAll }, `Select all ${number(data.matches)}`),
     keys.length > 0 && h('button.quiet', { key: 'none', onclick: () => select(keys, false) }, 'Clear'),
     h('span.buttons', null, sweepButtons(route.name, keys)));
+}
+
+/**
+ * Counts the matches in all windows, and after a confirmation replays exactly those.
+ * @param {Route} route
+ */
+async function replayAll({ name: topic, params: { q, group } }) {
+  if (isCounting) return;
+  isCounting = true;
+  showToast('info', 'Counting the matching dead letters…');
+  const filter = { topic, q, group: group || undefined };
+  /** @type {{ matches: number, until: object, missed: string[] } | void} */
+  const found = await send('api/dead-letters/count', filter).catch((error) => showToast('error', sentence(asApiError(error).message)));
+  isCounting = false;
+  if (!found) return;
+  const missed = found.missed.length ? ` Dead letters on ${found.missed.join(', ')} could not be read, and are left out.` : '';
+  if (found.matches === 0) return showToast(missed ? 'warn' : 'info', `No dead letter matches.${missed}`);
+  hideToast();
+  const which = `${group ? `of group ${group}` : 'of all groups'}${q?.trim() ? ` that contain “${q.trim()}”` : ''}`;
+  const text = `All dead letters ${which} are delivered again, each only to the group in which it failed.${missed}`;
+  const question = { title: `Replay ${count(found.matches, 'dead letter')}?`, text, button: 'Replay all' };
+  const describe = (/** @type {{ replayed: number }} */ { replayed }) =>
+    `Replayed ${replayed === found.matches ? '' : `${number(replayed)} of `}${count(found.matches, 'dead letter')}.`;
+  if (await change('api/dead-letters/replay-all', { ...filter, until: found.until }, question, describe)) {
+    select([...selection.keys.values()], false);
+  }
 }
 
 /**

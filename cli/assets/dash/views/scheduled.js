@@ -1,7 +1,7 @@
 // The scheduled messages of one topic.
 
 import { withQuery } from '../api.js';
-import { change } from '../changes.js';
+import { change, runNowButton } from '../changes.js';
 import { h } from '../dom.js';
 import { count, number, relative, utc } from '../format.js';
 import { contents, preview } from '../payload.js';
@@ -24,7 +24,7 @@ export const scheduled = {
       { label: 'Time', style: 'due.wide', cell: (message) => utc(message.due_ms) },
       { label: 'Broker', style: 'name', cell: (message) => message.broker },
     ];
-    if (status.allow_changes) columns.push({ label: 'Action', style: 'num.action', cell: (it) => cancelButton(topic, it) });
+    if (status.allow_changes) columns.push({ label: 'Action', style: 'num.action', cell: (it) => buttons(topic, it) });
     const summary = data.listed < data.total
       ? `The ${number(data.listed)} earliest of ${number(data.total)}`
       : count(data.listed, 'message');
@@ -58,7 +58,16 @@ function details(topic, message, status) {
     contents(message),
   ];
   const gone = notice('info', 'This message is no longer on this page. It may have been delivered or cancelled.');
-  return drawer('Scheduled message', ['id'], content ?? gone, message && status.allow_changes && cancelButton(topic, message));
+  return drawer('Scheduled message', ['id'], content ?? gone, message && status.allow_changes && buttons(topic, message));
+}
+
+/**
+ * @param {string} topic
+ * @param {Scheduled} message
+ */
+function buttons(topic, message) {
+  const text = `Message ${message.id} is delivered to every group without waiting for its due time.`;
+  return [runNowButton('api/scheduled/run', { topic, id: message.id }, text), cancelButton(topic, message)];
 }
 
 /**

@@ -23,7 +23,8 @@ export const topic = {
       heading(data.name, ['Topics', href('topics')],
         data.kind !== 'topic' && h('span.tag', null, data.kind),
         flowBadge(data),
-        data.retention && h('p.subtitle', null, `Keeps messages ${data.retention}.`)),
+        h('p.subtitle', null, data.retention && `Keeps messages ${data.retention}. `,
+          data.kind === 'topic' && h('a', { href: href('jobs', data.name) }, 'View jobs'))),
       data.stranded > 0 && notice('error', stranded),
       tiles(data, data.kind === 'topic' ? data.name : null),
       problems && card('Needs attention', null, problems),
@@ -42,15 +43,20 @@ export const topic = {
 function groups(data, status) {
   const name = (/** @type {Group} */ group) =>
     [h('b', null, group.name || 'Consumers of the queue'), !group.is_registered && h('span.tag', null, 'unregistered')];
+  /** @type {(group: Group, state: string, value: number, isLowerBound?: boolean) => import('../dom.js').Child} */
+  const jobs = (group, state, value, isLowerBound) => {
+    const link = { href: href('jobs', data.name, { group: group.name, state }), title: `List the ${state} jobs of ${group.name}` };
+    return data.kind === 'topic' && value > 0 ? h('a', link, number(value, isLowerBound)) : figure(value, isLowerBound);
+  };
   /** @type {Column<Group>[]} */
   const columns = [
     { label: 'Group', style: 'name.wide', cell: name },
     { label: 'State', cell: (group) => flowBadge(group) },
     { label: 'Consumers', style: 'num', cell: (group) => figure(group.name ? group.consumers_running : null) },
     { label: 'Consumed', style: 'num', cell: (group) => rate(group.consume_rate) },
-    { label: 'Lag', style: 'num', cell: (group) => figure(group.lag, group.lag_is_lower_bound) },
-    { label: 'Pending', style: 'num', cell: (group) => figure(group.pending) },
-    { label: 'Retrying', style: 'num', cell: (group) => figure(group.retrying) },
+    { label: 'Lag', style: 'num', cell: (group) => jobs(group, 'waiting', group.lag, group.lag_is_lower_bound) },
+    { label: 'Pending', style: 'num', cell: (group) => jobs(group, 'running', group.pending) },
+    { label: 'Retrying', style: 'num', cell: (group) => jobs(group, 'retrying', group.retrying) },
     { label: 'Oldest', style: 'num', cell: (group) => duration(group.oldest_ms) },
   ];
   if (status.allow_changes && data.kind === 'topic') columns.push({ label: 'Action', style: 'num.action', cell: pauseButton });

@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = embed![
     "widgets.js",
     "views/brokers.js",
     "views/dead-letters.js",
+    "views/jobs.js",
     "views/overview.js",
     "views/scheduled.js",
     "views/topic.js",

@@ -17,8 +17,8 @@ use super::refusal::{Refusal, Reply};
 use super::{App, text};
 use crate::output::{count, one_line};
 
-type Peer = ConnectInfo<SocketAddr>;
-type Body<T> = Result<Json<T>, JsonRejection>;
+pub(super) type Peer = ConnectInfo<SocketAddr>;
+pub(super) type Body<T> = Result<Json<T>, JsonRejection>;
 
 /// A log line names at most this many messages.
 const LOGGED_MESSAGES: usize = 10;
@@ -137,7 +137,7 @@ pub(super) async fn dismiss(State(app): State<Arc<App>>, ConnectInfo(peer): Peer
 }
 
 /// Runs a change, logs it, and refreshes the cached views. The listings of `topic` are discarded.
-async fn apply(
+pub(super) async fn apply(
     app: Arc<App>,
     peer: SocketAddr,
     what: String,
@@ -165,7 +165,7 @@ async fn apply(
 }
 
 /// The addresses of the brokers that the handle's calls could not reach.
-fn missed(admin: &Admin) -> Vec<String> {
+pub(super) fn missed(admin: &Admin) -> Vec<String> {
     admin.take_coverage().unavailable().map(|(broker, _)| broker.to_string()).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Cached listings of dead letters and scheduled messages.
+//! Cached listings of dead letters, scheduled messages and jobs.
 //!
 //! Viewers of one topic share a listing, and searches run on the cached copy. Only one listing is read at a time, with a
 //! pause after it, so viewers of different topics cannot raise the load on the brokers beyond a fixed limit either.
@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use flota_core::driver::{Admin, DeadLetter, ScheduledMessage};
+use flota_core::driver::{Admin, DeadLetter, JobList, JobState, ScheduledMessage};
 use flota_tokio::{Client, StreamId};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::changes::missed;
 use super::refusal::Refusal;
 use crate::fleet::any_ready;
 
@@ -20,6 +21,8 @@ const WINDOW: usize = 2_000;
 const LISTING_BYTES: usize = 8 << 20;
 /// The earliest scheduled messages that are listed.
 const SCHEDULED: usize = 200;
+/// The first jobs of a state that are listed.
+const JOBS: usize = 500;
 /// The listings kept of each kind.
 const CACHED: usize = 8;
 /// A listing is reused for this long, even if the topic's count has changed.
@@ -43,10 +46,18 @@ pub(super) struct Searchable {
     pub(super) text: String,
 }
 
+/// The first jobs of one state.
+pub(super) struct Jobs {
+    pub(super) list: JobList,
+    /// The brokers that could not be read.
+    pub(super) missed: Vec<String>,
+}
+
 pub(super) struct Listings {
     reader: Arc<Reader>,
     dead: Arc<Cache<Window>>,
     scheduled: Arc<Cache<Vec<ScheduledMessage>>>,
+    jobs: Arc<Cache<Jobs>>,
 }
 
 impl Listings {
@@ -56,19 +67,31 @@ impl Listings {
             reader: Arc::new(reader),
             dead: Arc::new(Cache(Mutex::default())),
             scheduled: Arc::new(Cache(Mutex::default())),
+            jobs: Arc::new(Cache(Mutex::default())),
         }
     }
 
     /// The window below `before`. `count` is the topic's number of dead letters in the latest reading.
     pub(super) async fn dead_letters(&self, topic: &str, before: Option<StreamId>, count: u64) -> Listing<Window> {
-        let (key, topic) = (Key { topic: topic.into(), before }, topic.to_string());
+        let (key, topic) = (Key { topic: topic.into(), before, jobs: None }, topic.to_string());
         self.get(&self.dead, key, count, move |admin| read_window(admin, topic, before)).await
     }
 
     /// The earliest scheduled messages. `count` is the topic's number of them in the latest reading.
     pub(super) async fn scheduled(&self, topic: &str, count: u64) -> Listing<Vec<ScheduledMessage>> {
-        let (key, topic) = (Key { topic: topic.into(), before: None }, topic.to_string());
+        let (key, topic) = (Key { topic: topic.into(), before: None, jobs: None }, topic.to_string());
         self.get(&self.scheduled, key, count, move |admin| read_scheduled(admin, topic)).await
+    }
+
+    /// The first jobs of one group or of all. Jobs replace each other while their count stays the same, so `taken_ms`, the
+    /// time of the latest reading, stands in for the count.
+    pub(super) async fn jobs(&self, topic: &str, group: Option<&str>, state: JobState, taken_ms: u64) -> Listing<Jobs> {
+        let (topic, group) = (topic.to_string(), group.map(String::from));
+        let key = Key { topic: topic.clone(), before: None, jobs: Some((group.clone(), state)) };
+        let read = move |admin: Admin| async move {
+            Ok(Jobs { list: admin.jobs(&topic, group.as_deref(), state, JOBS).await?, missed: missed(&admin) })
+        };
+        self.get(&self.jobs, key, taken_ms, read).await
     }
 
     /// Discards the topic's listings after a change, including one that is being read.
@@ -76,6 +99,7 @@ impl Listings {
         let _turn = self.reader.next_read.lock().await;
         self.dead.entries().retain(|entry| entry.key.topic != topic);
         self.scheduled.entries().retain(|entry| entry.key.topic != topic);
+        self.jobs.entries().retain(|entry| entry.key.topic != topic);
     }
 
     async fn get<T, F>(
@@ -146,6 +170,8 @@ pub(super) fn available_admin(client: &Client) -> Result<Admin, Refusal> {
 struct Key {
     topic: String,
     before: Option<StreamId>,
+    /// The group and state of a listing of jobs.
+    jobs: Option<(Option<String>, JobState)>,
 }
 
 struct Entry<T> {
@@ -212,7 +238,7 @@ async fn read_scheduled(admin: Admin, topic: String) -> Result<Vec<ScheduledMess
     Ok(messages)
 }
 
-fn searchable_text(letter: &DeadLetter) -> String {
+pub(super) fn searchable_text(letter: &DeadLetter) -> String {
     let mut parts = vec![letter.id.as_bytes(), letter.group.as_bytes(), letter.reason.as_bytes(), &letter.body];
     parts.extend(letter.key.as_deref());
     parts.extend(letter.headers.iter().flat_map(|(name, value)| [name.as_bytes(), value]));

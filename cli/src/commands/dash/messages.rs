@@ -13,22 +13,23 @@ use flota_tokio::StreamId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::jobs::known;
 use super::poll::Reading;
 use super::refusal::{Refusal, Reply};
 use super::views::with_status;
 use super::{App, text};
 
-const PAGE: usize = 50;
+pub(super) const PAGE: usize = 50;
 const TOP_REASONS: usize = 5;
-const MOST_GROUPS: usize = 100;
+pub(super) const MOST_GROUPS: usize = 100;
 const MOST_HEADERS: usize = 50;
 const MOST_SEARCH_WORDS: usize = 8;
 /// The bytes of a body or reason in a table row.
-const PREVIEW_BYTES: usize = 160;
+pub(super) const PREVIEW_BYTES: usize = 160;
 /// The bytes of the body of an opened dead letter.
 const BODY_BYTES: usize = 64 << 10;
 /// The bytes of a key, a header value or the body of a scheduled message.
-const VALUE_BYTES: usize = 1 << 10;
+pub(super) const VALUE_BYTES: usize = 1 << 10;
 
 #[derive(Deserialize)]
 pub(super) struct DeadLettersQuery {
@@ -46,6 +47,28 @@ pub(super) struct DeadLettersQuery {
     keys: bool,
 }
 
+/// The search words and the group that the page has selected.
+pub(super) struct Filter {
+    words: Vec<String>,
+    group: Option<String>,
+}
+
+impl Filter {
+    pub(super) fn new(search: &str, group: Option<String>) -> Result<Self, Refusal> {
+        let words: Vec<String> = search.to_lowercase().split_whitespace().map(String::from).collect();
+        if words.len() > MOST_SEARCH_WORDS {
+            return Err(Refusal::bad_request(format!("search for at most {MOST_SEARCH_WORDS} words")));
+        }
+        Ok(Self { words, group })
+    }
+
+    /// `searchable` is the dead letter's text in lower case.
+    pub(super) fn matches(&self, letter: &DeadLetter, searchable: &str) -> bool {
+        self.group.as_ref().is_none_or(|group| text::name(&letter.group) == *group)
+            && self.words.iter().all(|word| searchable.contains(word))
+    }
+}
+
 pub(super) async fn dead_letters(
     State(app): State<Arc<App>>,
     query: Result<Query<DeadLettersQuery>, QueryRejection>,
@@ -55,15 +78,8 @@ pub(super) async fn dead_letters(
     let total = counts(&reading, &query.topic)?.dead;
     let window =
         app.listings.dead_letters(&query.topic, query.before.as_deref().map(entry_id).transpose()?, total).await?;
-    let search = query.q.to_lowercase();
-    let words: Vec<&str> = search.split_whitespace().collect();
-    if words.len() > MOST_SEARCH_WORDS {
-        return Err(Refusal::bad_request(format!("search for at most {MOST_SEARCH_WORDS} words")));
-    }
-    let matches = window.letters.iter().filter(|it| {
-        query.group.as_ref().is_none_or(|group| text::name(&it.letter.group) == *group)
-            && words.iter().all(|word| it.text.contains(word))
-    });
+    let filter = Filter::new(&query.q, query.group)?;
+    let matches = window.letters.iter().filter(|it| filter.matches(&it.letter, &it.text));
     let matches: Vec<&DeadLetter> = matches.map(|it| &it.letter).collect();
     let pages = matches.len().div_ceil(PAGE).max(1);
     let page = query.page.clamp(1, pages);
@@ -165,8 +181,7 @@ pub(super) fn entry_id(text: &str) -> Result<StreamId, Refusal> {
 
 /// Fails for an unknown topic, so that made-up names cause no reads.
 fn counts(reading: &Reading, topic: &str) -> Result<Counts, Refusal> {
-    let found = reading.snapshot.topic(topic).map(|topic| topic.counts);
-    found.ok_or_else(|| Refusal::not_found(format!("no reachable broker has the topic {topic}")))
+    known(reading, topic, None).map(|topic| topic.counts)
 }
 
 fn row(letter: &DeadLetter) -> Value {

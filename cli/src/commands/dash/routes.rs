@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::auth::Auth;
 use super::refusal::Refusal;
-use super::{App, assets, changes, guard, messages, topics, views};
+use super::{App, assets, changes, guard, jobs, messages, replay_all, topics, views};
 
 /// The largest request body. It holds a selection of several thousand dead letters.
 const BODY_BYTES: usize = 512 << 10;
@@ -25,6 +25,10 @@ pub(super) fn router(app: &Arc<App>) -> Router {
     Router::new()
         .route("/api/dead-letters/replay", post(changes::replay))
         .route("/api/dead-letters/drop", post(changes::drop_letters))
+        .route("/api/dead-letters/count", post(replay_all::count))
+        .route("/api/dead-letters/replay-all", post(replay_all::replay))
+        .route("/api/jobs/run", post(jobs::run_retry))
+        .route("/api/scheduled/run", post(jobs::run_scheduled))
         .route("/api/groups/pause", post(changes::pause))
         .route("/api/groups/resume", post(changes::resume))
         .route("/api/scheduled/cancel", post(changes::cancel))
@@ -37,6 +41,7 @@ pub(super) fn router(app: &Arc<App>) -> Router {
         .route("/api/dead-letters", get(messages::dead_letters))
         .route("/api/dead-letter", get(messages::dead_letter))
         .route("/api/scheduled", get(messages::scheduled))
+        .route("/api/jobs", get(jobs::list))
         .route("/metrics", get(metrics))
         .route_layer(from_fn_with_state(Arc::clone(app), guard::check_token))
         .route("/session", post(sign_in).delete(sign_out))

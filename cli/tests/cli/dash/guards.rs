@@ -7,15 +7,19 @@ use crate::support::{Folder, eventually, free_tcp_port, run};
 
 const TOKEN: &str = "0123456789abcdef0123";
 const JSON: (&str, &str) = ("Content-Type", "application/json");
-const CHANGES: [&str; 6] = [
+const CHANGES: [&str; 10] = [
     "dead-letters/replay",
     "dead-letters/drop",
+    "dead-letters/count",
+    "dead-letters/replay-all",
+    "jobs/run",
+    "scheduled/run",
     "groups/pause",
     "groups/resume",
     "scheduled/cancel",
     "brokers/dismiss",
 ];
-const READS: [&str; 7] = ["overview", "brokers", "topics", "topic", "dead-letters", "dead-letter", "scheduled"];
+const READS: [&str; 8] = ["overview", "brokers", "topics", "topic", "dead-letters", "dead-letter", "scheduled", "jobs"];
 
 fn absent_broker() -> String {
     format!("127.0.0.1:{}", free_tcp_port())

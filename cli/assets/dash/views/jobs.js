@@ -1,0 +1,101 @@
+// The waiting, running and retrying jobs of one topic.
+
+import { withQuery } from '../api.js';
+import { runNowButton } from '../changes.js';
+import { h } from '../dom.js';
+import { UNKNOWN, count, duration, number, relative, utc } from '../format.js';
+import { contents, preview } from '../payload.js';
+import { hrefWith, topicHref } from '../route.js';
+import { choice, drawer, drawerLink, empty, facts, heading, notice, pager, table, when } from '../widgets.js';
+
+/** @import { Job, JobList, JobState, Status, View } from '../types.js' */
+
+/** The label and the explanation of each state. @type {Record<JobState, [string, string]>} */
+const STATES = {
+  waiting: ['Waiting', 'Ready for a consumer, in the order of arrival.'],
+  running: ['Running', 'Held by a consumer. Includes prefetched jobs and blocking retries.'],
+  retrying: ['Retrying', 'Waiting for their next attempt, earliest first.'],
+};
+
+/** @type {View<JobList>} */
+export const jobs = {
+  title: (route) => `Jobs of ${route.name}`,
+  request: ({ name, params: { group, state, page, id, of } }) => withQuery('api/jobs', { topic: name, group, state, page, id, of }),
+  render(data, { name: topic, params: { group = '', id, of } }, status) {
+    const tabs = /** @type {JobState[]} */ (Object.keys(STATES)).map((state) =>
+      h('a.chip', { key: state, href: hrefWith({ state, page: '' }), 'aria-current': state === data.state && 'true' },
+        h('span', null, STATES[state][0]), h('b', null, number(data.counts[state], state === 'waiting' && data.waiting_is_lower_bound))));
+    /** @type {[string, string][]} */
+    const options = [...new Set([...data.groups, group].filter(Boolean))].map((name) => [name, `Group ${name}`]);
+    const keyOf = (/** @type {Job} */ job) => ({ key: `${job.group} ${job.id}` });
+    const summary = data.has_more ? `The first ${count(data.listed, 'job')}` : count(data.listed, 'job');
+    return [
+      heading('Jobs', [topic, topicHref(topic)], h('p.subtitle', null, STATES[data.state][1])),
+      data.missed.length > 0 && notice('warn', `This list is partial: ${data.missed.join(', ')} could not be read.`),
+      h('div.card', null,
+        h('div.toolbar', null, h('div.states', null, tabs), choice('Group', 'group', group, [['', 'All groups'], ...options])),
+        data.listed > 0
+          ? [table('Jobs', columns(topic, data.state, status), data.jobs, keyOf), pager(data, summary)]
+          : empty(data.has_more ? 'Too many partitions and groups to read; choose a group' : `No ${data.state} jobs`)),
+      id && details(topic, data.opened ?? data.jobs.find((job) => job.id === id && job.group === (of ?? null)) ?? null, status),
+    ];
+  },
+};
+
+/**
+ * @param {string} topic
+ * @param {JobState} state
+ * @param {Status} status
+ */
+function columns(topic, state, status) {
+  const text = (/** @type {string | null} */ value) => h('span', { class: value ? null : 'muted' }, value ?? UNKNOWN);
+  /** @type {import('../widgets.js').Column<Job>[]} */
+  const all = [
+    { label: 'Body', style: 'text.wide', cell: (job) => drawerLink({ id: job.id, of: job.group ?? '' }, preview(job.body)) },
+    { label: 'Last error', style: 'text.full', cell: (job) => text(job.last_error) },
+    { label: state === 'running' ? 'Worker' : 'Failed on', style: 'text.full.short', cell: (job) => text(job.worker) },
+    { label: 'Group', style: 'name', cell: (job) => text(job.group) },
+    { label: state === 'running' ? 'Attempt' : 'Next attempt', style: 'num', cell: (job) => number(job.attempt) },
+    { label: 'Age', style: 'num', cell: (job) => duration(status.now_ms - job.stored_ms) },
+  ];
+  if (state === 'running') all.push({ label: 'Active', style: 'num', cell: (job) => when(job.active_ms ?? 0, status) });
+  if (state === 'retrying') all.push({ label: 'Due', style: 'num', cell: (job) => when(job.due_ms ?? 0, status) });
+  if (state === 'retrying' && status.allow_changes) {
+    all.push({ label: 'Action', style: 'num.action', cell: (job) => runButton(topic, job) });
+  }
+  return all;
+}
+
+/**
+ * @param {string} topic
+ * @param {Job | null} job
+ * @param {Status} status
+ */
+function details(topic, job, status) {
+  const time = (/** @type {number | null} */ ms) => (ms === null ? null : `${utc(ms)} (${relative(ms, status.now_ms)})`);
+  const content = job && [
+    job.last_error && [h('h3', null, 'Last error'), h('pre.reason', null, job.last_error)],
+    facts([
+      ['Message id', h('span.mono', null, job.id)],
+      ['Group', job.group],
+      [job.active_ms === null ? 'Next attempt' : 'Attempt', number(job.attempt)],
+      [job.active_ms === null ? 'Failed on' : 'Worker', job.worker],
+      ['Sent', time(job.stored_ms)],
+      ['Active', time(job.active_ms)],
+      ['Due', time(job.due_ms)],
+      ['Stored on', `${job.broker}, partition ${job.partition}`],
+    ]),
+    contents({ ...job, headers: [], headers_total: 0 }),
+  ];
+  const gone = notice('info', 'This job is not in the list. It may have finished or changed its state.');
+  return drawer('Job', ['id', 'of'], content ?? gone, job && job.due_ms !== null && status.allow_changes && runButton(topic, job));
+}
+
+/**
+ * @param {string} topic
+ * @param {Job} job
+ */
+function runButton(topic, { id, group, attempt }) {
+  const text = `Group ${group} gets attempt ${attempt} of message ${id} without further delay.`;
+  return runNowButton('api/jobs/run', { topic, group, id }, text);
+}

@@ -1,4 +1,4 @@
--- Reads the next jobs of a stream or a retry bucket, and shortens them on the server. Needs lib/clock.lua.
+-- Reads the next jobs of a stream or a retry bucket, and shortens them on the server.
 -- KEYS: a stream, or a retry bucket's items and bodies.
 -- ARGV: the kind ('unread', 'released', 'running' or 'retry'), the group, 1 if Flota wrote the entries, the cursor; the
 -- most jobs and bytes to examine, the most bytes of a value; then the ids to return, if not all.
@@ -69,7 +69,8 @@ local function read_retry()
   local item, score = unpack(redis.call('ZRANGE', KEYS[1], index, index, 'WITHSCORES'))
   if not item then return false end
   local due = math.max(0, math.min(tonumber(score), 2 ^ 53))
-  rank, cursor, index = id_at(math.floor(due), due % 1 * 4096), score .. ' ' .. item, index + 1
+  rank = string.format('%.0f-%.0f', math.floor(due), due % 1 * 4096)
+  cursor, index = score .. ' ' .. item, index + 1
   local ok, fields = pcall(cmsgpack.unpack, redis.call('HGET', KEYS[2], item) or '')
   if ok and type(fields) == 'table' then add(fields, item, {}) end
   return true
@@ -80,4 +81,5 @@ for _ = 1, most do
   if not read() then cursor = '' end
   if cursor == '' or bytes >= budget then break end
 end
-return { now_ms(), cursor, rank, bytes, jobs }
+local time = redis.call('TIME')
+return { time[1] * 1000 + math.floor(time[2] / 1000), cursor, rank, bytes, jobs }

@@ -36,7 +36,10 @@ fn group(redis: &Redis, name: &str, done: u32, pending: u32) {
 fn dry_run(redis: &Redis, command: &str) -> (Value, String) {
     let dump = "local keys, out = redis.call('KEYS', '*'), {}
         table.sort(keys)
-        for _, key in ipairs(keys) do out[#out + 1] = key .. redis.sha1hex(redis.call('DUMP', key)) end
+        for _, key in ipairs(keys) do
+            -- A stopped consumer's turn expires by itself.
+            if not key:find(':turn$') then out[#out + 1] = key .. redis.sha1hex(redis.call('DUMP', key)) end
+        end
         return out";
     // The first client of a server writes its store id.
     ok(redis, "topics");

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::name;
+use super::values::{count, name};
 
 /// List the waiting, running and retrying jobs of a topic, or run one now
 ///
@@ -87,7 +87,7 @@ pub(crate) struct JobsListArgs {
     #[arg(long, ignore_case = true)]
     pub(crate) state: Option<State>,
     /// List at most N jobs
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = count::<u32>(1..))]
     pub(crate) limit: u32,
 }
 

@@ -14,6 +14,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, ago, wall_ms};
 use crate::partial::PartialAdmin;
+use crate::unknown::{self, Unknown};
 
 /// The most characters of a worker's name or an error that the table shows.
 const TEXT: usize = 64;
@@ -24,9 +25,9 @@ pub(crate) async fn run(args: &JobsArgs) -> Outcome {
         fleet.wait_for_all().await?;
         let mut admin = PartialAdmin::new(&fleet);
         let outcome = match &args.command {
-            None => list(&mut admin, &args.list).await,
-            Some(JobsCommand::List(args)) => list(&mut admin, args).await,
-            Some(JobsCommand::Run(args)) => run_now(&mut admin, args).await,
+            None => list(&fleet, &mut admin, &args.list).await,
+            Some(JobsCommand::List(args)) => list(&fleet, &mut admin, args).await,
+            Some(JobsCommand::Run(args)) => run_now(&fleet, &mut admin, args).await,
         };
         fleet.client.close(CLOSE).await?;
         outcome.map(|()| End::Done)
@@ -34,7 +35,7 @@ pub(crate) async fn run(args: &JobsArgs) -> Outcome {
     .await
 }
 
-async fn list(admin: &mut PartialAdmin, args: &JobsListArgs) -> Result<(), Failure> {
+async fn list(fleet: &Fleet, admin: &mut PartialAdmin, args: &JobsListArgs) -> Result<(), Failure> {
     let (topic, group, json) = (args.common.topic(), args.common.group.as_deref(), args.common.json);
     let (mut jobs, mut unlisted) = (Vec::new(), Vec::new());
     // Waiting jobs come last, because a backlog would use up the limit.
@@ -55,7 +56,7 @@ async fn list(admin: &mut PartialAdmin, args: &JobsListArgs) -> Result<(), Failu
     if !unlisted.is_empty() {
         let (listed, states) = (output::count(jobs.len() as u64, "job"), unlisted.join(" and "));
         tracing::warn!(code = "list_truncated", "listed {listed}; increase --limit to see more {states} jobs");
-    } else if jobs.is_empty() && check_names(admin, topic, group).await && !json {
+    } else if jobs.is_empty() && unknown::find(fleet, topic, group).await.inspect(Unknown::warn).is_none() && !json {
         let of = group.map(|group| format!("group {group} of ")).unwrap_or_default();
         output::line(&format!("{of}topic {topic} has no {} jobs", args.state.map_or("unfinished", name)))?;
     }
@@ -95,7 +96,7 @@ fn name(state: State) -> &'static str {
     }
 }
 
-async fn run_now(admin: &mut PartialAdmin, args: &JobsRunArgs) -> Result<(), Failure> {
+async fn run_now(fleet: &Fleet, admin: &mut PartialAdmin, args: &JobsRunArgs) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Summary<'a> {
         retries: u64,
@@ -130,7 +131,7 @@ async fn run_now(admin: &mut PartialAdmin, args: &JobsRunArgs) -> Result<(), Fai
     if unknown.is_empty() {
         return if gone > 0 { admin.require_all() } else { Ok(()) };
     }
-    check_names(admin, topic, group).await;
+    unknown::find(fleet, topic, group).await.inspect(Unknown::warn);
     let ids = output::one_line(&unknown.join(", "));
     let what = group.map_or_else(|| "retry or scheduled message".into(), |group| format!("retry of group {group}"));
     let missing = format!("no {what} in topic {topic} has the id {ids}");
@@ -138,24 +139,6 @@ async fn run_now(admin: &mut PartialAdmin, args: &JobsRunArgs) -> Result<(), Fai
     Err(Failure::new("not_found", missing).hint(format!(
         "`flota jobs {topic}` shows whether it is waiting or running; a blocking retry counts as running"
     )))
-}
-
-/// Warns about a topic or group that does not exist, and returns whether both may exist.
-async fn check_names(admin: &PartialAdmin, topic: &str, group: Option<&str>) -> bool {
-    // The result stands without this check, so its errors are ignored.
-    let Ok(found) = admin.admin.topic_snapshots(Some(topic)).await else { return true };
-    match (found.first(), group) {
-        (None, _) => tracing::warn!(
-            code = "unknown_topic",
-            "topic {topic} does not exist on any available broker; `flota topics` lists the topics"
-        ),
-        (Some(found), Some(group)) if found.groups.iter().all(|known| known.name != group) => tracing::warn!(
-            code = "unknown_group",
-            "topic {topic} has no group {group} on any available broker; `flota groups {topic}` lists its groups"
-        ),
-        _ => return true,
-    }
-    false
 }
 
 fn failed(action: &str, topic: &str, why: &Error) -> Failure {

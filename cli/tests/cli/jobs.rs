@@ -174,9 +174,9 @@ fn unknown_names_are_reported() {
     add_retries(&redis, 1);
     for (args, code, name) in [
         (&["jobs", "typo"][..], 0, "topic typo does not exist"),
-        (&["jobs", "t", "-g", "typo"], 0, "no group typo"),
+        (&["jobs", "t", "-g", "typo"], 0, "group typo of topic t does not exist"),
         (&["jobs", "run", "typo", "id-1"], 1, "topic typo does not exist"),
-        (&["jobs", "run", "t", "id-1", "-g", "typo"], 1, "no group typo"),
+        (&["jobs", "run", "t", "id-1", "-g", "typo"], 1, "group typo of topic t does not exist"),
         (&["jobs", "run", "t", "id-1", "typo"], 1, "has the id typo\n"),
     ] {
         let said = on(&redis.address(), args, b"");

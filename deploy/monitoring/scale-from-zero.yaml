@@ -1,5 +1,6 @@
-# Scales the Deployment of deploy/examples/service.yaml between 0 and 20 workers with KEDA. Prometheus must scrape
-# `flota dash`, as dash-podmonitor.yaml arranges. See docs/monitoring.md.
+# Scales the Deployment of deploy/examples/service.yaml between 0 and 20 workers with KEDA. Prometheus must scrape the
+# chart's dashboard: set metrics.podMonitor.enabled and metrics.podMonitor.labels. If Prometheus scrapes several fleets, add
+# job="NAMESPACE/flota-dashboard" to each selector of the query. See docs/monitoring.md.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:

@@ -46,6 +46,12 @@ class ChartTestCase(support.TestCase):
     def render(self, values=None, release="flota"):
         return self.dry_run(self.helm("template", values, release=release))
 
+    def pod_monitors(self, values):
+        """Returns the brokers' and the dashboard's. The cluster lacks the resource, so kubectl only parses them."""
+        manifest = self.helm("template", values, "--show-only=templates/podmonitor.yaml")
+        flags = ("--local", "--filename=-", "--output=json", "a=b")
+        return [json.loads(self.kubectl("label", *flags, stdin=part)) for part in manifest.split("---\n")[1:]]
+
 
 def every(objects, kind):
     return [found for found in objects if found["kind"] == kind]
@@ -54,6 +60,17 @@ def every(objects, kind):
 def one(objects, kind):
     (found,) = every(objects, kind)
     return found
+
+
+def component(objects, name):
+    return [found for found in objects if found["metadata"]["labels"]["app.kubernetes.io/component"] == name]
+
+
+def dashboard_pod(objects):
+    """Returns a pod as the Deployment controller would create it."""
+    pod = {"apiVersion": "v1", "kind": "Pod"} | json.loads(json.dumps(one(objects, "Deployment")["spec"]["template"]))
+    pod["metadata"]["name"] = "dashboard"
+    return pod
 
 
 def broker_pod(objects):

@@ -22,6 +22,8 @@ class RolloutTest(ChartTestCase):
         archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASED, "deploy/helm/flota"])
         subprocess.run(["tar", "-x", "-C", cls.cluster.folder], input=archive, check=True)
         cls.released = cls.cluster.folder / "deploy/helm/flota"
+        dashboard = f"{RELEASED}:deploy/monitoring/dash.yaml"
+        cls.released_dashboard = subprocess.check_output(["git", "-C", ROOT, "show", dashboard], text=True)
 
     def setUp(self):
         super().setUp()
@@ -108,6 +110,21 @@ class RolloutTest(ChartTestCase):
         self.assertEqual((probe["successThreshold"] - 1) * probe["periodSeconds"], 15)
         self.upgrade({"replicaCount": 1}, "--reuse-values")
         self.assertEqual(self.kubelet.settle(), [[1]])
+
+    def test_a_released_fleet_gains_the_dashboard_without_a_restart(self):
+        self.install(chart=self.released)
+        uids = self.kubelet.uids()
+        # The released manual had operators create these objects.
+        self.kubectl("create", "secret", "generic", "flota-dash", "--from-literal=token=unused")
+        self.kubectl("apply", "--filename=-", stdin=self.released_dashboard)
+        for values, args, deployments in [
+            ({}, ["--reuse-values"], ["flota-dash"]),
+            ({"dashboard": {"enabled": True}}, ["--reuse-values"], ["flota-dash", "flota-dashboard"]),
+            ({}, ["--reset-values"], ["flota-dash", "flota-dashboard"]),
+        ]:
+            self.upgrade(values, *args)
+            self.assertEqual((self.kubelet.settle(), self.kubelet.uids()), ([], uids))
+            self.assertEqual([found["metadata"]["name"] for found in self.get("deployments")["items"]], deployments)
 
     def test_a_released_fleet_refuses_upgrades_that_would_stop_brokers_together(self):
         note = {"podAnnotations": {"note": "a"}}

@@ -3,7 +3,7 @@
 import json
 import tomllib
 
-from charts import EXAMPLE, ChartTestCase, broker_pod, every, one
+from charts import EXAMPLE, ChartTestCase, broker_pod, component, dashboard_pod, every, one
 from cluster import CHART, CommandError
 from support import ROOT
 
@@ -39,7 +39,8 @@ OPTIONS = {
             "egress": ON | {"extraListeners": [OTHER_NAMESPACE], "apiServer": {"cidrs": ["10.0.0.1/32"]}},
         },
     },
-    "values of a release without metrics": {"metrics": None},
+    "values of a release without metrics": {"metrics": None, "dashboard": None},
+    "dashboard": {"dashboard": {"existingSecret": "mine", "keyNamespace": "123", "extraArgs": ["--expect-brokers=3"]}},
     "no persistence": {"persistence": OFF},
     "everything off": dict.fromkeys(
         ("auth", "signing", "drain", "networkPolicy", "podDisruptionBudget", "metrics"), OFF
@@ -112,7 +113,10 @@ class ChartTest(ChartTestCase):
     def test_each_option_passes_the_restricted_level(self):
         for name, values in OPTIONS.items():
             with self.subTest(name):
-                pod = broker_pod(self.render(values))
+                objects = self.render(values)
+                if every(objects, "Deployment"):
+                    self.assert_pod_is_admitted(dashboard_pod(objects))
+                pod = broker_pod(objects)
                 self.assert_pod_is_admitted(pod)
                 self.assertIn(tuple(variables(pod)["FLOTA_SELECTOR"].split("=")), pod["metadata"]["labels"].items())
 
@@ -139,7 +143,8 @@ class ChartTest(ChartTestCase):
         objects = self.render(values)
         pod, brokers = broker_pod(objects), one(objects, "StatefulSet")
         labels, env = pod["metadata"]["labels"], variables(pod)
-        service, scaler = one(objects, "Service"), one(objects, "HorizontalPodAutoscaler")["spec"]
+        service = one(component(objects, "broker"), "Service")
+        scaler = one(objects, "HorizontalPodAutoscaler")["spec"]
 
         self.assertLessEqual(service["spec"]["selector"].items(), labels.items())
         self.assertTrue(selects(one(objects, "PodDisruptionBudget")["spec"]["selector"], labels))
@@ -160,7 +165,7 @@ class ChartTest(ChartTestCase):
         self.assertEqual(
             scaler["behavior"]["scaleDown"]["policies"], [{"type": "Pods", "value": 1, "periodSeconds": 630}]
         )
-        self.assertNotRegex(self.helm("template", values), r"\n  replicas:")
+        self.assertNotRegex(self.helm("template", values, "--show-only=templates/statefulset.yaml"), r"\n  replicas:")
 
     def test_the_metrics_port_is_probed_scraped_and_allowed(self):
         prometheus = {"app": "prometheus"}
@@ -181,16 +186,49 @@ class ChartTest(ChartTestCase):
         self.assertNotIn("FLOTA_METRICS", variables(without))
         self.assertEqual(without["spec"]["containers"][0]["readinessProbe"]["exec"]["command"][1], "health")
 
-    def test_the_pod_monitor_selects_the_brokers(self):
-        # The test cluster lacks the Prometheus Operator's resource, so kubectl only parses the manifest.
-        values = {"metrics": {"podMonitor": ON | {"labels": {"release": "prometheus"}}}}
-        manifest = self.helm("template", values, "--show-only=templates/podmonitor.yaml")
-        monitor = json.loads(self.kubectl("label", "--local", "--filename=-", "--output=json", "a=b", stdin=manifest))
-        pod = broker_pod(self.render())
-        self.assertEqual(monitor["metadata"]["labels"]["release"], "prometheus")
-        self.assertTrue(selects(monitor["spec"]["selector"], pod["metadata"]["labels"]))
-        ports = [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
-        self.assertIn(monitor["spec"]["podMetricsEndpoints"][0]["port"], ports)
+    def test_each_pod_monitor_selects_its_own_pods(self):
+        monitors = self.pod_monitors({"metrics": {"podMonitor": ON | {"labels": {"release": "prometheus"}}}})
+        objects = self.render()
+        pods = [broker_pod(objects), dashboard_pod(objects)]
+        for monitor, own in zip(monitors, pods, strict=True):
+            self.assertEqual(monitor["metadata"]["labels"]["release"], "prometheus")
+            self.assertEqual([pod for pod in pods if selects(monitor["spec"]["selector"], labels_of(pod))], [own])
+            ports = [port["name"] for port in own["spec"]["containers"][0]["ports"]]
+            self.assertIn(monitor["spec"]["podMetricsEndpoints"][0]["port"], ports)
+
+    def test_the_dashboard_is_a_client_of_the_fleet_and_no_broker(self):
+        prometheus = {"app": "prometheus"}
+        values = {"dashboard": {"clients": [{"podSelector": {"matchLabels": prometheus}}]}}
+        objects = self.render(values | {"networkPolicy": {"egress": ON}})
+        broker, dash = labels_of(broker_pod(objects)), labels_of(dashboard_pod(objects))
+        for found in objects:
+            spec = found.get("spec", {})
+            if selector := spec.get("selector") or spec.get("podSelector"):
+                is_selected = selector.get("matchLabels", selector).items() <= dash.items()
+                self.assertEqual(is_selected, found in component(objects, "dashboard"), found)
+        for source, target, protocol, port, expected in [
+            (broker, dash, "UDP", 63000, True),
+            (dash, broker, "TCP", 6379, True),
+            (prometheus, dash, "TCP", 8630, True),
+            (FLEET, dash, "TCP", 8630, False),
+            (FLEET, dash, "UDP", 63000, False),
+            (dash, FLEET, "TCP", 8080, False),
+        ]:
+            self.assertEqual(allowed(objects, source, target, protocol, port), expected, (source, target, port))
+
+    def test_the_dashboard_is_on_if_its_token_lasts_and_read_only_by_default(self):
+        own = {"existingSecret": "mine"}
+        for values, changes in [
+            ({}, [False]),
+            ({"dashboard": {"allowChanges": True}}, [True]),
+            ({"dashboard": OFF}, []),
+            ({"auth": own, "signing": own}, []),
+            ({"auth": own, "signing": own, "dashboard": own}, [False]),
+            ({"auth": own, "signing": own, "dashboard": ON}, [False]),
+        ]:
+            with self.subTest(values):
+                pods = [found["spec"]["template"]["spec"] for found in every(self.render(values), "Deployment")]
+                self.assertEqual(["--allow-changes" in pod["containers"][0]["command"] for pod in pods], changes)
 
     def test_maxmemory_follows_the_memory_limit(self):
         for values, size in [
@@ -272,6 +310,10 @@ class ChartTest(ChartTestCase):
 
 def variables(pod):
     return {variable["name"]: variable.get("value") for variable in pod["spec"]["containers"][0]["env"]}
+
+
+def labels_of(pod):
+    return pod["metadata"]["labels"]
 
 
 def selects(selector, labels):

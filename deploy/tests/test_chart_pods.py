@@ -3,7 +3,6 @@
 import base64
 import http.client
 import itertools
-import json
 import os
 import signal
 import socket
@@ -11,7 +10,8 @@ import subprocess
 import textwrap
 from pathlib import Path
 
-from charts import EXAMPLE, ChartTestCase, broker_pod, one
+from charts import EXAMPLE, ChartTestCase, broker_pod, dashboard_pod, one
+from prometheus import SCALING_QUERY, Prometheus
 from support import FLOTA, ROOT, environment, free_port, json_lines, redis, wait_for
 
 ENTRYPOINT = ROOT / "deploy/entrypoint.sh"
@@ -99,12 +99,13 @@ class PodTest(ChartTestCase):
     # Service pods are only labels and an address here. test_chart.py checks the security level.
     namespace_labels = None
 
-    def install(self, values):
+    def install(self, values, **dashboard):
         """Installs the chart on free ports, and returns its notes."""
         self.port, self.metrics_port, self.udp_port = free_port(), free_port(), free_port(socket.SOCK_DGRAM)
         (self.folder / "bin").mkdir()
         (self.folder / "bin/flota").symlink_to(FLOTA)
-        ports = {"port": self.port, "discovery": {"port": self.udp_port}, "metrics": {"port": self.metrics_port}}
+        web, discovery = {"port": self.metrics_port}, values.get("discovery", {}) | {"port": self.udp_port}
+        ports = {"port": self.port, "discovery": discovery, "metrics": web, "dashboard": dashboard | web}
         return self.helm("install", values | ports)
 
     def start_broker(self):
@@ -126,27 +127,31 @@ class PodTest(ChartTestCase):
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 
-    def test_the_dashboard_example_exports_the_fleets_metrics(self):
-        self.install({})
-        token = "0123456789abcdef" * 4
-        self.kubectl("create", "secret", "generic", "flota-dash", f"--from-literal=token={token}")
-        manifest = (ROOT / "deploy/monitoring/dash.yaml").read_text()
-        template = one(self.dry_run(manifest), "Deployment")["spec"]["template"]
-        pod = LocalPod(self, template)
-        # The test cluster lacks the Prometheus Operator's resource, so kubectl only parses the monitor.
-        monitor = ROOT / "deploy/monitoring/dash-podmonitor.yaml"
-        monitor = json.loads(self.kubectl("label", "--local", "--filename", monitor, "--output=json", "a=b"))["spec"]
-        (endpoint,) = monitor["podMetricsEndpoints"]
-        self.assertLessEqual(monitor["selector"]["matchLabels"].items(), template["metadata"]["labels"].items())
-        self.assertIn(endpoint["port"], [port["name"] for port in pod.container["ports"]])
+    def test_prometheus_scrapes_the_dashboard_and_answers_the_scaling_query(self):
+        values = {"tls": {"enabled": True}, "discovery": {"name": "shop"}}
+        service = self.service_from(self.install(values, keyNamespace="eu"))
+        pod = LocalPod(self, dashboard_pod([self.get("deployment/flota-dashboard")]))
+        dash = pod.start(*(pod.local_path(word) if word[0] == "/" else word for word in pod.container["command"]))
+        wait_for(lambda: pod.probes() == ["readinessProbe", "livenessProbe"], dash.stderr)
+
+        _, monitor = self.pod_monitors(values | {"metrics": {"podMonitor": {"enabled": True}}})
+        (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
         secret = endpoint["authorization"]["credentials"]
-        bearer = base64.b64decode(self.get("secret", secret["name"])["data"][secret["key"]]).decode()
-        broker, _ = self.start_broker()
-        command = [word.replace(":8630", f":{self.metrics_port}") for word in pod.container["command"]]
-        dash = pod.start(*(pod.local_path(word) if word[0] == "/" else word for word in command))
-        ready = f'flota_broker_state{{broker="{broker.ip}:{self.port}",state="ready"}} 1'
-        wait_for(lambda: ready in pod.get(endpoint["path"], Authorization=f"Bearer {bearer}")[1], dash.stderr)
-        self.assertEqual((pod.probes(), pod.get("/metrics")[0]), (["readinessProbe", "livenessProbe"], 401))
+        token = base64.b64decode(self.get("secret", secret["name"])["data"][secret["key"]]).decode()
+        (port,) = (port["containerPort"] for port in pod.container["ports"] if port["name"] == endpoint["port"])
+        prometheus = Prometheus(self, f"{pod.ip}:{port}", token=token)
+        for _ in range(2):
+            self.start_broker()
+        prometheus.expect('flota_fleet_brokers{state="ready"}', 2)
+        prometheus.expect(SCALING_QUERY, 0)
+        self.assert_runs(service, "flota", "send", "orders", "--namespace=eu", stdin="1\n2\n3\n")
+        prometheus.expect(SCALING_QUERY, 3)
+        self.assert_runs(service, "flota", "consume", "orders", "--namespace=eu", "--group=billing", "--max=3")
+        prometheus.expect(SCALING_QUERY, 0)
+
+        by_name = {"Host": f"flota-dashboard.{self.namespace}.svc:{port}"}
+        self.assertEqual(pod.get(endpoint["path"], **by_name, Authorization=f"Bearer {token}")[0], 200)
+        self.assertEqual(pod.get(endpoint["path"], **by_name)[0], 401)
 
     def test_the_example_consumes_from_a_broker_with_the_list_only_role(self):
         notes = self.install({"rbac": {"watch": False}, "serverConfig": "appendfsync always"})

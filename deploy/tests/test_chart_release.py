@@ -1,6 +1,7 @@
 """Installs, upgrades and removes the chart with Helm, with the real StatefulSet controller."""
 
 import base64
+import shlex
 
 from charts import ChartTestCase
 from cluster import CommandError
@@ -50,7 +51,7 @@ class ReleaseTest(ChartTestCase):
     def test_generated_secrets_survive_upgrade_and_reinstallation(self):
         self.helm("install", TLS)
         secrets, template = self.secrets(), self.get("statefulset/flota")["spec"]["template"]
-        self.assertEqual(sorted(secrets), ["flota-auth", "flota-signing", "flota-tls"])
+        self.assertEqual(sorted(secrets), ["flota-auth", "flota-dashboard", "flota-signing", "flota-tls"])
         self.assertRegex(base64.b64decode(secrets["flota-signing"]["keys"]), rb"\A[0-9a-f]{64}\n\Z")
 
         self.helm("upgrade", TLS | {"replicaCount": 5})
@@ -63,6 +64,7 @@ class ReleaseTest(ChartTestCase):
             self.helm("upgrade", {"auth": {"secretKey": "other"}})
 
         self.cluster.helm("uninstall", "flota", "--namespace", self.namespace)
+        self.assertEqual(self.names("deployments"), [])
         kinds = "statefulsets,services,serviceaccounts,roles,rolebindings,networkpolicies,poddisruptionbudgets"
         self.assertEqual(self.names(kinds), ["default"])
         self.helm("install", TLS)
@@ -78,7 +80,13 @@ class ReleaseTest(ChartTestCase):
     def test_rendering_with_existing_secrets_is_repeatable(self):
         own = {"enabled": True, "existingSecret": "mine"}
         values = {"auth": own, "signing": own, "tls": own | {"serverName": "broker.internal"}}
-        self.assertEqual(self.helm("template", values), self.helm("template", values))
+        for given in (values, values | {"dashboard": own}):
+            self.assertEqual(self.helm("template", given), self.helm("template", given))
+
+    def test_the_notes_print_the_dashboards_token(self):
+        (command,) = (line for line in self.helm("install").splitlines() if "get secret" in line)
+        token = base64.b64decode(self.secrets()["flota-dashboard"]["token"]).decode()
+        self.assertEqual(self.cluster.kubectl(*shlex.split(command)[1:]).strip(), token)
 
     def test_a_new_server_configuration_restarts_the_brokers(self):
         self.helm("install", {"serverConfig": "appendfsync always"})

@@ -5,50 +5,16 @@ import os
 import re
 import signal
 import subprocess
-import textwrap
-import urllib.parse
-import urllib.request
 
 import support
+from prometheus import FILES, SCALING_QUERY, Prometheus, get
 from support import FLOTA, ROOT, environment, free_port, json_lines, redis, wait_for
 
-FILES = ROOT / "deploy/monitoring"
 SERIES = re.compile(r"\bflota_[a-z_]+")
-_direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-
-def get(url):
-    with _direct.open(url, timeout=30) as response:
-        return response.read().decode()
 
 
 def text(address):
     return f"{address[0]}:{address[1]}"
-
-
-class Prometheus:
-    def __init__(self, test, *targets, rules=()):
-        config = {
-            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": [str(path) for path in rules],
-            "scrape_configs": [{"job_name": "flota", "static_configs": [{"targets": targets}]}],
-        }
-        (test.folder / "prometheus.json").write_text(json.dumps(config))
-        self.address = f"127.0.0.1:{free_port()}"
-        flags = (f"--config.file={test.folder}/prometheus.json", f"--storage.tsdb.path={test.folder}/tsdb")
-        process = test.start("prometheus", *flags, f"--web.listen-address={self.address}")
-        wait_for(lambda: "Server is ready" in process.stderr(), process.stderr)
-
-    def query(self, expression):
-        """Returns the labels and the value of each sample."""
-        reply = json.loads(get(f"http://{self.address}/api/v1/query?query={urllib.parse.quote(expression)}"))
-        return [(sample["metric"], float(sample["value"][1])) for sample in reply["data"]["result"]]
-
-    def expect(self, expression, *values):
-        def found():
-            return sorted(value for _, value in self.query(expression))
-
-        wait_for(lambda: found() == list(values), lambda: f"{expression} is {found()}, not {values}")
 
 
 class MonitoringTest(support.TestCase):
@@ -118,7 +84,7 @@ class MonitoringTest(support.TestCase):
         self.assertIn("cannot parse order", next(it["message"] for it in findings if it["code"] == "dead_letters"))
 
     def test_the_scaling_query_starts_and_stops_workers(self):
-        query = textwrap.dedent((FILES / "scale-from-zero.yaml").read_text().split("query: >-\n")[1])
+        query = SCALING_QUERY
         brokers = [self.start_broker()]
         prometheus = Prometheus(self, self.start_dash(brokers))
         prometheus.expect(query, 0)
@@ -170,6 +136,22 @@ class MonitoringTest(support.TestCase):
         subprocess.run(["promtool", "check", "metrics"], input=exported, text=True, check=True)
         documented = set(SERIES.findall((ROOT / "docs/monitoring.md").read_text()))
         self.assertEqual(set(re.findall(r"# TYPE (\w+)", exported)) - documented, set())
+
+    def test_grafana_shows_the_called_service_also_under_a_service_monitor(self):
+        panels = json.loads((FILES / "grafana.json").read_text())["panels"]
+        (query,) = (it["expr"] for panel in panels for it in panel.get("targets", []) if "flota_call_" in it["expr"])
+        # A ServiceMonitor sets `service` to the Kubernetes Service, and Prometheus renames the scraped label.
+        series = [
+            {"series": f'flota_call_duration_seconds_bucket{{le="{bound}", {labels}}}', "values": "0+1x5"}
+            for labels in ('service="prices"', 'service="billing", exported_service="taxes"')
+            for bound in ("1", "+Inf")
+        ]
+        samples = [{"labels": f'{{service="{name}"}}', "value": 1} for name in ("prices", "taxes")]
+        expression = f"ceil({query.replace('$__rate_interval', '5m')})"
+        check = {"expr": expression, "eval_time": "5m", "exp_samples": samples}
+        test = {"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [check]}]}
+        (self.folder / "test.json").write_text(json.dumps(test))
+        subprocess.run(["promtool", "test", "rules", self.folder / "test.json"], check=True)
 
     def test_labels_are_escaped_and_bounded(self):
         broker = self.start_broker()

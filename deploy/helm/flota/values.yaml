@@ -135,11 +135,36 @@ metrics:
   # The peers that the network policy lets connect to this port. Default: all pods of the cluster. Probes need no entry.
   scrapers:
     - namespaceSelector: {}
-  # For the Prometheus Operator, which must be installed.
+  # For the Prometheus Operator, which must be installed. The dashboard gets a PodMonitor too, with its token.
   podMonitor:
     enabled: false
     # The labels that your Prometheus selects, such as {release: kube-prometheus-stack}.
     labels: {}
+
+# `flota dash`: the web page, and the metrics of the whole fleet. It shares the brokers' image, security contexts,
+# nodeSelector and tolerations.
+dashboard:
+  # true, false or auto. auto is true unless the token would be the only generated Secret, which `helm template` and
+  # Argo CD would replace each time.
+  enabled: auto
+  port: 8630
+  # A Secret with the token that the page and /metrics require, of at least 16 characters. Default: a generated one.
+  existingSecret: ""
+  secretKey: token
+  # Let everyone who has the token change messages and groups, for example replay dead letters.
+  allowChanges: false
+  # The FLOTA_NAMESPACE of your services.
+  keyNamespace: ""
+  # More flags, such as [--expect-brokers=3, --allow-host=flota.example.com].
+  extraArgs: []
+  # The peers that the network policy lets connect, including Prometheus. Default: all pods of the cluster.
+  clients:
+    - namespaceSelector: {}
+  resources:
+    requests:
+      cpu: 100m
+    limits:
+      memory: 512Mi
 
 podDisruptionBudget:
   enabled: true

@@ -13,4 +13,23 @@ spec:
   podMetricsEndpoints:
     - port: metrics
       path: /metrics
+{{- with include "flota.dashboard" . | fromJson }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ quote .name }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- merge .metadata.labels ($.Values.metrics.podMonitor.labels | default dict) | toYaml | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      {{- toYaml .selector | nindent 6 }}
+  podMetricsEndpoints:
+    - port: http
+      path: /metrics
+      authorization:
+        credentials: {name: {{ quote .secret }}, key: {{ quote .secretKey }}}
+{{- end }}
 {{- end }}

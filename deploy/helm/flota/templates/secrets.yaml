@@ -38,6 +38,12 @@ data:
 {{ include "flota.generatedSecret" (list . (include "flota.signingSecret" .) (dict .Values.signing.secretKey (b64enc $key))) }}
 {{- end }}
 
+{{- $dash := include "flota.dashboard" . | fromJson }}
+{{- if and $dash (not $dash.existingSecret) }}
+---
+{{ include "flota.generatedSecret" (list . $dash.secret (dict $dash.secretKey (randAlphaNum 40 | b64enc))) }}
+{{- end }}
+
 {{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
 {{- $name := include "flota.tlsSecret" . }}
 {{- $serverName := include "flota.tlsServerName" . }}

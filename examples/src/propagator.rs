@@ -14,7 +14,7 @@ pub struct OpenTelemetry;
 impl Propagator for OpenTelemetry {
     fn trace_of(&self, span: &Span) -> Option<Trace> {
         let context = span.context().span().span_context().clone();
-        let flags = u8::from(context.is_sampled());
+        let flags = context.trace_flags().to_u8();
         let traceparent = format!("00-{}-{}-{flags:02x}", context.trace_id(), context.span_id());
         // Outside a trace the ids are zero, which is not a valid `traceparent`.
         Trace::from_headers(traceparent.as_bytes(), Some(context.trace_state().header().as_bytes()))
@@ -39,7 +39,7 @@ fn remote(trace: &Trace) -> Option<SpanContext> {
     Some(SpanContext::new(
         TraceId::from_hex(trace.trace_id()).ok()?,
         SpanId::from_hex(trace.parent_id()).ok()?,
-        TraceFlags::default().with_sampled(trace.is_sampled()),
+        TraceFlags::new(trace.flags()),
         true,
         state.unwrap_or_default(),
     ))

@@ -22,15 +22,14 @@ pub trait Propagator: Send + Sync + 'static {
     /// Makes `span` a child of the remote span that `parent` identifies. `span` has not been entered yet.
     fn set_parent(&self, span: &Span, parent: &Trace);
 
-    /// Links `span` to a remote span that is not its parent, such as the sender of one message of a batch. The default
-    /// does nothing.
+    /// Links `span` to a remote span, such as the sender of a message that it handles. The default does nothing.
     fn add_link(&self, span: &Span, linked: &Trace) {
         let _ = (span, linked);
     }
 }
 
 impl Options {
-    /// Creates a `tracing` span for each send, handler and call, with the level `INFO` and the target `flota::spans`.
+    /// Creates a `tracing` span for each send, handler, verdict and call, with the level `INFO` and the target `flota::spans`.
     /// By default the client creates no spans.
     ///
     /// These spans stay within the process. To link them across processes, use [`propagator`](Self::propagator) instead.

@@ -65,14 +65,12 @@ impl Trace {
     }
 
     /// Replaces the parent id with `span` and keeps the trace id. 0 is not a valid id and becomes 1.
+    ///
+    /// As the standard requires, a later version becomes version 00, without the fields and flags that 00 does not define.
     #[must_use]
-    pub fn with_parent(mut self, span: u64) -> Self {
-        use fmt::Write;
-        let after = self.parent.split_off(PARENT.end);
-        self.parent.truncate(PARENT.start);
-        // Writing to a `String` cannot fail. An all-zero id is invalid.
-        let _ = write!(self.parent, "{:016x}{after}", span.max(1));
-        self
+    pub fn with_parent(self, span: u64) -> Self {
+        let flags = if self.parent.starts_with("00") { self.flags() } else { self.flags() & KNOWN_FLAGS };
+        Self { parent: alloc::format!("00-{}-{:016x}-{flags:02x}", self.trace_id(), span.max(1)), ..self }
     }
 
     /// The value of the `traceparent` header.
@@ -102,9 +100,18 @@ impl Trace {
     /// Whether the `sampled` flag is set, which means that the sender records this trace.
     #[must_use]
     pub fn is_sampled(&self) -> bool {
-        self.parent.get(53..55).and_then(|flags| u8::from_str_radix(flags, 16).ok()).is_some_and(|flags| flags & 1 == 1)
+        self.flags() & 1 == 1
+    }
+
+    /// The trace flags: 1 is `sampled`, and 2 is `random-trace-id`.
+    #[must_use]
+    pub fn flags(&self) -> u8 {
+        self.parent.get(53..55).and_then(|flags| u8::from_str_radix(flags, 16).ok()).unwrap_or(0)
     }
 }
+
+/// The flags that version 00 defines.
+const KNOWN_FLAGS: u8 = 0b11;
 
 /// The byte range of the parent id in a `traceparent`.
 const PARENT: core::ops::Range<usize> = 36..52;
@@ -184,7 +191,12 @@ mod tests {
         }
         let later: Trace = "01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00-what".parse().unwrap();
         assert!(!later.is_sampled());
-        assert!(later.with_parent(0).traceparent().ends_with("-0000000000000001-00-what"));
+    }
+
+    #[test]
+    fn a_new_parent_downgrades_an_unknown_version() {
+        let later: Trace = "01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-ff-what".parse().unwrap();
+        assert_eq!(later.with_parent(0).traceparent(), "00-4bf92f3577b34da6a3ce929d0e0e4736-0000000000000001-03");
     }
 
     #[test]

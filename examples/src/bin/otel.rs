@@ -12,7 +12,8 @@
 //!    └─ handle orders
 //!       ├─ call prices
 //!       │  └─ serve prices
-//!       └─ send parcels
+//!       ├─ send parcels
+//!       └─ settle orders
 //! ```
 
 use std::time::Duration;

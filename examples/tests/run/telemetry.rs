@@ -18,7 +18,7 @@ use tracing::subscriber::DefaultGuard;
 use tracing::{Instrument, info_span};
 use tracing_subscriber::layer::SubscriberExt;
 
-const EXPLICIT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+const EXPLICIT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-03";
 
 #[test]
 fn the_example_prints_one_trace_and_its_metrics() {
@@ -35,12 +35,13 @@ fn the_example_prints_one_trace_and_its_metrics() {
         pairs.map(|(name, value)| (name.trim(), value.trim())).collect::<BTreeMap<_, _>>()
     };
     let spans: BTreeMap<_, _> = text.split("Span #").skip(1).map(fields).map(|span| (span["Name"], span)).collect();
-    assert_eq!(spans.len(), 6, "{text}");
+    assert_eq!(spans.len(), 7, "{text}");
     for (child, parent, kind) in [
         ("send orders", "checkout", "Producer"),
         ("handle orders", "send orders", "Consumer"),
-        ("call prices", "handle orders", "Client"),
-        ("serve prices", "call prices", "Server"),
+        ("call prices", "handle orders", "Producer"),
+        ("serve prices", "call prices", "Consumer"),
+        ("settle orders", "handle orders", "Client"),
         ("send parcels", "handle orders", "Producer"),
     ] {
         assert_eq!(spans[child]["TraceId"], spans["checkout"]["TraceId"], "{child}");
@@ -68,6 +69,8 @@ async fn an_explicit_trace_wins_and_reaches_every_attempt() {
     for (span, attempt) in [(&first, "1"), (&second, "2")] {
         assert_eq!(span.span_context.trace_id().to_string(), trace.trace_id());
         assert_eq!(span.parent_span_id.to_string(), trace.parent_id());
+        assert_eq!(span.links[0].span_context.span_id(), span.parent_span_id);
+        assert_eq!(span.span_context.trace_flags().to_u8(), 3);
         assert_eq!(span.span_context.trace_state().get("congo"), Some("t61rcWkgMzE"));
         assert_eq!(attribute(span, "messaging.flota.attempt"), attempt);
         assert_eq!(attribute(span, "messaging.message.id"), stored.id.to_string());
@@ -75,6 +78,16 @@ async fn an_explicit_trace_wins_and_reaches_every_attempt() {
     }
     assert_eq!((attribute(&first, "error.type").as_str(), &first.status), ("retry", &Status::error("try later")));
     assert_eq!(second.status, Status::Unset);
+
+    let [retry, done] = test.ended("settle orders").await;
+    for (settle, handle, verdict) in [(&retry, &first, "retry"), (&done, &second, "done")] {
+        assert_child(settle, handle);
+        assert_eq!(attribute(settle, "messaging.flota.verdict"), verdict);
+    }
+    for span in [&send, &first, &done] {
+        let server = format!("{}:{}", attribute(span, "server.address"), attribute(span, "server.port"));
+        assert_eq!(server, test.redis.address.to_string());
+    }
 }
 
 #[tokio::test]
@@ -125,8 +138,9 @@ async fn failed_sends_and_calls_have_the_status_error() {
     let error = test.client.call("prices", "apples").await.unwrap_err();
     let ([call], [serve]) = (test.ended("call prices").await, test.ended("serve prices").await);
     assert_child(&serve, &call);
-    assert_eq!((&call.span_kind, &call.status), (&SpanKind::Client, &Status::error(error.to_string())));
-    assert_eq!((&serve.span_kind, &serve.status), (&SpanKind::Server, &Status::error("sold out")));
+    test.ended::<0>("settle prices").await;
+    assert_eq!((&call.span_kind, &call.status), (&SpanKind::Producer, &Status::error(error.to_string())));
+    assert_eq!((&serve.span_kind, &serve.status), (&SpanKind::Consumer, &Status::error("sold out")));
 
     test.client.topic("orders").send(Message::new("x").header("", "no name")).await.unwrap_err();
     let [send] = test.ended("send orders").await;
@@ -165,7 +179,7 @@ struct Traced {
     client: Client,
     spans: Collector,
     _subscriber: DefaultGuard,
-    _redis: Redis,
+    redis: Redis,
 }
 
 impl Traced {
@@ -176,7 +190,7 @@ impl Traced {
         let subscriber = tracing_subscriber::registry().with(tracing_opentelemetry::layer().with_tracer(tracer));
         let subscriber = tracing::subscriber::set_default(subscriber);
         let options = configure(Config::brokers([redis.address.to_string()]).unwrap().into());
-        Some(Self { client: connect_with(options).await.unwrap(), spans, _subscriber: subscriber, _redis: redis })
+        Some(Self { client: connect_with(options).await.unwrap(), spans, _subscriber: subscriber, redis })
     }
 
     /// Waits until exactly `N` spans with this name have ended, and returns them in that order.

@@ -93,11 +93,12 @@ impl Client {
             ops: config.limits.backlog_ops as usize,
             bytes: usize::try_from(config.limits.backlog_bytes).unwrap_or(usize::MAX),
         };
+        let fleet = Arc::new(FleetView::new());
         Self {
             handle: Handle::new(&Inbox::new(credits)),
-            fleet: Arc::new(FleetView::new()),
             admin: Arc::new(admin::Shared::new(options)),
-            spans: Spans::of(options).map(Arc::new),
+            spans: Spans::of(options, &fleet).map(Arc::new),
+            fleet,
             #[cfg(feature = "lists")]
             sender: Arc::new(Sender::new(config, seed)),
         }

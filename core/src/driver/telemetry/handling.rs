@@ -6,7 +6,7 @@ use core::panic::AssertUnwindSafe;
 use tracing::Span;
 use tracing::span::Entered;
 
-use super::spans::record_verdict;
+use super::spans::HandlerSpan;
 use super::{HandlerSpans, HandlerTimer, Meter};
 use crate::op::Verdict;
 use crate::output::Delivery;
@@ -18,7 +18,7 @@ pub(crate) struct Handling(Option<Box<Observed>>);
 struct Observed {
     _timer: Option<HandlerTimer>,
     /// The wrapper keeps `Job` unwind safe.
-    span: Option<AssertUnwindSafe<Span>>,
+    span: Option<AssertUnwindSafe<HandlerSpan>>,
 }
 
 impl Handling {
@@ -35,7 +35,7 @@ impl Handling {
 
     #[inline]
     pub(crate) fn span(&self) -> Option<&Span> {
-        self.0.as_ref()?.span.as_deref()
+        self.0.as_ref()?.span.as_deref().map(HandlerSpan::span)
     }
 
     #[inline]
@@ -47,7 +47,7 @@ impl Handling {
     #[inline]
     pub(crate) fn finish(&mut self, verdict: &Verdict) {
         if let Some(observed) = self.0.take() {
-            observed.span.iter().for_each(|span| record_verdict(span, verdict));
+            observed.span.iter().for_each(|span| span.finish(verdict));
         }
     }
 }

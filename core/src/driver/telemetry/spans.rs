@@ -5,18 +5,21 @@
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
-use core::fmt::Display;
+use core::fmt::{self, Display};
 use core::mem;
 
 use tracing::Span;
 use tracing::field::{Empty, display};
 
 use crate::call::{Answer, CallError};
+use crate::config::Endpoint;
 use crate::driver::client::Error;
-use crate::driver::message::Source;
+use crate::driver::message::{FleetView, Source};
+use crate::id::BrokerId;
 use crate::op::{Op, OpError, Stored, Verdict};
 use crate::options::{Options, SharedPropagator};
 use crate::output::Delivery;
+use crate::sync::Arc;
 use crate::topic::{Message, TRACEPARENT, Trace};
 
 /// Creates a span with every field that this module records. The span's OpenTelemetry name is `NAME DESTINATION`.
@@ -37,6 +40,9 @@ macro_rules! messaging_span {
             "messaging.message.id" = Empty,
             "messaging.batch.message_count" = Empty,
             "messaging.flota.attempt" = Empty,
+            "messaging.flota.verdict" = Empty,
+            "server.address" = Empty,
+            "server.port" = Empty,
             "error.type" = Empty,
             "otel.status_code" = Empty,
             "otel.status_description" = Empty,
@@ -49,19 +55,24 @@ macro_rules! messaging_span {
 pub(crate) struct Spans {
     propagator: SharedPropagator,
     max_headers: usize,
+    brokers: Brokers,
 }
 
 impl Spans {
-    pub(crate) fn of(options: &Options) -> Option<Self> {
+    pub(crate) fn of(options: &Options, fleet: &Arc<FleetView>) -> Option<Self> {
         let propagator = options.settings().spans.clone()?;
-        Some(Self { propagator, max_headers: options.config().limits.headers as usize })
+        Some(Self {
+            propagator,
+            max_headers: options.config().limits.headers as usize,
+            brokers: Brokers(Arc::clone(fleet)),
+        })
     }
 
     /// Starts the span of one send, and adds its context to the message.
     pub(crate) fn send(&self, op: &mut Op) -> OperationSpan {
         let span = send_span(op);
         self.propagate(&span, self.trace_of(&span).as_ref(), op);
-        OperationSpan(Some(Box::new(span)))
+        OperationSpan(Some(Box::new((span, self.brokers.clone()))))
     }
 
     /// Creates and ends the span of one message of a stream. The stream itself may be endless, so it has no span.
@@ -72,9 +83,9 @@ impl Spans {
 
     /// Starts the span of a call, and returns the context for its request.
     pub(crate) fn call(&self, service: &str) -> (OperationSpan, Option<Box<Trace>>) {
-        let span = messaging_span!(name: "call", kind: "client", type: "send", service);
+        let span = messaging_span!(name: "call", kind: "producer", type: "send", service);
         let trace = self.trace_of(&span).map(Box::new);
-        (OperationSpan(Some(Box::new(span))), trace)
+        (OperationSpan(Some(Box::new((span, self.brokers.clone())))), trace)
     }
 
     /// If a filter has disabled `span`, the trace continues from the application's current span.
@@ -98,20 +109,20 @@ impl Spans {
 
 /// The span of a send or call in progress. The default has no span.
 #[derive(Default)]
-pub(crate) struct OperationSpan(Option<Box<Span>>);
+pub(crate) struct OperationSpan(Option<Box<(Span, Brokers)>>);
 
 impl OperationSpan {
     #[inline]
     pub(crate) fn finish_send(self, result: Result<Stored, Error>) -> Result<Stored, Error> {
-        if let Some(span) = self.0 {
-            record_send(&span, &result);
+        if let Some(started) = self.0 {
+            record_send(&started.0, &started.1, &result);
         }
         result
     }
 
     pub(crate) fn finish_call(self, result: Result<Answer, Error>) -> Result<Answer, Error> {
-        if let (Some(span), Err(error)) = (self.0, &result) {
-            record_error(&span, error_type(error), error);
+        if let (Some((span, _)), Err(error)) = (self.0.as_deref(), &result) {
+            record_error(span, error_type(error), error);
         }
         result
     }
@@ -151,34 +162,52 @@ impl<'a> BatchSpan<'a> {
 #[derive(Debug)]
 pub(crate) struct HandlerSpans {
     propagator: SharedPropagator,
+    brokers: Brokers,
     source: Source,
+    /// The topic or list. A request has no settle span, because its verdict is the reply.
+    settled: Option<Arc<str>>,
 }
 
 impl HandlerSpans {
     pub(crate) fn new(spans: &Spans, source: &Source) -> Box<Self> {
-        Box::new(Self { propagator: spans.propagator.clone(), source: source.clone() })
+        let settled = match source {
+            Source::Topic(sub) => Some(sub.topic.name().into()),
+            Source::List(sub) => Some(sub.list.name().into()),
+            Source::Service(_) => None,
+        };
+        let (propagator, brokers) = (spans.propagator.clone(), spans.brokers.clone());
+        Box::new(Self { propagator, brokers, source: source.clone(), settled })
     }
 
     /// Starts the span of one handler call. Its parent is the message's sender, and never the long-lived span in which
-    /// the consumer runs. A batch has many senders, so it gets links instead.
-    pub(super) fn start(&self, deliveries: &[Delivery]) -> Span {
+    /// the consumer runs. A batch has many senders, so it has only links.
+    pub(super) fn start(&self, deliveries: &[Delivery]) -> HandlerSpan {
+        let server = if let [delivery] = deliveries { self.brokers.address(delivery.broker) } else { None };
+        let span = self.process_span(deliveries);
+        record_server(&span, server.as_ref());
+        HandlerSpan { span, settled: self.settled.clone(), server }
+    }
+
+    fn process_span(&self, deliveries: &[Delivery]) -> Span {
         let handle =
             |name: &str| messaging_span!(parent: None, name: "handle", kind: "consumer", type: "process", name);
         let span = match &self.source {
             Source::Topic(sub) => handle(sub.topic.name()),
             Source::List(sub) => handle(sub.list.name()),
             Source::Service(serve) => {
-                messaging_span!(parent: None, name: "serve", kind: "server", type: "process", serve.service.name())
+                messaging_span!(parent: None, name: "serve", kind: "consumer", type: "process", serve.service.name())
             }
         };
         if span.is_disabled() {
             return span;
         }
-        let traces = deliveries.iter().filter_map(|delivery| Trace::among(delivery.headers()));
-        if deliveries.len() == 1 {
-            traces.for_each(|parent| self.propagator.set_parent(&span, &parent));
-        } else {
-            traces.for_each(|linked| self.propagator.add_link(&span, &linked));
+        for sender in deliveries.iter().filter_map(|delivery| Trace::among(delivery.headers())) {
+            if deliveries.len() == 1 {
+                self.propagator.set_parent(&span, &sender);
+            }
+            self.propagator.add_link(&span, &sender);
+        }
+        if deliveries.len() != 1 {
             record_count(&span, deliveries.len());
         }
         if let Source::Topic(sub) = &self.source {
@@ -193,11 +222,51 @@ impl HandlerSpans {
     }
 }
 
-pub(super) fn record_verdict(span: &Span, verdict: &Verdict) {
-    match verdict {
-        Verdict::Retry { reason, .. } => record_error(span, "retry", reason),
-        Verdict::Reject { reason } => record_error(span, "reject", reason),
-        Verdict::Done | Verdict::Answer(_) | Verdict::Release { .. } => {}
+/// The span of one handler call.
+pub(super) struct HandlerSpan {
+    span: Span,
+    settled: Option<Arc<str>>,
+    server: Option<Endpoint>,
+}
+
+impl HandlerSpan {
+    pub(super) fn span(&self) -> &Span {
+        &self.span
+    }
+
+    /// Records the verdict, and creates its `settle` span. That span has no duration, because the driver sends verdicts
+    /// later and in batches.
+    pub(super) fn finish(&self, verdict: &Verdict) {
+        let (name, failure) = match verdict {
+            Verdict::Done | Verdict::Answer(_) => ("done", None),
+            Verdict::Release { .. } => ("release", None),
+            Verdict::Retry { reason, .. } => ("retry", Some(reason)),
+            Verdict::Reject { reason } => ("reject", Some(reason)),
+        };
+        if let Some(reason) = failure {
+            record_error(&self.span, name, reason);
+        }
+        if let Some(settled) = self.settled.as_deref().filter(|_| !self.span.is_disabled()) {
+            let settle = messaging_span!(parent: &self.span, name: "settle", kind: "client", type: "settle", settled);
+            settle.record("messaging.flota.verdict", name);
+            record_server(&settle, self.server.as_ref());
+        }
+    }
+}
+
+/// Finds the addresses of brokers.
+#[derive(Clone)]
+struct Brokers(Arc<FleetView>);
+
+impl Brokers {
+    fn address(&self, broker: BrokerId) -> Option<Endpoint> {
+        self.0.brokers().iter().find(|info| info.id == broker).map(|info| info.address.clone())
+    }
+}
+
+impl fmt::Debug for Brokers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Brokers(..)")
     }
 }
 
@@ -218,14 +287,24 @@ fn headers(message: &Message) -> impl Iterator<Item = (&str, &[u8])> + Clone {
     headers.map(|(name, value)| (String::as_str(name), &**value))
 }
 
-fn record_send(span: &Span, result: &Result<Stored, Error>) {
+fn record_send(span: &Span, brokers: &Brokers, result: &Result<Stored, Error>) {
     match result {
         Ok(stored) => {
             span.record("messaging.message.id", display(stored.id));
             span.record("messaging.destination.partition.id", display(stored.partition));
+            record_server(span, brokers.address(stored.broker).as_ref());
         }
         Err(error) => record_error(span, error_type(error), error),
     }
+}
+
+fn record_server(span: &Span, server: Option<&Endpoint>) {
+    let Some(server) = server else { return };
+    match server {
+        Endpoint::Ip(address) => span.record("server.address", display(address.ip())),
+        Endpoint::Name(host, _) => span.record("server.address", display(host)),
+    };
+    span.record("server.port", i64::from(server.port()));
 }
 
 /// OpenTelemetry has only signed integers, and `tracing-opentelemetry` exports unsigned ones as text.

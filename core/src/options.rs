@@ -51,6 +51,8 @@ pub(crate) struct Settings {
     pub(crate) announce_keys: Option<KeySource>,
     #[cfg(feature = "std")]
     pub(crate) tracing: bool,
+    #[cfg(feature = "std")]
+    pub(crate) metrics: bool,
     /// `None` if spans are off.
     #[cfg(feature = "std")]
     pub(crate) spans: Option<SharedPropagator>,
@@ -75,6 +77,8 @@ impl Options {
             #[cfg(feature = "std")]
             tracing: true,
             #[cfg(feature = "std")]
+            metrics: true,
+            #[cfg(feature = "std")]
             spans: None,
             #[cfg(feature = "std")]
             max_poll_interval: Duration::from_secs(300),
@@ -98,6 +102,14 @@ impl Options {
     #[cfg(feature = "std")]
     pub fn tracing(mut self, enabled: bool) -> Self {
         self.settings.tracing = enabled;
+        self
+    }
+
+    /// Sets whether this client records metrics, with the feature `metrics`. The default is `true`. The series of all
+    /// clients in a process add up, so turn it off for an auxiliary client.
+    #[cfg(feature = "std")]
+    pub fn metrics(mut self, enabled: bool) -> Self {
+        self.settings.metrics = enabled;
         self
     }
 

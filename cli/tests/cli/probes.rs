@@ -98,6 +98,25 @@ fn a_worker_that_finishes_its_message_is_live_but_not_ready() {
 }
 
 #[test]
+fn an_announcer_counts_its_own_server_once_and_as_ready_even_if_it_is_a_replica() {
+    require_redis!();
+    let (server, other) = (Redis::start(), Redis::start());
+    let (address, to) = (server.address(), broadcast_address(free_udp_port()));
+    let drain = ["--drain-on-stop=30s", "--broker", &other.address()];
+    let announcer = Monitored::start(
+        &[&["announce", "--redis", &address, "--advertise", &address, "--to", &to], &drain[..]].concat(),
+    );
+    for can_send in [1, 0] {
+        let series = format!("\nflota_client_broker_ready{{broker=\"{address}\"}} {can_send}\n");
+        announcer.expect("/metrics", 200, "\nflota_announcer_unprocessed_messages 0\n");
+        announcer.expect("/metrics", 200, &series);
+        let metrics = announcer.expect("/metrics", 200, "\nflota_client_brokers{state=\"ready\"} 1\n");
+        assert!(metrics.contains(&series) && !metrics.contains(&other.address()), "{metrics}");
+        server.text(&["REPLICAOF", "127.0.0.1", &other.address.port().to_string()]);
+    }
+}
+
+#[test]
 fn an_announcer_is_ready_while_it_announces() {
     require_redis!();
     let (port, to) = (free_tcp_port(), broadcast_address(free_udp_port()));

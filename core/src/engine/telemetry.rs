@@ -23,6 +23,12 @@ impl Engine {
         broker.ready && !broker.leaving && !is_closed
     }
 
+    /// Whether this is an announcer whose server is a replica. It waits for a promotion by design, so it lacks no broker.
+    #[cfg(feature = "metrics")]
+    pub(crate) fn announces_replica(&self, broker: &super::BrokerView<'_>) -> bool {
+        self.announcer.is_some() && broker.unready.is_some_and(|why| self.is_standing_by(broker.id, why))
+    }
+
     /// Starts counting the outcomes of a subscription.
     #[cfg(feature = "metrics")]
     pub(crate) fn start_tally(&mut self, sub: SubId) -> Tally {

@@ -47,7 +47,7 @@ impl Peers {
         if let Some(discovery) = options.config_mut().discovery.as_mut().filter(|_| !has_address) {
             discovery.listen.set_port(port);
         }
-        let client = flota_tokio::connect_with(options.clone()).await?;
+        let client = flota_tokio::connect_with(options.clone().metrics(false)).await?;
         let own = [server.address().clone(), what.advertise.clone()];
         if let Some(discovery) = &options.config().discovery {
             let wait = ALONE.max(what.interval.saturating_mul(3));

@@ -152,9 +152,9 @@ pub(super) fn is_denied(error: &Error) -> bool {
     matches!(refused.error.class(), ErrorClass::NoPerm | ErrorClass::UnknownCommand)
 }
 
-/// Starts a client that logs nothing, because the announcer's own client already reports the same outages.
+/// Starts a client without logs and metrics, because the announcer's own client already reports the same outages.
 pub(super) async fn connect_quietly(mut options: Options) -> Result<Client, Failure> {
     let timing = &mut options.config_mut().timing;
     (timing.send_init, timing.backoff_cap) = (CONNECT, RECONNECT.max(timing.backoff_base));
-    Ok(flota_tokio::connect_with(options.tracing(false)).await?)
+    Ok(flota_tokio::connect_with(options.tracing(false).metrics(false)).await?)
 }

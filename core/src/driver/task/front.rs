@@ -108,7 +108,7 @@ impl Front {
             touched: Vec::new(),
             watchers: Vec::new(),
             reporter: Reporter::new(options.settings().tracing),
-            metrics: Metrics::new(),
+            metrics: Metrics::new(options.settings().metrics),
             completions: Completions::new(),
             fleet_changed: true,
             closing: None,

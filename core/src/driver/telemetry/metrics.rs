@@ -53,8 +53,8 @@ struct Recording {
 }
 
 impl Metrics {
-    pub(crate) fn new() -> Self {
-        Self(series::has_recorder().then(|| {
+    pub(crate) fn new(is_enabled: bool) -> Self {
+        Self((is_enabled && series::has_recorder()).then(|| {
             series::describe_all();
             Box::new(Recording {
                 operations: Operations::default(),

@@ -18,7 +18,7 @@ pub(crate) struct Meter(());
 pub(crate) enum HandlerTimer {}
 
 impl Metrics {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(_: bool) -> Self {
         Self
     }
 

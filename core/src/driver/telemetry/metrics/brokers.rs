@@ -44,7 +44,7 @@ impl Brokers {
         // A replica and its ready primary are one broker, as in `Client::fleet`.
         for broker in engine.fleet().filter(|broker| !engine.is_spare(broker)) {
             let is_ready = engine.accepts_sends(&broker);
-            match (is_ready, broker.leaving) {
+            match (is_ready || engine.announces_replica(&broker), broker.leaving) {
                 (true, _) => ready += 1,
                 (false, false) => unavailable += 1,
                 (false, true) => leaving += 1,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use flota_core::command::Command;
 use flota_core::op::OpError;
+use flota_core::output::UnreadyReason;
 use flota_tokio::{BrokerInfo, Client, Error};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -44,8 +45,12 @@ pub(crate) async fn check(fleet: &Fleet, quiet: Duration) -> Result<(), Failure>
     let mut stalls = fleet.client.stalls().await?;
     stalls.retain(|stall| matches!(stall.code(), "read_stalled" | "broker_unavailable" | "out_of_descriptors"));
     let (mut causes, mut remedy) = (Vec::new(), None);
-    for (BrokerInfo { address, leaving, .. }, fault) in probes {
+    for (BrokerInfo { address, leaving, unready, .. }, fault) in probes {
         let stall = stalls.iter().find(|stall| stall.broker() == Some(&address));
+        // A stopped broker has no stall only if it is known to be empty, as after a drain.
+        if stall.is_none() && unready.is_some_and(|why| why.reason == UnreadyReason::Refused) {
+            continue;
+        }
         let Some(cause) = stall.map(|stall| one_line(stall.message())).or(fault) else { continue };
         if leaving {
             tracing::warn!("{address} has left the fleet and may still hold messages: {cause}");

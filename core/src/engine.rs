@@ -21,6 +21,7 @@ mod placing;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod property;
 mod replicated;
+mod retirement;
 mod routing;
 mod shutdown;
 mod signatures;
@@ -123,6 +124,7 @@ struct Brokers {
     duplicates: Duplicates,
     /// Since when each unavailable broker has been so.
     down_since: Table<BrokerId, Mono>,
+    retirements: Table<BrokerId, retirement::Retirement>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,6 +215,7 @@ impl Engine {
                 draining: Draining::default(),
                 duplicates: Duplicates::new(client_name(service, who.0).into()),
                 down_since: Table::default(),
+                retirements: Table::default(),
             },
             caller: Caller::new(seed, &client_name(service, who.0), &mut timers),
             servers: Servers::new(seed, consumer_name.clone()),

@@ -46,6 +46,14 @@ pub const STORE: &str = "streaming:mq:store";
 /// milliseconds, by the broker's clock.
 pub const DRAINING: &str = "streaming:mq:draining";
 
+/// The key, on the other brokers, that says that the broker with this store id was drained until it was empty.
+pub(crate) fn drain_receipt(store: &str) -> Key {
+    format!("streaming:mq:drained:{store}").into()
+}
+
+/// The word that follows the time in the receipt of a drain for shutdown.
+pub(crate) const SHUTDOWN_RECEIPT: &str = "shutdown";
+
 /// The stream that holds the messages of one partition.
 #[must_use]
 pub fn partition(topic: &str, partition: u32) -> Key {

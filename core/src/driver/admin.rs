@@ -20,6 +20,7 @@ mod parse;
 mod pipeline;
 mod preview;
 mod queues;
+mod receipts;
 mod remove;
 mod reports;
 mod retain;

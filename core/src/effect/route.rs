@@ -1,6 +1,6 @@
 //! Request tags: each command carries a [`Route`], which names the state machine that receives its reply.
 
-use crate::id::{ConnId, OpId, SubId, TopicId};
+use crate::id::{BrokerId, ConnId, OpId, SubId, TopicId};
 
 /// The recipient of a command's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub(crate) enum Route {
     Journal,
     /// A check of the draining mark.
     Draining,
+    /// A read of the drain receipt of this other broker.
+    Receipt(BrokerId),
     /// A comparison of brokers with equal store ids.
     Duplicate(DuplicateTag),
     /// A topic subscription.

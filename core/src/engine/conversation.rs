@@ -15,7 +15,7 @@
 //! | `at 1.5s` | Sets the clock and calls `handle_timeout`. |
 //! | `clock 1.5s` | Sets the clock without calling `handle_timeout`. |
 //! | `wait` | Advances the clock to the engine's next deadline and calls `handle_timeout`. |
-//! | `warnings` | Shows the warnings and errors since the last such line, other than events and stalls. |
+//! | `warnings` | Shows the warnings and errors since the last such line, other than events. Stalls need `config stalls=shown`. |
 //! | `times 256 LINE` | Repeats the input `LINE` 256 times. |
 //! | `datagram FROM up A ADDRESS SECONDS` | Delivers an announcement. `A` stands for a GUID that consists of As. |
 //! | `destinations ADDRESS…` | Replaces the destinations of an engine configured with `announce=ADDRESS`. |
@@ -132,6 +132,8 @@ conversations! {
     dedupe_unavailable
     descriptors_exhausted
     idle_topics
+    drained_and_stopped
+    drained_and_returned
     draining
     draining_stale_registration
     stream_recreated_with_lower_ids

@@ -36,7 +36,11 @@ impl Engine {
             Effect::Unready(broker, ref why) if self.brokers.links.is_connected(broker) => {
                 self.connection_failed(broker, None, why, self.now.mono)
             }
-            Effect::Ready(broker) => self.succeeded(Activity::Connect(broker), Step::Work),
+            Effect::Ready(broker) => {
+                self.brokers.retirements.remove(broker);
+                self.succeeded(Activity::Connect(broker), Step::Work);
+            }
+            Effect::Rejoined(broker) => drop(self.brokers.retirements.remove(broker)),
             Effect::ReaderReady { sub, broker, .. } => self.succeeded(Activity::Read(broker, sub), Step::Dial),
             Effect::Memory(broker, true) => self.memory_full(broker),
             Effect::Memory(broker, false) => self.succeeded(Activity::Store(broker), Step::Work),
@@ -87,7 +91,7 @@ impl Engine {
 
     /// The read connection of `sub`, or else the command connection, has made no progress after `since`.
     pub(super) fn connection_failed(&mut self, broker: BrokerId, sub: Option<SubId>, why: &Unready, since: Mono) {
-        if self.brokers.departures.is_idle(broker) {
+        if self.brokers.departures.is_idle(broker) || self.check_retirement(broker, why) {
             return;
         }
         let cause = if why.detail.is_empty() { why.reason.to_string() } else { why.detail.clone() };

@@ -33,6 +33,7 @@ impl Engine {
         for (activity, failure) in self.stalls.open() {
             match activity {
                 Activity::Read(..) if failure.step == Step::Dial && now.since(failure.since) < REDIAL => {}
+                Activity::Connect(broker) if self.awaits_receipt(broker) && now.since(failure.since) < REDIAL => {}
                 Activity::Read(broker, sub) if ready.contains(&broker) => {
                     reads.entry(sub).or_default().push(&failure.warning);
                 }

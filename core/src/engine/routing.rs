@@ -228,6 +228,7 @@ impl Engine {
         broadcasts.forget(broker, &mut cx);
         let (stalls, mut cx) = self.lend_stalls();
         stalls.forget(broker, &mut cx);
+        self.brokers.retirements.remove(broker);
         let (fleet, mut cx) = self.lend_fleet();
         fleet.forget(broker, &mut cx);
     }
@@ -386,6 +387,7 @@ impl Engine {
                 let (draining, mut cx) = self.lend_draining();
                 draining.on_answer(broker, &reply, &mut cx);
             }
+            Route::Receipt(lost) => self.on_receipt(lost, &reply),
             Route::Consumer(sub, answer) => {
                 let (consumers, mut cx) = self.lend_consumers();
                 consumers.on_answer(sub, broker, answer, reply, &mut cx);
@@ -468,6 +470,8 @@ impl Engine {
                 let (producer, mut cx) = self.lend_producer();
                 producer.on_reclaim_reply(broker, None, &mut cx);
             }
+            // The next failed dial asks again.
+            Route::Receipt(lost) => drop(self.brokers.retirements.remove(lost)),
             // These need no retry: the announcer notices the missing reply, the producer trims again after another
             // thousand messages, and timers repeat the queries.
             Route::Trim(..)

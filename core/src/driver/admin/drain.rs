@@ -207,6 +207,7 @@ impl Admin {
     /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, and when it does not respond.
     pub async fn cancel_drain(&self, broker: &Endpoint) -> Result<bool, Error> {
         let source = Drain::new(self, broker).source().await?;
+        source.delete_receipt().await;
         let deleted = source.read(words(["DEL", key::DRAINING]), parse::number).await?;
         drop(self.set_drained(&source, false).await);
         Ok(deleted > 0)
@@ -335,7 +336,8 @@ impl Drain {
             HEARD.saturating_sub(known_for)
         };
         let (inventory, settings) = self.merged_inventory(&broker, now_ms).await?;
-        Ok(Drained { unheard, ..self.contents(&broker, inventory, &settings, now_ms).await? })
+        let now = Drained { unheard, ..self.contents(&broker, inventory, &settings, now_ms).await? };
+        Ok(broker.update_receipt(now, now_ms, self.is_for_shutdown).await)
     }
 
     async fn contents(

@@ -45,6 +45,8 @@ pub(super) struct Runner {
     topics: BTreeMap<String, Arc<TopicSpec>>,
     /// Questions after what is due are shown, and answered by the conversation.
     due_shown: bool,
+    /// Stalls are reported, and reads of drain receipts are shown.
+    stalls_shown: bool,
     /// Scans for streams to trim on a full broker are shown, and answered by the conversation.
     reclaim_shown: bool,
     /// Reads of the turn record are shown, and answered by the conversation.
@@ -80,10 +82,12 @@ impl Runner {
     /// Answers and hides the routine commands that a conversation is not about.
     fn answer_routine(&mut self, outputs: &mut Vec<Output>) {
         let (due_shown, reclaim_shown, turns_shown) = (self.due_shown, self.reclaim_shown, self.turns_shown);
+        let receipts_shown = self.stalls_shown;
         let answer = |command: &Command| {
             let due = (!due_shown && is_due(command)).then_some("[[:-1 []] [:-1 []] [] \"1 live 0\"]");
             let due = due.or(is_list_leave(command).then_some("_")).or(is_enlisting(command).then_some(":1"));
             let due = due.or((!turns_shown && is_turn_check(command)).then_some("_"));
+            let due = due.or((!receipts_shown && is_receipt_read(command)).then_some("_"));
             due.or((!reclaim_shown && is_stream_scan(command)).then_some("[\"0\" []]"))
         };
         let asked = |(conn, wire): (&ConnId, &Wire)| Some((*conn, answer(wire.unanswered.front()?)?));
@@ -99,8 +103,9 @@ impl Runner {
         }
         let mut config = self.config.take().unwrap_or_else(Config::discover);
         config.service.get_or_insert_with(|| "svc".into());
-        // Conversations show no diagnostics, so `wait` must not stop at their timer.
-        let options = crate::options::Options::new(config).stall_after(Duration::MAX);
+        let options = crate::options::Options::new(config);
+        // `wait` must not stop at the timer of stalls that are not shown.
+        let options = if self.stalls_shown { options } else { options.stall_after(Duration::MAX) };
         let (watched, first) = Watched::new(options, self.seed);
         self.watched = Some(watched);
         first.iter().map(|output| self.show(output)).collect()
@@ -239,6 +244,7 @@ impl Runner {
                     });
                 }
                 "strict" => config.placement = Placement::Strict,
+                "stalls" => self.stalls_shown = value == "shown",
                 "due" => self.due_shown = value == "shown",
                 "reclaim" => self.reclaim_shown = value == "shown",
                 "turns" => self.turns_shown = value == "shown",
@@ -555,6 +561,11 @@ fn is_idle_poll(output: &Output) -> bool {
 
 fn is_turn_check(command: &Command) -> bool {
     matches!(command, Command::Raw(words) if matches!(&**words, [get, key] if get == "GET" && key.ends_with(b":turn")))
+}
+
+fn is_receipt_read(command: &Command) -> bool {
+    let is_receipt = |key: &[u8]| key.starts_with(b"streaming:mq:drained:");
+    matches!(command, Command::Raw(words) if matches!(&**words, [get, key] if get == "GET" && is_receipt(key)))
 }
 
 fn is_list_leave(command: &Command) -> bool {

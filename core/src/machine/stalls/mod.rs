@@ -168,6 +168,14 @@ impl Stalls {
         }
     }
 
+    /// Drops the stalls of a broker that was empty when it stopped.
+    pub(crate) fn on_drained(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
+        if let Some(address) = self.remove_all(broker) {
+            let message = "recovered: the broker was drained before it stopped, and is not needed";
+            cx.report(Diagnostic::warning("recovered", message).with_broker(address));
+        }
+    }
+
     /// Drops all stalls and returns the recoveries that were still waiting out [`STABLE`].
     pub(crate) fn finish(&mut self) -> impl Iterator<Item = Diagnostic> + use<> {
         self.open = 0;

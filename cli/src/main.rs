@@ -22,6 +22,7 @@ mod secrets;
 mod signal;
 mod signatures;
 mod sink;
+mod suggest;
 mod terminal;
 mod timestamp;
 mod unknown;

@@ -1,5 +1,6 @@
 //! [`Diagnostic`]: one type for everything that Flota reports to an operator.
 
+mod commands;
 mod convert;
 mod queue;
 pub(crate) mod remedy;
@@ -8,6 +9,7 @@ mod signatures;
 use alloc::string::{String, ToString};
 use core::fmt;
 
+pub(crate) use commands::command;
 pub(crate) use queue::Queue;
 pub use signatures::{SignatureFault, SignatureRefusals};
 

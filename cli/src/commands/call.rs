@@ -10,6 +10,7 @@ use crate::commands::send::{blocked, not_utf8};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
 use crate::signal::Signals;
+use crate::suggest;
 use crate::{input, output};
 
 pub(crate) async fn run(args: &CallArgs) -> Outcome {
@@ -72,9 +73,11 @@ fn failure(error: &Error, args: &CallArgs) -> Failure {
     let service = &args.service;
     let message = format!("cannot call {service}: {error}");
     match error {
-        Error::Call(CallError::Timeout(_)) => Failure::new("no_answer", message).hint(format!(
-            "check that a server is running (`flota serve {service} --exec CMD`), or increase --timeout"
-        )),
+        Error::Call(CallError::Timeout(_)) => {
+            let serve = suggest::command("serve", &[service]);
+            Failure::new("no_answer", message)
+                .hint(format!("check that a server is running ({serve} with --exec), or increase --timeout"))
+        }
         Error::Call(CallError::Failed(_)) => Failure::new("failed", message),
         Error::ServiceName(_) => Failure::usage(message),
         _ => Failure::new("call", message),

@@ -13,6 +13,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Progress, Style, Table, ago, one_line, wall_ms};
 use crate::partial::PartialAdmin;
+use crate::suggest;
 use crate::unknown;
 
 pub(crate) async fn run(args: &DlqArgs) -> Outcome {
@@ -268,7 +269,8 @@ fn all_known(args: &DlqIdArgs, unknown: &[String]) -> Result<(), Failure> {
     }
     let topic = &args.of.topic;
     let failure = Failure::new("not_found", format!("dead letter not found in topic {topic}: {}", unknown.join(", ")));
-    Err(failure.hint(format!("`flota dlq list {topic}` lists the dead letters on the available brokers")))
+    let list = suggest::command("dlq list", &[topic]);
+    Err(failure.hint(format!("{list} lists the dead letters on the available brokers")))
 }
 
 fn age(ms: u64) -> String {

@@ -15,6 +15,7 @@ use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::loss::{Loss, check_groups, counted};
 use crate::output::{self, Cell, Style, Table, ago};
 use crate::partial::{PartialAdmin, lag_cell};
+use crate::suggest;
 use crate::timestamp::utc;
 use crate::unknown;
 
@@ -55,7 +56,7 @@ pub(crate) fn refused(what: &str, why: &Error) -> Failure {
         Error::InUse(_) => Failure::new("in_use", message)
             .hint("stop the consumers first, or add --force to proceed while they are connected"),
         Error::NoGroup { topic, .. } => Failure::new("not_found", message)
-            .hint(format!("`flota groups {topic}` lists the groups on the available brokers")),
+            .hint(format!("{} lists the groups on the available brokers", suggest::command("groups", &[topic]))),
         _ => Failure::new("admin", message)
             .hint("any changes made before the error remain; it is safe to run the command again"),
     }
@@ -81,8 +82,9 @@ async fn show(marked: &mut PartialAdmin, topic: &str, json: bool) -> Result<(), 
     if groups.iter().flat_map(listed_consumers).any(|consumer| consumer.name == FREE) {
         text.push_str(&format!("\n{RELEASED}: returned unprocessed by a consumer and waiting for redelivery\n"));
     }
-    if groups.iter().any(|group| group.state == GroupState::Paused) {
-        text.push_str(&format!("\nto resume a paused group, run `flota groups resume {topic} GROUP`\n"));
+    if let Some(paused) = groups.iter().find(|group| group.state == GroupState::Paused) {
+        let resume = suggest::command("groups resume", &[topic, &paused.name]);
+        text.push_str(&format!("\nto resume a paused group, run {resume}\n"));
     }
     output::styled(&text)
 }

@@ -14,6 +14,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, ago, wall_ms};
 use crate::partial::PartialAdmin;
+use crate::suggest;
 use crate::timestamp;
 use crate::unknown::warn_of_topic;
 
@@ -154,8 +155,8 @@ fn check_all_cancelled(args: &ScheduledCancelArgs, unknown: &[&str], gone: u64) 
     let too_late = format!("{} became due or had just been cancelled", output::count(gone, "selected message"));
     if !unknown.is_empty() {
         let ids = output::one_line(&unknown.join(", "));
-        let hint =
-            format!("a message that was due is no longer scheduled; `flota scheduled list {topic}` shows the others");
+        let list = suggest::command("scheduled list", &[topic]);
+        let hint = format!("a message that was due is no longer scheduled; {list} shows the others");
         let failure = Failure::new("not_found", format!("scheduled message not found in topic {topic}: {ids}"));
         return Err(if gone > 0 { failure.detail(too_late) } else { failure }.hint(hint));
     }

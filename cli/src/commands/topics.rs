@@ -14,6 +14,7 @@ use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, ago};
 use crate::partial::{PartialAdmin, lag_cell};
+use crate::suggest;
 use crate::unknown;
 
 pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
@@ -31,7 +32,8 @@ pub(crate) async fn run(args: &TopicsArgs) -> Outcome {
         if found.iter().any(|topic| pending_is_estimate(topic, &coverage)) && !args.json {
             tracing::warn!(
                 "the pending count is an estimate from consumer heartbeats, because a broker has more than 20,000 keys; \
-                 `flota topics` without a name scans all keys and counts exactly"
+                 {} without a name scans all keys and counts exactly",
+                suggest::command("topics", &[])
             );
         }
         if args.json {

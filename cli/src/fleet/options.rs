@@ -82,6 +82,7 @@ impl ConnectionArgs {
         mut overrides: Vec<Override>,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Options, Failure> {
+        self.namespace.as_deref().into_iter().for_each(crate::suggest::set_namespace);
         let files = [&self.tls_ca, &self.tls_cert, &self.tls_key, &self.tls_server_name];
         let tls = self.tls || files.iter().any(|flag| flag.is_some());
         overrides.extend([

@@ -21,6 +21,7 @@ mod dlq;
 mod doctor;
 mod drain;
 mod drain_on_stop;
+mod drained;
 mod dry_run;
 mod exclusive;
 mod failover;

@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::ToString;
 
-use super::{Diagnostic, remedy};
+use super::{Diagnostic, command, remedy};
 use crate::output::{BrokerChange, BrokerEvent, Event, Gap, KeysMoved, PartitionChange, PartitionEvent, Warning};
 
 impl Diagnostic {
@@ -76,10 +76,14 @@ impl From<&Warning> for Diagnostic {
             }
             Warning::Paused { topic, group, .. } => {
                 Self::warning("group_paused", format!("{topic}: group {group} is paused"))
-                    .with_remedy(format!("resume it with `flota groups resume {topic} {group}`"))
+                    .with_remedy(format!("resume it with {}", command("groups resume", &[topic, group])))
             }
             Warning::Resumed { topic, group, .. } => {
                 Self::warning("group_resumed", format!("{topic}: group {group} has resumed"))
+            }
+            // No waiting message can be overtaken.
+            Warning::KeysMoved { broker, moved: KeysMoved::Away, keys: 0, .. } => {
+                Self::info("keys_moved", "no longer receives messages with keys").with_broker(broker.clone())
             }
             Warning::KeysMoved { broker, moved: KeysMoved::Away, keys, messages } => {
                 let text =
@@ -96,7 +100,7 @@ impl From<&Warning> for Diagnostic {
             }
             Warning::Dead { topic, group, count } => {
                 let text = format!("{count} messages of {topic} became dead letters of group {group}");
-                Self::warning("dead_lettered", text).with_remedy(format!("see `flota dlq list {topic}`"))
+                Self::warning("dead_lettered", text).with_remedy(format!("see {}", command("dlq list", &[topic])))
             }
             Warning::Expired { topic, group, count } => {
                 let text = format!("{count} messages of {topic} had expired before group {group} could handle them");
@@ -104,9 +108,10 @@ impl From<&Warning> for Diagnostic {
             }
             Warning::Dropped { topic, broker, group, count } => {
                 let text = format!("the retention limit of {topic} deleted {count} messages unread by group {group}");
+                let retain = command("topic retain", &[topic]);
                 Self::warning("messages_dropped", text)
                     .with_broker(broker.clone())
-                    .with_remedy(format!("add consumers, or raise the limit with `flota topic retain {topic}`"))
+                    .with_remedy(format!("add consumers, or raise the limit with {retain}"))
             }
             Warning::Request { service, what } => Self::warning("bad_request", format!("service {service}: {what}")),
             Warning::BodiesLost { topic, group, count } => {

@@ -1,6 +1,7 @@
 //! Delivers diagnostics to `tracing` and to the client's streams.
 
 use alloc::collections::VecDeque;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -13,6 +14,7 @@ use super::client::{Client, Stopped};
 use super::message::{Completion, Events, FleetEvent, Message, Skipped, Watcher};
 use crate::diagnostic::{Diagnostic, Level, SignatureRefusals};
 use crate::engine::Engine;
+use crate::options::Options;
 use crate::output::Warning;
 use crate::sync::Arc;
 use crate::time::Mono;
@@ -116,6 +118,7 @@ impl From<FleetEvent> for Diagnostic {
 /// The driver's end of all diagnostic streams.
 pub(super) struct Reporter {
     tracing: bool,
+    namespace: Option<String>,
     watchers: Vec<Watcher<Diagnostic>>,
     /// The newest diagnostics, until the first stream opens.
     early: Option<VecDeque<Diagnostic>>,
@@ -124,8 +127,9 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(tracing: bool) -> Self {
-        Self { tracing, watchers: Vec::new(), early: Some(VecDeque::new()), refusals: VecDeque::new() }
+    pub(super) fn new(options: &Options) -> Self {
+        let (tracing, namespace) = (options.settings().tracing, options.settings().namespace.clone());
+        Self { tracing, namespace, watchers: Vec::new(), early: Some(VecDeque::new()), refusals: VecDeque::new() }
     }
 
     pub(super) fn watch(&mut self, watcher: Watcher<Diagnostic>) {
@@ -147,10 +151,16 @@ impl Reporter {
                 diagnostic = diagnostic.with_level(Level::Info);
             }
         }
+        // Moving the keys is the purpose of a drain.
+        if diagnostic.code() == "keys_moved" && diagnostic.broker().is_some_and(|broker| engine.is_draining(broker)) {
+            diagnostic = diagnostic.with_level(Level::Info);
+        }
         self.report(&diagnostic);
     }
 
     pub(super) fn report(&mut self, diagnostic: &Diagnostic) {
+        let in_namespace = self.namespace.as_ref().map(|name| diagnostic.clone().in_namespace(name));
+        let diagnostic = in_namespace.as_ref().unwrap_or(diagnostic);
         if self.tracing {
             log(diagnostic);
         }

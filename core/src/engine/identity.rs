@@ -36,6 +36,12 @@ impl Engine {
         self.brokers.links.is_ready(broker) && !self.brokers.duplicates.is_undecided(broker)
     }
 
+    /// Whether the broker at `address` is known to have the drain mark.
+    #[cfg(feature = "std")]
+    pub(crate) fn is_draining(&self, address: &Endpoint) -> bool {
+        self.fleet().any(|broker| broker.address == address && self.brokers.draining.is_marked(broker.id))
+    }
+
     /// Queues a diagnostic of the driver's.
     #[cfg(feature = "std")]
     pub(crate) fn report(&mut self, diagnostic: crate::diagnostic::Diagnostic) {

@@ -16,7 +16,7 @@ use core::time::Duration;
 
 use crate::command::Command;
 use crate::config::Endpoint;
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, command};
 use crate::effect::{Cx, DuplicateTag, Effect, Finding, Route, Timer};
 use crate::id::{BrokerId, Table};
 use crate::key;
@@ -296,8 +296,9 @@ impl Store {
             );
             let remedy = format!(
                 "after a failover, wait until Sentinel has demoted the old primary; otherwise, to use both, run `DEL {}` on \
-                 {unused}, or to retire it, run `flota drain {unused}` and then stop it",
-                key::STORE
+                 {unused}, or to retire it, run {} and then stop it",
+                key::STORE,
+                command("drain", &[&format!("{unused}")])
             );
             cx.report(Diagnostic::warning("duplicate_store", message).with_broker(unused.clone()).with_remedy(remedy));
         }

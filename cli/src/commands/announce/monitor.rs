@@ -105,7 +105,9 @@ impl Counter {
     fn report(&self, why: &str) {
         if let Count::Taken(contents) = self.last.send_replace(Count::Reported) {
             let (name, age) = (&self.name, contents.counted_at().elapsed().as_secs());
-            if self.server.is_replica() {
+            if contents.is_empty() {
+                tracing::info!("{name} held no messages when last counted, {age} s ago; {why}");
+            } else if self.server.is_replica() {
                 tracing::warn!(
                     code = "demoted",
                     "{name} has become a replica, and held {contents} when last counted, {age} s ago; it keeps only the \

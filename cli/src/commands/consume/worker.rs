@@ -17,6 +17,7 @@ use crate::print_loop::next_unless_idle;
 use crate::receipts::{LastFailure, Receipts, SETTLE};
 use crate::signal::Signals;
 use crate::sink::STDOUT;
+use crate::suggest;
 use crate::{output, printer};
 
 /// With `--idle` or `--max`, the worker exits if no command could start for at least this long.
@@ -165,8 +166,10 @@ impl Handler {
     /// `exit` is `None` if the worker killed the command or lost its output.
     fn settle(&self, job: Job, id: &str, exit: Option<Exit>) -> (Receipt, Option<LastFailure>) {
         let has_code = |ending: &Ending, code: Option<u8>| code.is_some_and(|code| ending.code == Some(code.into()));
-        let see =
-            || if job.id().is_empty() { format!("list {}", job.topic()) } else { format!("show {} {id}", job.topic()) };
+        let see = || match job.id() {
+            "" => suggest::command("dlq list", &[job.topic()]),
+            id => suggest::command("dlq show", &[job.topic(), id]),
+        };
         let receipt = match exit {
             Some(Exit::Done) => job.done(),
             Some(Exit::Failed(ending) | Exit::Interrupted(ending)) if has_code(&ending, self.snooze_exit) => {
@@ -175,22 +178,14 @@ impl Handler {
                 job.snooze(after)
             }
             Some(Exit::Failed(ending) | Exit::Interrupted(ending)) if has_code(&ending, self.reject_exit) => {
-                tracing::warn!(
-                    code = "dead_lettered",
-                    "{id} is rejected: {}; see `flota dlq {}`",
-                    ending.reason,
-                    see()
-                );
+                tracing::warn!(code = "dead_lettered", "{id} is rejected: {}; see {}", ending.reason, see());
                 job.reject(ending.reason)
             }
             Some(Exit::Failed(Ending { reason, .. })) => {
                 let (limit, if_retried) = (self.max_deliveries, format!("{id} will be retried: {reason}"));
                 if job.attempt() >= limit {
                     let deliveries = if limit == 1 { "delivery" } else { "deliveries" };
-                    let if_dead = format!(
-                        "{id} is a dead letter after {limit} {deliveries}: {reason}; see `flota dlq {}`",
-                        see()
-                    );
+                    let if_dead = format!("{id} is a dead letter after {limit} {deliveries}: {reason}; see {}", see());
                     return (job.retry(reason), Some(LastFailure { if_dead, if_retried }));
                 }
                 tracing::warn!(code = "handler_failed", "{if_retried}");

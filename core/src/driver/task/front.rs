@@ -107,7 +107,7 @@ impl Front {
             timer_prune_threshold: 0,
             touched: Vec::new(),
             watchers: Vec::new(),
-            reporter: Reporter::new(options.settings().tracing),
+            reporter: Reporter::new(options),
             metrics: Metrics::new(options.settings().metrics),
             completions: Completions::new(),
             fleet_changed: true,

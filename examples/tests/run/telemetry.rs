@@ -30,7 +30,8 @@ fn the_example_prints_one_trace_and_its_metrics() {
     let text = String::from_utf8(output.stdout).unwrap();
 
     let fields = |span| {
-        let pairs = str::lines(span).filter_map(|line| line.split_once(':'));
+        // Links come last, and have ids of their own.
+        let pairs = str::lines(span).take_while(|line| line.trim() != "Links:").filter_map(|line| line.split_once(':'));
         // A span's own name comes after the name of its instrumentation scope, and replaces it.
         pairs.map(|(name, value)| (name.trim(), value.trim())).collect::<BTreeMap<_, _>>()
     };

@@ -46,13 +46,10 @@ pub const STORE: &str = "streaming:mq:store";
 /// milliseconds, by the broker's clock.
 pub const DRAINING: &str = "streaming:mq:draining";
 
-/// The key, on the other brokers, that says that the broker with this store id was drained until it was empty.
-pub(crate) fn drain_receipt(store: &str) -> Key {
-    format!("streaming:mq:drained:{store}").into()
-}
-
-/// The word that follows the time in the receipt of a drain for shutdown.
-pub(crate) const SHUTDOWN_RECEIPT: &str = "shutdown";
+/// The hash of the fleet's members, by store id. Every broker has a copy.
+pub(crate) const ROSTER: &str = "streaming:mq:roster";
+/// How long the roster's record of a drain explains why a broker has stopped. Its announcer renews the record.
+pub(crate) const DRAINED_MS: u64 = 3_600_000;
 
 /// The stream that holds the messages of one partition.
 #[must_use]

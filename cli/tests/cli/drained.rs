@@ -25,7 +25,7 @@ fn only_the_broker_whose_drain_was_cancelled_is_reported_when_it_stops() {
     for drain in drains {
         drain.ended_after(Duration::from_secs(60)).succeeded();
     }
-    let receipts = || staying.ask(&["KEYS", "shop:streaming:mq:drained:*"]).len();
+    let receipts = || staying.text(&["HVALS", "shop:streaming:mq:roster"]).matches(" drained ").count();
     assert_eq!(receipts(), 2);
     run(&["drain", "--cancel", &cancelled.address(), &fleet, NAMESPACE], b"").succeeded();
     assert_eq!(receipts(), 1);

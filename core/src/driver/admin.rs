@@ -20,7 +20,6 @@ mod parse;
 mod pipeline;
 mod preview;
 mod queues;
-mod receipts;
 mod remove;
 mod reports;
 mod retain;

@@ -1,6 +1,6 @@
 //! Tells a broker that was drained and then stopped from one that has failed.
 //!
-//! A drain that has emptied a broker leaves a *receipt* on the other brokers: the time by the drained broker's clock. When a
+//! A drain that has emptied a broker leaves a *receipt* on the other brokers: the state `drained` in the roster. When a
 //! broker's command connection is lost, the engine asks a few others for it, once per outage. The answer only affects
 //! reports: the broker is dialled and forgotten as any other.
 
@@ -59,7 +59,7 @@ impl Engine {
 
     fn ask_for_receipt(&mut self, lost: BrokerId) {
         let Some(facts) = self.brokers.links.facts(lost).filter(|facts| !facts.store.is_empty()) else { return };
-        let key = key::drain_receipt(&facts.store);
+        let store = facts.store.clone();
         let witnesses: Vec<BrokerId> =
             self.fleet().filter(|other| other.ready && !other.leaving).map(|other| other.id).take(WITNESSES).collect();
         // Without a witness, the next failed dial tries again.
@@ -67,19 +67,16 @@ impl Engine {
             self.brokers.retirements.insert(lost, Retirement::Asked(witnesses.len()));
         }
         for broker in witnesses {
-            let command = Command::words(["GET", key.as_str()]);
+            let command = Command::words(["HGET", key::ROSTER, &store]);
             self.effects.push_back(Effect::Command { broker, command, route: Route::Receipt(lost) });
         }
     }
 
-    /// Whether nothing shows that the broker has returned to service since `receipt`, which is `TIME` or `TIME shutdown`.
-    fn is_current(&self, broker: BrokerId, receipt: &str) -> Option<bool> {
-        let (time, kind) = receipt.split_once(' ').unwrap_or((receipt, ""));
-        let (drained_ms, facts) = (time.parse::<i64>().ok()?, self.brokers.links.facts(broker)?);
-        let member = self.fleet().find(|member| member.id == broker)?;
-        let joined_ms = facts.clock_offset_ms.saturating_add(i64::try_from(member.joined.0 / 1_000).ok()?);
-        // A new announcer ends a drain for shutdown, and leaves its receipt. Any other drain outlasts a restart.
-        let is_back = facts.started_ms > drained_ms || (!member.is_static && joined_ms > drained_ms);
-        Some(kind != key::SHUTDOWN_RECEIPT || !is_back)
+    /// Whether a roster entry says that the broker was drained lately, and its server has not restarted since.
+    fn is_current(&self, broker: BrokerId, entry: &str) -> Option<bool> {
+        let drained_ms =
+            entry.split_once(' ').filter(|(_, rest)| rest.starts_with("drained "))?.0.parse::<i64>().ok()?;
+        let is_recent = self.now.wall.0.abs_diff(drained_ms) < key::DRAINED_MS;
+        Some(is_recent && self.brokers.links.facts(broker)?.started_ms <= drained_ms)
     }
 }

@@ -134,7 +134,7 @@ impl Options {
 
     /// The options for a silent client that reads the settings of `replica`, with the URL of the broker `like`.
     pub(crate) fn for_replica(&self, like: &Endpoint, replica: &Endpoint) -> Self {
-        let mut options = self.for_addresses(like, [replica.clone()].into()).tracing(false);
+        let mut options = self.for_addresses(like, [replica.clone()].into()).tracing(false).metrics(false);
         options.settings.connection.tls_brokers.extend(self.uses_tls(like).then(|| replica.clone()));
         (options.settings.accepts_replicas, options.config.announce) = (true, None);
         options

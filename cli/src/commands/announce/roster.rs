@@ -155,8 +155,8 @@ fn ready(fleet: &[BrokerInfo]) -> Vec<BrokerId> {
     fleet.iter().filter(|broker| broker.ready).map(|broker| broker.id).collect()
 }
 
-/// Fills in an entry from the contents of one namespace.
-pub(super) fn with_contents(mut entry: RosterEntry, contents: &Drained, is_draining: bool) -> RosterEntry {
+/// Fills in an entry from the contents of one namespace. `is_quiet`: every producer has noticed a drain.
+pub(super) fn with_contents(mut entry: RosterEntry, contents: &Drained, is_quiet: bool) -> RosterEntry {
     // Each group has its own copy of a backlog, so the slowest one counts.
     let of_topic = |left: &[flota_tokio::Left]| {
         let of_group = |group| total(left.iter().filter(|it| it.group == group).map(|it| it.messages));
@@ -169,7 +169,7 @@ pub(super) fn with_contents(mut entry: RosterEntry, contents: &Drained, is_drain
     let named: Vec<String> =
         topics.iter().take(NAMED).map(|(messages, topic)| format!("{messages} in {topic}")).collect();
     (entry.unprocessed, entry.contents) = (total(topics.iter().map(|(messages, _)| *messages)), named.join(", "));
-    if is_draining && topics.is_empty() {
+    if is_quiet && topics.is_empty() {
         entry.state = RosterState::Drained;
     }
     entry

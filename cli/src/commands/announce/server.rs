@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use flota_core::driver::{Drained, Error, KeySpace};
+use flota_core::key;
 use flota_core::op::OpError;
 use flota_core::reply::ErrorClass;
 use flota_tokio::{BrokerInfo, BrokerUrl, Client, Command, Endpoint, Options, RosterEntry};
@@ -14,6 +15,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::contents::Contents;
+use super::drain::PRODUCERS_NOTICE;
 use super::role::Replica;
 use super::roster::{self, Entries};
 use crate::error::Failure;
@@ -143,7 +145,10 @@ async fn roster_entry(client: &Client, contents: &Drained, counted_ms: u64) -> O
     let server = client.fleet().first()?.clone();
     let store = client.command(server.id, Command::ReadStore).await.ok()?;
     let entry = RosterEntry::new(store.view().as_str()?, server.address, counted_ms);
-    Some(roster::with_contents(entry, contents, !client.admin().draining().await.ok()?.is_empty()))
+    let mark = client.command(server.id, Command::Raw(["GET".into(), key::DRAINING.into()].into())).await.ok()?;
+    let marked_ms = mark.view().as_str().and_then(|ms| ms.parse::<u64>().ok());
+    let is_quiet = marked_ms.is_some_and(|ms| Duration::from_millis(counted_ms.saturating_sub(ms)) >= PRODUCERS_NOTICE);
+    Some(roster::with_contents(entry, contents, is_quiet))
 }
 
 /// Whether the server refused a command because of the user's permissions.

@@ -92,6 +92,8 @@ pub struct Drain {
     successor: Mutex<Option<Endpoint>>,
     /// Whether every producer that could still send has been disconnected.
     has_disconnected: AtomicBool,
+    /// Whether the roster may call the broker drained, also because of an earlier drain.
+    may_be_recorded: AtomicBool,
     history: Mutex<History>,
     unordered: Mutex<Unordered>,
     unrecognized: Mutex<Vec<String>>,
@@ -207,7 +209,6 @@ impl Admin {
     /// [`Error::NoSuchBroker`] if the broker is unknown or not ready, and when it does not respond.
     pub async fn cancel_drain(&self, broker: &Endpoint) -> Result<bool, Error> {
         let source = Drain::new(self, broker).source().await?;
-        source.delete_receipt().await;
         let deleted = source.read(words(["DEL", key::DRAINING]), parse::number).await?;
         drop(self.set_drained(&source, false).await);
         Ok(deleted > 0)
@@ -234,6 +235,7 @@ impl Drain {
             identity: Mutex::new(None),
             successor: Mutex::new(None),
             has_disconnected: AtomicBool::new(false),
+            may_be_recorded: AtomicBool::new(true),
             history: Mutex::new(History::default()),
             unordered: Mutex::new(Unordered::default()),
             unrecognized: Mutex::new(Vec::new()),
@@ -281,16 +283,15 @@ impl Drain {
     /// [`Error::NotDraining`] if the drain was cancelled or the broker lost its data, and when the broker is
     /// unavailable.
     pub async fn look(&self) -> Result<Drained, Error> {
-        let now = self.look_once().await?;
-        if !now.is_empty() {
-            return Ok(now);
-        }
-        self.disconnect_stragglers().await?;
-        // Keys are examined one after the other, so one pass can miss a message that a consumer moves between two of them.
-        let now = self.look_once().await?;
+        let mut now = self.look_once().await?;
         if now.is_empty() {
-            // Without the record, monitors warn about the broker when it stops. No message depends on it.
-            drop(self.admin.set_drained(&self.source().await?, true).await);
+            self.disconnect_stragglers().await?;
+            // Keys are examined one after the other, so one pass can miss a message that a consumer moves between two of them.
+            now = self.look_once().await?;
+        }
+        if self.may_be_recorded.swap(now.is_empty(), Ordering::Relaxed) || now.is_empty() {
+            // Without the record, services and monitors warn when the broker stops. No message depends on it.
+            drop(async { self.admin.set_drained(&self.source().await?, now.is_empty()).await }.await);
         }
         Ok(now)
     }
@@ -336,8 +337,7 @@ impl Drain {
             HEARD.saturating_sub(known_for)
         };
         let (inventory, settings) = self.merged_inventory(&broker, now_ms).await?;
-        let now = Drained { unheard, ..self.contents(&broker, inventory, &settings, now_ms).await? };
-        Ok(broker.update_receipt(now, now_ms, self.is_for_shutdown).await)
+        Ok(Drained { unheard, ..self.contents(&broker, inventory, &settings, now_ms).await? })
     }
 
     async fn contents(

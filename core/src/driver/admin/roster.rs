@@ -1,7 +1,7 @@
 //! The roster: the brokers that belong to the fleet, and what each last held.
 //!
-//! Every broker stores a copy, and the newest entry of each store wins. Only administration reads it, so a stale roster
-//! cannot affect sends or consumers. Every step skips the brokers that fail.
+//! Every broker stores a copy, and the newest entry of each store wins. A service reads it only to decide on a warning, so a
+//! stale roster cannot affect sends or consumers. Every step skips the brokers that fail.
 
 mod entry;
 
@@ -17,8 +17,8 @@ use super::scope::join_all;
 use super::{Admin, Broker, KeySpace, lua, word, words};
 use crate::config::Endpoint;
 use crate::driver::client::{BrokerInfo, Error};
+use crate::key::ROSTER;
 
-const KEY: &str = "streaming:mq:roster";
 /// How late an announcement may be.
 const MARGIN: Duration = Duration::from_millis(200);
 /// Listeners treat a longer announced interval as this one.
@@ -84,7 +84,7 @@ impl Admin {
     ///
     /// The first error, if a broker that was ready did not store the entry. The other brokers have stored it.
     pub async fn update_roster(&self, namespace: Option<&str>, entry: &RosterEntry) -> Result<(), Error> {
-        let key = KeySpace { database: None, namespace: namespace.map(String::from) }.key(KEY);
+        let key = KeySpace { database: None, namespace: namespace.map(String::from) }.key(ROSTER);
         let now_ms = self.now_ms().await?;
         self.edit_roster(&key, |roster| {
             let known = roster.get(&entry.store_id);
@@ -134,7 +134,7 @@ impl Admin {
         self.edit_roster(&self.own_roster(), |roster| {
             let known = roster.get(&new.store_id).unwrap_or(&new);
             let entry = RosterEntry { address: new.address.clone(), ..known.departed(state, now_ms) };
-            ((known.state == RosterState::Drained) != is_drained).then_some(entry).into_iter().collect()
+            (is_drained || known.state == RosterState::Drained).then_some(entry).into_iter().collect()
         })
         .await
     }
@@ -163,7 +163,7 @@ impl Admin {
     }
 
     fn own_roster(&self) -> String {
-        KeySpace { database: None, namespace: self.client.namespace().map(String::from) }.key(KEY)
+        KeySpace { database: None, namespace: self.client.namespace().map(String::from) }.key(ROSTER)
     }
 
     async fn now_ms(&self) -> Result<u64, Error> {
@@ -173,6 +173,6 @@ impl Admin {
 
 impl Broker {
     pub(super) async fn roster(&self) -> Result<Roster, Error> {
-        self.read(words(["HGETALL", KEY]), Roster::parse).await
+        self.read(words(["HGETALL", ROSTER]), Roster::parse).await
     }
 }

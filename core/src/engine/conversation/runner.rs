@@ -564,8 +564,7 @@ fn is_turn_check(command: &Command) -> bool {
 }
 
 fn is_receipt_read(command: &Command) -> bool {
-    let is_receipt = |key: &[u8]| key.starts_with(b"streaming:mq:drained:");
-    matches!(command, Command::Raw(words) if matches!(&**words, [get, key] if get == "GET" && is_receipt(key)))
+    matches!(command, Command::Raw(words) if words.get(1).is_some_and(|key| key.ends_with(b"streaming:mq:roster")))
 }
 
 fn is_list_leave(command: &Command) -> bool {

@@ -7,11 +7,10 @@ use crate::driver::admin::RosterEntry;
 use crate::driver::admin::roster::{Roster, RosterState};
 use crate::driver::admin::snapshot::model::{BrokerSnapshot, BrokerState};
 use crate::driver::client::BrokerInfo;
+use crate::key::DRAINED_MS;
 
 /// A reading and a roster entry are timed by different hosts.
 const SKEW_MS: u64 = 2_000;
-/// How long a drained broker may stay in a fixed broker list after its server has stopped.
-const RETIRED_MS: u64 = 3_600_000;
 
 /// The roster at one time.
 pub(super) struct Members<'a> {
@@ -33,7 +32,7 @@ impl Members<'_> {
     /// Whether a drain has emptied a broker lately, and since it was last read.
     pub(super) fn is_retired(&self, broker: &BrokerSnapshot) -> bool {
         self.entry_of(broker).is_some_and(|entry| {
-            let is_recent = self.now_ms.saturating_sub(entry.counted_ms) < RETIRED_MS;
+            let is_recent = self.now_ms.saturating_sub(entry.counted_ms) < DRAINED_MS;
             let is_current = broker.counts.unprocessed == 0 || is_after_reading(entry, broker);
             entry.state == RosterState::Drained && is_recent && is_current
         })

@@ -67,9 +67,10 @@ impl Fleet {
                 .then(|| format!(", and held {}", count(entry.unprocessed, "unprocessed message")));
             tracing::warn!(
                 code = "broker_vanished",
-                "skipping missing broker {}: it is in the roster but is not announced{}; see `flota doctor`",
+                "skipping missing broker {}: it is in the roster but is not announced{}; see {}",
                 entry.address,
-                held.unwrap_or_default()
+                held.unwrap_or_default(),
+                crate::suggest::command("doctor", &[])
             );
         }
         Ok(())

@@ -2,28 +2,15 @@
 
 use std::sync::OnceLock;
 
-use crate::output::one_line;
+/// The connection flags of this command. A pasted command inherits the variables by itself.
+static FLAGS: OnceLock<Vec<String>> = OnceLock::new();
 
-/// The value of `--namespace`. A pasted command inherits `FLOTA_NAMESPACE` by itself.
-static NAMESPACE: OnceLock<String> = OnceLock::new();
-
-pub(crate) fn set_namespace(namespace: &str) {
-    NAMESPACE.get_or_init(|| namespace.into());
+pub(crate) fn set_flags(flags: impl Iterator<Item = String>) {
+    FLAGS.get_or_init(|| flags.collect());
 }
 
 /// `flota SUBCOMMAND NAMES` in backticks. `subcommand` may include flags.
 pub(crate) fn command(subcommand: &str, names: &[&str]) -> String {
-    let namespace = NAMESPACE.get().map(|name| format!(" --namespace={}", quote(name))).unwrap_or_default();
-    let words: String = names.iter().map(|name| format!(" {}", quote(name))).collect();
-    if names.iter().any(|name| name.starts_with('-')) {
-        format!("`flota {subcommand}{namespace} --{words}`")
-    } else {
-        format!("`flota {subcommand}{words}{namespace}`")
-    }
-}
-
-/// Quotes text as one word of a POSIX shell.
-fn quote(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/".contains(c));
-    if is_plain { text.into() } else { format!("'{}'", one_line(text).replace('\'', r"'\''")) }
+    let flags: Vec<&str> = FLAGS.get().into_iter().flatten().map(String::as_str).collect();
+    flota_core::text::command(subcommand, names, &flags)
 }

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use crate::fleet::Fleet;
 use crate::output::one_line;
+use crate::suggest;
 
 /// How long to search for a similar name. Listing all names scans every broker.
 const SEARCH: Duration = Duration::from_secs(1);
@@ -69,7 +70,7 @@ pub(crate) async fn find(fleet: &Fleet, topic: &str, group: Option<&str>) -> Opt
     };
     let group = group.filter(|group| !groups.iter().any(|known| known == group))?;
     let advice = suggestion(group, groups.iter().map(String::as_str));
-    let advice = advice.unwrap_or_else(|| format!("`flota groups {topic}` lists the groups"));
+    let advice = advice.unwrap_or_else(|| format!("{} lists the groups", suggest::command("groups", &[topic])));
     let subject = format!("group {group} of topic {topic} does not exist");
     Some(Unknown { code: "unknown_group", subject, advice })
 }
@@ -118,7 +119,7 @@ fn advice(name: &str, all: &[TopicSnapshot], kind: Option<TopicKind>) -> String 
         return format!("a {kind} has this name");
     }
     let names = all.iter().filter(|other| kind.is_none_or(|kind| other.kind == kind)).map(|other| other.name.as_str());
-    suggestion(name, names).unwrap_or_else(|| "`flota topics` lists the names".into())
+    suggestion(name, names).unwrap_or_else(|| format!("{} lists the names", suggest::command("topics", &[])))
 }
 
 /// Suggests the closest name that differs by letter case and at most one edit in three characters, or two in all.

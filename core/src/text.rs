@@ -8,6 +8,35 @@ use alloc::string::String;
 #[cfg(feature = "std")]
 pub use decoder::Decoder;
 
+/// Quotes text as one word of a POSIX shell. Text that cannot be pasted safely becomes a placeholder.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/,".contains(c);
+    if text.len() > 1_000 || text.contains(|c: char| c.is_control() || matches!(c, '`' | '\\')) {
+        "NAME".into()
+    } else if !text.is_empty() && text.chars().all(is_plain) {
+        text.into()
+    } else {
+        alloc::format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+/// `flota SUBCOMMAND NAMES FLAGS` in backticks, in a form that can be pasted. A flag is `--NAME` or `--NAME=VALUE`, unquoted.
+#[must_use]
+pub fn command(subcommand: &str, names: &[&str], flags: &[&str]) -> String {
+    let flag = |flag: &&str| match flag.split_once('=') {
+        Some((name, value)) => alloc::format!(" {name}={}", shell_word(value)),
+        None => alloc::format!(" {flag}"),
+    };
+    let flags: String = flags.iter().map(flag).collect();
+    let words: String = names.iter().flat_map(|name| [" ".into(), shell_word(name)]).collect();
+    if names.iter().any(|name| name.starts_with('-')) {
+        alloc::format!("`flota {subcommand}{flags} --{words}`")
+    } else {
+        alloc::format!("`flota {subcommand}{words}{flags}`")
+    }
+}
+
 /// A value without the white space, byte order mark and one pair of quotes around it. `docker run --env-file` keeps them all.
 #[must_use]
 pub fn unquoted(value: &str) -> &str {

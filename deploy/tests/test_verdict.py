@@ -1,4 +1,4 @@
-"""A drill on real servers: in each situation, the page, `flota doctor` and the alert rules must give the same verdict."""
+"""A drill on real servers: in each situation, the page, `flota doctor` and the alerts must give the same verdict."""
 
 import json
 import re
@@ -265,7 +265,9 @@ def deploy_gaps_of_a_list_queue(fleet):
 def a_long_job_that_is_renewed(fleet):
     fleet.old_messages("video", 1)
     fleet.start("consume", "video", "-g", "g", "--handler-timeout", "1h", "--exec", "sleep 600")
-    wait_for(lambda: redis(fleet.a, "XINFO", "GROUPS", "stream:topic:video:p:0") and holds(fleet.a, "video", 1), "no job")
+    wait_for(
+        lambda: redis(fleet.a, "XINFO", "GROUPS", "stream:topic:video:p:0") and holds(fleet.a, "video", 1), "no job"
+    )
 
 
 @situation("ok")

@@ -88,7 +88,7 @@ async fn is_in_roster(admin: &Admin, snapshot: &Snapshot) -> bool {
 }
 
 /// Adds what this process has observed of the announcements.
-async fn explain_no_broker(fleet: &Fleet, snapshot: &Snapshot, lines: &mut Vec<Line>) -> Result<(), Failure> {
+async fn explain_no_broker(fleet: &Fleet, snapshot: &Snapshot, lines: &mut [Line]) -> Result<(), Failure> {
     if let Some(line) = lines.iter_mut().find(|line| line.code == "no_broker" && snapshot.brokers.is_empty()) {
         let failure = fleet.no_broker_error(fleet.wait()).await?;
         line.message = failure.in_one_line();

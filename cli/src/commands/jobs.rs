@@ -137,7 +137,8 @@ async fn run_now(fleet: &Fleet, admin: &mut PartialAdmin, args: &JobsRunArgs) ->
     let missing = format!("no {what} in topic {topic} has the id {ids}");
     admin.require_all().map_err(|partial| partial.detail(format!("on the other brokers, {missing}")))?;
     Err(Failure::new("not_found", missing).hint(format!(
-        "`flota jobs {topic}` shows whether it is waiting or running; a blocking retry counts as running"
+        "{} shows whether it is waiting or running; a blocking retry counts as running",
+        crate::suggest::command("jobs", &[topic])
     )))
 }
 

@@ -10,6 +10,7 @@ use crate::args::{RosterArgs, RosterCommand};
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet, interruptible};
 use crate::output::{self, Cell, Style, Table, wall_ms};
+use crate::suggest;
 
 pub(crate) async fn run(args: &RosterArgs) -> Outcome {
     interruptible(async {
@@ -73,7 +74,7 @@ async fn add(admin: &Admin, namespace: Option<&str>, address: &Endpoint, json: b
     let Some((store_id, broker)) = broker.and_then(|broker| Some((broker.store_id.as_ref()?, broker))) else {
         let failure =
             Failure::new("roster", format!("cannot add {address}: it is not an available broker of this fleet"));
-        return Err(failure.hint("`flota doctor` lists the brokers"));
+        return Err(failure.hint(format!("{} lists the brokers", suggest::command("doctor", &[]))));
     };
     let mut entry = RosterEntry::new(store_id, address.clone(), snapshot.taken_ms);
     entry.unprocessed = broker.counts.unprocessed;
@@ -85,8 +86,10 @@ async fn remove(admin: &Admin, address: &Endpoint, json: bool) -> Result<(), Fai
     if admin.remove_from_roster(address).await.map_err(failure)? {
         return print_change(address, "removed", json);
     }
-    Err(Failure::new("roster", format!("the roster has no missing broker at {address}"))
-        .hint("`flota roster` lists the members; retire an available broker with `flota drain`"))
+    Err(Failure::new("roster", format!("the roster has no missing broker at {address}")).hint(format!(
+        "{} lists the members; an available broker leaves with a drain",
+        suggest::command("roster", &[])
+    )))
 }
 
 fn print_change(address: &Endpoint, event: &str, json: bool) -> Result<(), Failure> {

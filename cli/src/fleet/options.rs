@@ -21,6 +21,8 @@ type Override = (&'static str, &'static str, Option<String>);
 impl FleetArgs {
     /// Flags override `FLOTA_*` variables, which override the older names.
     pub(crate) fn options(&self) -> Result<Options, Failure> {
+        let namespace = self.connection.namespace.iter().map(|name| format!("--namespace={name}"));
+        crate::suggest::set_flags(namespace.chain(self.repeated()));
         self.options_in(|name| env::var(name).ok())
     }
 
@@ -82,7 +84,6 @@ impl ConnectionArgs {
         mut overrides: Vec<Override>,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Options, Failure> {
-        self.namespace.as_deref().into_iter().for_each(crate::suggest::set_namespace);
         let files = [&self.tls_ca, &self.tls_cert, &self.tls_key, &self.tls_server_name];
         let tls = self.tls || files.iter().any(|flag| flag.is_some());
         overrides.extend([

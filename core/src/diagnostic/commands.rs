@@ -1,19 +1,12 @@
 //! The `flota` commands that diagnostics suggest, in a form that can be pasted.
 
+#[cfg(feature = "std")]
 use alloc::format;
 use alloc::string::String;
 
 /// `flota SUBCOMMAND ARGUMENTS` in backticks.
 pub(crate) fn command(subcommand: &str, arguments: &[&str]) -> String {
-    let separator = if arguments.iter().any(|argument| argument.starts_with('-')) { " --" } else { "" };
-    let start = format!("`flota {subcommand}{separator}");
-    arguments.iter().fold(start, |line, argument| format!("{line} {}", quote(argument))) + "`"
-}
-
-/// Quotes text as one word of a POSIX shell.
-fn quote(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/".contains(c));
-    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    crate::text::command(subcommand, arguments, &[])
 }
 
 #[cfg(feature = "std")]
@@ -25,7 +18,7 @@ impl super::Diagnostic {
         let text = if self.code == "partitions_differ" { Some(&mut self.message) } else { self.remedy.as_mut() };
         if let Some(text) = text {
             if let Some(at) = end_of_flags(text) {
-                text.insert_str(at, &format!(" --namespace={}", quote(name)));
+                text.insert_str(at, &format!(" --namespace={}", crate::text::shell_word(name)));
             }
             let store = crate::key::STORE;
             *text = text.replace(&format!("`DEL {store}`"), &format!("`DEL {name}:{store}`"));

@@ -105,7 +105,7 @@ impl Doctor {
     /// is always added.
     #[must_use]
     pub fn command_flags(self, flags: impl IntoIterator<Item = String>) -> Self {
-        Self { commands: self.commands.with_flags(flags.into_iter()), ..self }
+        Self { commands: self.commands.with_flags(flags.into_iter().collect()), ..self }
     }
 
     /// Returns the findings for a snapshot of this fleet, most severe first. A healthy fleet has none above

@@ -138,7 +138,7 @@ impl Subject<'_> {
                 duration(sample.oldest_ms),
                 if group.retrying == 1 { "1 waits".into() } else { format!("{} wait", group.retrying) }
             );
-            let group = format!("--group={}", text::shell_word(&group.name));
+            let group = format!("--group={}", group.name);
             let jobs = self.commands.flota("jobs", &[&self.topic.name], &[&group, "--state=retrying"]);
             Finding::new(
                 Level::Warn,

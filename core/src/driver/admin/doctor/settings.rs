@@ -164,7 +164,7 @@ fn memory(snapshot: &Snapshot, broker: &BrokerSnapshot, commands: &Commands) -> 
         }
         None => "raise maxmemory".into(),
     } + ", or add a broker";
-    let prefix = format!("--prefix={}", text::shell_word(&snapshot.queue_prefix));
+    let prefix = format!("--prefix={}", snapshot.queue_prefix);
     let show =
         |kind, name| commands.flota("topics", &[name], (kind == TopicKind::Queue).then_some(&*prefix).as_slice());
     let (largest, hint) = match stored.filter(|(messages, _)| *messages > 0).max_by_key(|(messages, _)| *messages) {

@@ -1,11 +1,12 @@
 //! Formats the figures, names and commands in findings.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::driver::admin::{TopicKind, TopicSnapshot};
 use crate::name::is_name;
+pub(super) use crate::text::shell_word;
 
 /// The most characters of a name or a reason that a finding repeats.
 const MAX_QUOTED: usize = 200;
@@ -15,7 +16,7 @@ const MAX_QUOTED: usize = 200;
 pub(super) struct Commands {
     /// Without it, a pasted command could change a topic of the same name outside the namespace.
     namespace: Option<String>,
-    /// The flags that select the fleet, as shell words.
+    /// The flags that select the fleet.
     flags: Vec<String>,
 }
 
@@ -24,12 +25,8 @@ impl Commands {
         Self { namespace: namespace.map(String::from), flags: Vec::new() }
     }
 
-    pub(super) fn with_flags(self, flags: impl Iterator<Item = String>) -> Self {
-        let quote = |flag: String| match flag.split_once('=') {
-            Some((name, value)) => format!("{}={}", shell_word(name), shell_word(value)),
-            None => shell_word(&flag),
-        };
-        Self { flags: flags.map(quote).collect(), ..self }
+    pub(super) fn with_flags(self, flags: Vec<String>) -> Self {
+        Self { flags, ..self }
     }
 
     /// A key with its namespace, for a command that is run on the server.
@@ -41,31 +38,14 @@ impl Commands {
     pub(super) fn doctor_on(&self, address: &str) -> String {
         let finds_brokers = |flag: &String| ["--broker", "--discover"].iter().any(|name| flag.starts_with(name));
         let flags = self.flags.iter().filter(|flag| !finds_brokers(flag)).cloned().collect();
-        Self { flags, ..self.clone() }.flota("doctor", &[], &[&format!("--broker={}", shell_word(address))])
+        Self { flags, ..self.clone() }.flota("doctor", &[], &[&format!("--broker={address}")])
     }
 
     /// `flota SUBCOMMAND NAMES FLAGS` in backticks.
     pub(super) fn flota(&self, subcommand: &str, names: &[&str], flags: &[&str]) -> String {
-        let is_ambiguous = names.iter().any(|name| name.starts_with('-'));
-        let names: Vec<String> = names.iter().map(|name| shell_word(name)).collect();
-        let namespace = self.namespace.as_ref().map(|name| format!("--namespace={}", shell_word(name)));
-        let flags: Vec<String> =
-            flags.iter().map(ToString::to_string).chain(namespace).chain(self.flags.iter().cloned()).collect();
-        let arguments =
-            if is_ambiguous { [flags, ["--".into()].into(), names].concat() } else { [names, flags].concat() };
-        arguments.iter().fold(format!("`flota {subcommand}"), |line, argument| format!("{line} {argument}")) + "`"
-    }
-}
-
-/// Quotes text as one word of a POSIX shell. Text that cannot be pasted safely becomes a placeholder.
-pub(super) fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/,".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) && text.len() <= MAX_QUOTED {
-        text.into()
-    } else if text.len() > MAX_QUOTED || text.contains(|c: char| c.is_control() || matches!(c, '`' | '\\')) {
-        "NAME".into()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
+        let namespace = self.namespace.as_ref().map(|name| format!("--namespace={name}"));
+        let own = namespace.iter().chain(&self.flags).map(String::as_str);
+        crate::text::command(subcommand, names, &flags.iter().copied().chain(own).collect::<Vec<_>>())
     }
 }
 

@@ -1,6 +1,7 @@
 -- Samples the messages of one group and partition that have failed, whether they wait for a retry or are running again.
--- KEYS: the partition, its retry stream, and the retry bucket's items and bodies. ARGV: group, the most messages of each
--- kind, the most bytes to read. Reply: the number that have failed, the most failures of one, and the greatest age in ms.
+-- KEYS: the partition, its retry stream, and the retry bucket's items and bodies.
+-- ARGV: group, the most messages of each kind, the most bytes to read.
+-- Reply: the number that have failed, the most failures of one, and the greatest age in milliseconds.
 local now, budget, failed, most, oldest = now_ms(), tonumber(ARGV[3]), 0, 0, 0
 local function add(id, fields, deliveries)
   local f = {}

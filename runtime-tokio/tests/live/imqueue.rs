@@ -169,7 +169,8 @@ async fn flota_receives_every_message_from_an_imqueue_service() {
         within(mails.close(Duration::from_secs(1))).await.unwrap();
         for broker in &fleet.brokers {
             let left = broker.ask(&["KEYS", "*Flota*"]);
-            assert_eq!(left, [""; 0], "{options:?}");
+            assert_eq!(left, ["streaming:mq:list:imq:Flota:consumers:left"], "{options:?}");
+            assert_ne!(broker.text(&["PTTL", &left[0]]), "-1", "the record of the stop must expire");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Invariant 34: only messages and the metadata of their topics and groups stay on a broker without a TTL.
+//! Invariant 34: only messages and the metadata of the fleet, its topics and its groups stay on a broker without a TTL.
 
 use flota_core::key;
 
@@ -22,7 +22,7 @@ impl Oracle for Leftovers {
 fn is_lasting(key: &str) -> bool {
     // The last two prefixes hold list messages that are queued, in flight, delayed or rejected.
     let kinds = ["streaming:mq:topic:", "streaming:mq:retry:", "streaming:mq:delay:", "streaming:mq:list:", "imq:"];
-    [key::STORE, key::DRAINING].contains(&key)
+    [key::STORE, key::DRAINING, "streaming:mq:roster"].contains(&key)
         || key::parse_partition(key).is_some()
         || key::parse_retry_stream(key).is_some()
         || key::parse_dead_letters(key).is_some()

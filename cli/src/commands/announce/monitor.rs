@@ -18,6 +18,8 @@ use super::server::{Server, is_denied};
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// A count scans all keys. The pause after it is this many times as long, which limits the load on the server.
 const PAUSE_FACTOR: u32 = 200;
+/// Limits the pause for a small server, whose count was slow only because the host was busy. The roster has that count.
+const PAUSE_PER_KEY: Duration = Duration::from_millis(2);
 /// The longest time between two counts, in case one was slow because the server was stalled.
 const COUNT_INTERVAL_MAX: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_secs(1);
@@ -92,7 +94,9 @@ impl Counter {
                 }
                 Err(failure) => tracing::debug!("cannot count messages: {}", failure.in_one_line()),
             }
-            let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(COUNT_INTERVAL, COUNT_INTERVAL_MAX);
+            let by_time = begun.elapsed() * PAUSE_FACTOR;
+            let by_size = self.server.keys().await.map_or(by_time, |keys| PAUSE_PER_KEY * keys);
+            let pause = by_time.min(by_size).clamp(COUNT_INTERVAL, COUNT_INTERVAL_MAX);
             if timeout(pause, self.server.until_ready(false)).await.is_ok() {
                 // A connection that is merely reset, or closed for being idle, is back by then.
                 if timeout(RETRY, self.server.until_ready(true)).await.is_err() {

@@ -109,6 +109,14 @@ impl Server {
         Ok(contents)
     }
 
+    /// The number of keys in all databases. `None` if `INFO` is denied.
+    pub(super) async fn keys(&self) -> Option<u32> {
+        let server = self.own.fleet().first()?.id;
+        let info = self.own.command(server, Command::Raw(["INFO".into(), "keyspace".into()].into())).await.ok()?;
+        let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse().ok();
+        Some(info.view().as_str()?.lines().filter_map(keys).fold(0, u32::saturating_add))
+    }
+
     pub(super) fn roster_entries(&self) -> watch::Receiver<Entries> {
         self.entries.subscribe()
     }

@@ -81,6 +81,6 @@ fn vanished(entry: &RosterEntry, cause: &str) -> BrokerSnapshot {
     let mut broker = BrokerSnapshot::at(entry.address.clone());
     (broker.state, broker.cause) = (BrokerState::Vanished, Some(format!("{cause}{held}")));
     (broker.store_id, broker.read_ms) = (Some(entry.store_id.clone()), Some(entry.counted_ms));
-    broker.counts.unprocessed = entry.unprocessed;
+    (broker.counts.length, broker.counts.unprocessed) = (entry.unprocessed, entry.unprocessed);
     broker
 }

@@ -42,3 +42,21 @@ test('a frozen broker, full memory, a poison message and an abandoned group each
   await page.locator('nav').getByRole('link', { name: 'Brokers' }).click();
   await becomes(() => column(page, 'Brokers', 'State'), ['Ready', 'Ready', 'Memory full']);
 });
+
+test('an unread list queue, a failing group and an unserved call are named, and link to what exists', async (t) => {
+  const lab = new Lab(t);
+  await lab.broker();
+  lab.run(['push', 'mail'], lines(3));
+  lab.run(['send', 'payments', 'poison']);
+  lab.start(['consume', 'payments', '-g', 'charge', '--max-deliveries', '1000', '--exec', 'exit 1']);
+  lab.start(['call', 'pricing', 'hello', '--timeout', '80s']);
+
+  const page = await lab.open(browser, (await lab.dash()).url);
+  await becomes(() => column(page, 'Topics', 'State'), ['No consumers', 'Failing']);
+  await page.getByRole('heading', { name: 'Messages are stuck in 2 queues' }).waitFor();
+  const call = page.locator('[data-code="service_unanswered"]');
+  assert.match(await call.textContent(), /pricing has 1 unanswered request/);
+  assert.equal(await call.getByRole('link').count(), 0);
+  await page.locator('[data-code="no_consumers"]').getByRole('link', { name: 'View topic' }).click();
+  await page.getByRole('heading', { name: 'mail' }).waitFor();
+});

@@ -94,7 +94,7 @@ tests:
       - eval_time: 6m
         alertname: FlotaBacklogOld
         exp_alerts:
-          - exp_labels: {severity: warning, code: group_behind, level: warn, topic: orders, group: billing}
+          - exp_labels: {severity: warning, level: warn, topic: orders, group: billing}
             exp_annotations:
               summary: "The consumers of orders/billing do not finish its messages in time"
               action: "Run `flota doctor` for the cause, and `flota jobs` for the messages"

@@ -63,7 +63,10 @@ groups:
           summary: Broker {{ $labels.broker }} uses 80% or more of its connections
           action: Raise maxclients and the server's limit on open files. Adding a broker does not help
       - alert: FlotaBacklogOld
-        expr: flota_doctor_findings{level!="info", code=~"group_behind|group_stalled|retries_failing|old_pending"}
+        # A broken worker causes these findings in turn, which must not restart the delay.
+        expr: >-
+          max without (code)
+          (flota_doctor_findings{level!="info", code=~"group_behind|group_stalled|retries_failing|old_pending"})
         for: 5m
         labels: *by-level
         annotations:

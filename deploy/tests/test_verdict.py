@@ -17,6 +17,7 @@ SAFE = ("--appendonly", "yes", "--maxmemory", "256mb", "--repl-diskless-sync-del
 HOUR = 3600
 # A busy machine can cause these findings in any situation.
 NOISE = {"broker_slow", "clock_skew"}
+BACKLOG_OLD = {"group_behind", "group_stalled", "retries_failing"}
 SITUATIONS = []
 _ports = threading.Lock()
 
@@ -141,6 +142,12 @@ def a_frozen_worker(fleet):
     worker = fleet.start("consume", "orders", "-g", "g", "--concurrency", 1, "--exec", "sleep 20")
     wait_for(lambda: not holds(fleet.a, "orders", 0), "no job has started")
     worker.popen.send_signal(signal.SIGSTOP)
+
+
+@situation("warn", "group_stalled")
+def a_worker_whose_command_is_missing(fleet):
+    fleet.old_messages("orders", 40, age=120)
+    fleet.start("consume", "orders", "-g", "g", "--exec", "/nonexistent/handler")
 
 
 @situation("warn", "group_behind")
@@ -316,6 +323,22 @@ def a_finished_failover(fleet):
     wait_for(lambda: "state=online" in redis(replica, "INFO", "replication"), "the old primary is no replica")
 
 
+@situation("ok", fleets=DISCOVERED)
+def an_old_primary_that_returned_before_its_demotion(fleet):
+    replica = fleet.replica()
+    fleet.announce(replica)
+    fleet.run("send", "orders", "--delay", "1d", "--replicas", 1, on=fleet.a, lines=6)
+    fleet.watch()
+    # A promoted replica with another replication id is not known as the successor, so both servers are read.
+    redis(replica, "REPLICAOF", "NO", "ONE")
+    with _ports:
+        redis(replica, "REPLICAOF", "127.0.0.1", free_port())
+    redis(replica, "REPLICAOF", "NO", "ONE")
+    wait_for(lambda: len(fleet.overview()["brokers"]) == 3, "the page lacks the new primary")
+    redis(fleet.a, "REPLICAOF", *replica)
+    wait_for(lambda: "link_status:up" in redis(fleet.a, "INFO", "replication"), "the old primary is no replica")
+
+
 def serious(findings):
     return {(it["level"], it["code"]) for it in findings if it["level"] != "info" and it["code"] not in NOISE}
 
@@ -366,7 +389,10 @@ class VerdictTest(support.TestCase):
             self.assertEqual(view["verdict"]["level"], verdict({finding["level"] for finding in view["findings"]}))
             alerts = [labels for labels, _ in self.prometheus.query(f'ALERTS{{instance="{fleet.page}"}}')]
             severities = {"critical": "error", "warning": "warn"}
-            seen["alerts"] = serious({"level": severities[it["severity"]], "code": it.get("code")} for it in alerts)
+            # One alert covers several codes, and does not tell which.
+            named = {"FlotaBacklogOld": next(iter(codes & BACKLOG_OLD), "any")}
+            found = [(severities[it["severity"]], named.get(it["alertname"], it.get("code"))) for it in alerts]
+            seen["alerts"] = serious({"level": level, "code": code} for level, code in found)
             seen["page"] = serious(view["findings"])
             if level == "ok" or seen["page"] == wanted:
                 seen["doctor"] = serious(self.doctor(fleet))
@@ -374,7 +400,8 @@ class VerdictTest(support.TestCase):
 
         if level == "ok":
             # The first reading cannot show that a backlog is shrinking, and Prometheus evaluates after it has scraped.
-            wait_for(lambda: not self.prometheus.query(f'ALERTS{{instance="{fleet.page}", code="group_behind"}}'), "")
+            earlier = f'ALERTS{{instance="{fleet.page}", code=~"|duplicate_store|replica_missing"}}'
+            wait_for(lambda: not self.prometheus.query(earlier), "an alert from the set-up has not ended")
             for _ in range(3):
                 self.assertTrue(agree(), seen)
                 time.sleep(1)

@@ -18,8 +18,9 @@ use crate::output::{self, Style};
 
 /// The default of `--wait`: enough for two announcements, or for a connection attempt to time out.
 const WAIT: Duration = Duration::from_secs(3);
-/// How long a backlog is watched to see whether it shrinks.
-const SECOND_LOOK: Duration = Duration::from_secs(2);
+/// How often a late backlog is read again, to see whether it shrinks.
+const MORE_LOOKS: u32 = 3;
+const BETWEEN_LOOKS: Duration = Duration::from_secs(2);
 
 /// A finding, as `--json` writes it.
 #[derive(Clone, Debug, Serialize)]
@@ -61,8 +62,11 @@ async fn examine(args: &DoctorArgs) -> Outcome {
     }
     let mut snapshot = monitor.refresh().await.map_err(internal)?;
     let mut findings = doctor.examine(&snapshot).await;
-    if findings.iter().any(|finding| finding.code() == "group_behind") {
-        sleep(SECOND_LOOK).await;
+    for _ in 0..MORE_LOOKS {
+        if !findings.iter().any(|finding| finding.code() == "group_behind" && finding.level() > Level::Info) {
+            break;
+        }
+        sleep(BETWEEN_LOOKS).await;
         snapshot = monitor.refresh().await.map_err(internal)?;
         findings = doctor.examine(&snapshot).await;
     }

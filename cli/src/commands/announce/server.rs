@@ -148,9 +148,14 @@ impl Server {
     }
 }
 
-/// The entry for the namespace of `client`. `None` if the server has no store id there.
+/// The entry for the namespace of `client`. `None` if the server is a replica, or has no store id there.
 async fn roster_entry(client: &Client, contents: &Drained, counted_ms: u64) -> Option<RosterEntry> {
     let server = client.fleet().first()?.clone();
+    // `REPLICAOF` leaves this connection open, and the entry now belongs to the new primary.
+    let role = client.command(server.id, Command::Raw(["INFO".into(), "replication".into()].into())).await;
+    if role.is_ok_and(|info| info.view().as_str().is_some_and(|info| info.contains("role:slave"))) {
+        return None;
+    }
     let store = client.command(server.id, Command::ReadStore).await.ok()?;
     let entry = RosterEntry::new(store.view().as_str()?, server.address, counted_ms);
     let mark = client.command(server.id, Command::Raw(["GET".into(), key::DRAINING.into()].into())).await.ok()?;

@@ -175,6 +175,8 @@ fn headline(reading: &Reading, history: &History) -> String {
         format!("Messages are stuck in {}", count(stuck, if has_groups_only { "group" } else { "queue" }))
     } else if unanswered > 0 {
         format!("Calls go unanswered in {}", count(unanswered, "service"))
+    } else if Verdict::level(reading) == "error" {
+        "The fleet needs attention".into()
     } else if fleet.consume_rate().is_some_and(|rate| rate > 0.0) {
         "Messages are flowing".into()
     } else if snapshot.topics.iter().any(|it| State::of_topic(it, history).flow > Flow::Waiting) {

@@ -366,13 +366,23 @@ impl Broker {
 
     /// The name and idle seconds of each connection. `None` if `CLIENT LIST` is denied, as it is by `-@dangerous`.
     pub(super) async fn connections(&self) -> Result<Option<Vec<(String, u32)>>, Error> {
+        let all = self.connections_with_age().await?;
+        Ok(all.map(|all| all.into_iter().map(|(name, idle_s, _)| (name, idle_s)).collect()))
+    }
+
+    /// Like [`connections`](Self::connections), with the age of each in seconds.
+    pub(super) async fn connections_with_age(&self) -> Result<Option<Vec<(String, u32, u32)>>, Error> {
         let reply = match self.admin.client.command(self.info.id, words(["CLIENT", "LIST"])).await {
             Err(Error::Op(crate::op::OpError::Refused(_))) => return Ok(None),
             other => other?,
         };
         let connection = |line: &str| {
             let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
-            Some((field("name=")?.into(), field("idle=")?.parse().ok()?))
+            Some((
+                field("name=")?.into(),
+                field("idle=")?.parse().ok()?,
+                field("age=").and_then(|age| age.parse().ok()).unwrap_or(0),
+            ))
         };
         Ok(Some(reply.view().as_str().unwrap_or_default().lines().filter_map(connection).collect()))
     }

@@ -135,11 +135,14 @@ fn vanished(broker: &BrokerSnapshot, now_ms: u64, commands: &Commands) -> Findin
             format!("the broker vanished with {}, counted {age} ago", count(left, "unprocessed message")),
         ),
     };
+    let forget = match broker.is_in_roster {
+        true => format!("run {}", commands.flota("roster remove", &[&address], &[])),
+        false => "dismiss it on the dashboard".into(),
+    };
     let hint = format!(
         "start the server with its data and its announcer; {} shows its error. If it is gone for good, send its messages \
-         again and run {}",
-        commands.doctor_on(&address),
-        commands.flota("roster remove", &[&address], &[])
+         again and {forget}",
+        commands.doctor_on(&address)
     );
     Finding::new(level, "broker_vanished", format!("{message} ({cause})"), hint)
 }

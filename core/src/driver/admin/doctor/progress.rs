@@ -16,6 +16,7 @@ use crate::driver::admin::snapshot::Requests;
 use crate::driver::admin::{
     ConsumerStatus, GroupSnapshot, GroupState, ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
+use crate::script::FREE;
 
 /// Consumers that have been silent for less than this may be between two deploys.
 pub(super) const DEPLOY_MS: u64 = 30_000;
@@ -25,6 +26,8 @@ const WAIT_MS: u64 = 60_000;
 const BEHIND_MS: u64 = 300_000;
 /// Work that nothing has taken for this long is an error. The brokers remember a stopped consumer for as long.
 const BLOCKED_MS: u64 = 900_000;
+/// An idle consumer claims a released message well within this time.
+const HANDOVER_MS: u64 = 3_000;
 /// The default timeout of a call.
 const CALL_MS: u64 = 10_000;
 /// A message that has failed this often is unlikely to succeed.
@@ -116,13 +119,17 @@ impl Subject<'_> {
             (Some(silent_ms @ DEPLOY_MS..), _) => {
                 (level(waited_ms, Some(silent_ms)), format!("have been silent for {}", duration(silent_ms)))
             }
+            // A worker whose command cannot start releases each message that it takes.
+            _ if !is_holding && group.is_established && is_refusing(group) => {
+                (level(waited_ms, None).min(Level::Warn), "release messages without handling them".into())
+            }
             (_, Some(idle_ms)) if !is_holding => {
                 (level(waited_ms, Some(idle_ms)).min(Level::Warn), format!("have taken none for {}", duration(idle_ms)))
             }
             _ => return None,
         };
         let message = format!("{} has {}, and its consumers {state}", self.describe(group), backlog(group));
-        let hint = format!("check their logs and /readyz, and restart them; {} lists them", self.groups_command());
+        let hint = format!("check their logs, /readyz and rate limit; {} lists them", self.groups_command());
         (level > Level::Info).then(|| Finding::new(level, "group_stalled", message, hint))
     }
 
@@ -139,12 +146,12 @@ impl Subject<'_> {
                 if group.retrying == 1 { "1 waits".into() } else { format!("{} wait", group.retrying) }
             );
             let group = format!("--group={}", group.name);
-            let jobs = self.commands.flota("jobs", &[&self.topic.name], &[&group, "--state=retrying"]);
+            let jobs = self.commands.flota("jobs", &[&self.topic.name], &[&group]);
             Finding::new(
                 Level::Warn,
                 "retries_failing",
                 message,
-                format!("read the errors with {jobs}, and fix the handler"),
+                format!("fix the handler; {jobs} and the consumers' logs show the errors"),
             )
         })
     }
@@ -264,6 +271,12 @@ pub(super) fn service(name: &str, requests: &Requests) -> Option<Finding> {
     let (waiting, age) = (count(requests.waiting, "unanswered request"), duration(requests.oldest_ms));
     let message = format!("service {} has {waiting} (the oldest is {age} old) and {state}", text::name(name));
     Some(Finding::new(level, "service_unanswered", message, hint).of_service(name, requests.waiting))
+}
+
+/// Whether released messages wait beside others, or for longer than an idle consumer needs to claim them.
+fn is_refusing(group: &GroupSnapshot) -> bool {
+    let mut released = group.consumers.iter().filter(|consumer| consumer.name == FREE && consumer.pending > 0);
+    released.any(|free| group.lag > 0 || free.idle_ms >= Some(HANDOVER_MS))
 }
 
 fn holds(shard: &ShardSnapshot, group: &GroupSnapshot) -> bool {

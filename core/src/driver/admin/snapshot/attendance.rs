@@ -20,13 +20,15 @@ use crate::reply::Reply;
 const STOP_RECORD_MS: u64 = 900_000;
 /// How far `list_heartbeat.lua` sets a consumer's deadline ahead.
 const HEARTBEAT_MS: u64 = 30_000;
+/// A consumer with a younger connection may still be starting.
+const STARTING_S: u32 = 10;
 const IN_FLIGHT: usize = 32;
 
 impl Reader {
     /// Adds the connected consumers and the attendance of each group to `shards`, which are sorted by name.
     pub(super) async fn add_consumers(&self, shards: &mut [Shard]) -> Result<(), Error> {
         let connections = self.connections().await?;
-        for (name, idle_ms) in connections.iter() {
+        for (name, (idle_ms, age_s)) in connections.iter() {
             let Some((consumer, topic, group)) = parse_reader_name(name) else { continue };
             let Ok(at) = shards.binary_search_by(|shard| shard.name.as_str().cmp(topic)) else { continue };
             let connected = ConsumerStatus { name: consumer.into(), connected: 1, ..ConsumerStatus::default() };
@@ -34,7 +36,8 @@ impl Reader {
             // A busy consumer does not read, but its process keeps the command connection alive.
             let process =
                 consumer.rsplit_once('.').and_then(|(process, _)| connections.get(&format!("flota.{process}")));
-            shards[at].attend(group, process.map_or(*idle_ms, |process_ms| *process_ms.min(idle_ms)));
+            shards[at].attend(group, process.map_or(*idle_ms, |(process_ms, _)| *process_ms.min(idle_ms)));
+            shards[at].established.extend((*age_s >= STARTING_S).then(|| group.into()));
         }
         let mut unattended: Vec<(usize, String)> = Vec::new();
         for (at, shard) in shards.iter().enumerate() {
@@ -66,7 +69,7 @@ impl Reader {
         let (connections, reader) = (self.connections().await?, format!("{queue}:reader:"));
         let readers = connections.range(reader.clone()..).take_while(|(name, _)| name.starts_with(&reader));
         let stopped = self.stopped_ms(format!("{registry}:left")).await?;
-        Ok(readers.map(|(_, idle_ms)| *idle_ms).chain(heartbeat).chain(stopped).min())
+        Ok(readers.map(|(_, (idle_ms, _))| *idle_ms).chain(heartbeat).chain(stopped).min())
     }
 
     /// The age of a record that a consumer has stopped.

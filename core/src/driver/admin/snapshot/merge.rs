@@ -32,6 +32,7 @@ fn topic(kind: TopicKind, name: String, mut shards: Vec<Shard>, is_partial: bool
     topic.overdue_ms = shards.iter().map(|shard| shard.overdue_ms).max().unwrap_or(0);
     topic.ungrouped_ms = shards.iter().flat_map(|shard| shard.first_entries.values()).map(|it| it.1).max().unwrap_or(0);
     for group in &mut topic.groups {
+        group.is_established = shards.iter().any(|shard| shard.established.contains(&group.name));
         let reads = group.consumers.iter().filter(|it| it.name != "@drain").filter_map(|consumer| consumer.idle_ms);
         group.attended_ms =
             shards.iter().filter_map(|shard| shard.attended.get(&group.name).copied()).chain(reads).min();
@@ -110,6 +111,7 @@ impl GroupSnapshot {
             consumers: Vec::new(),
             undelivered_ms: 0,
             attended_ms: None,
+            is_established: false,
         }
     }
 

@@ -80,6 +80,7 @@ pub struct BrokerSnapshot {
     pub send_rate: Option<f64>,
     /// Whether the broker is unavailable because it was stopped after a drain.
     pub(in crate::driver::admin) is_retired: bool,
+    pub(in crate::driver::admin) is_in_roster: bool,
 }
 
 /// The state of a [`BrokerSnapshot`].
@@ -237,6 +238,8 @@ pub struct GroupSnapshot {
     pub(in crate::driver::admin) undelivered_ms: u64,
     /// The time since a consumer last showed that it runs, if the brokers have a record of it.
     pub(in crate::driver::admin) attended_ms: Option<u64>,
+    /// Whether a connected consumer has finished starting.
+    pub(in crate::driver::admin) is_established: bool,
 }
 
 /// The part of a topic that one broker holds.

@@ -118,6 +118,10 @@ impl Monitor {
             self.scans.extend(scan.map(|scan| (reading.broker.id, scan)));
             readings.push(reading);
         }
+        // A replica counts only as a sign that its primary is missing.
+        let served = readings.iter().filter(|it| it.broker.state.was_read()).map(|it| it.broker.store_id.clone());
+        let served: Vec<_> = served.collect();
+        readings.retain(|it| !it.broker.is_replica() || !served.contains(&it.broker.store_id));
         drop(self.admin.take_coverage());
         let took = self.admin.client.now().await?.mono.since(began.mono);
         let mut snapshot = Snapshot { taken_ms: began.wall.0.try_into().unwrap_or(0), took, ..Snapshot::default() };
@@ -161,7 +165,7 @@ impl Monitor {
         }
         let broker = Broker { admin: self.admin.clone(), info: info.clone() };
         match self.read_broker(&broker, &mut reading, &mut scan).await {
-            Ok(()) => reading.broker.read_ms = now.wall.0.try_into().ok(),
+            Ok(()) => reading.broker.read_ms = now.wall.0.try_into().ok().filter(|_| reading.broker.state.was_read()),
             Err(Error::Stopped) => return Err(Error::Stopped),
             Err(error) => {
                 (reading.broker.state, reading.broker.cause) = (BrokerState::Unavailable, Some(cause(&error)));
@@ -173,6 +177,11 @@ impl Monitor {
 
     async fn read_broker(&self, broker: &Broker, reading: &mut Reading, scan: &mut Option<Scan>) -> Result<(), Error> {
         let reader = reading.broker.read_server(broker).await?.counting_added(self.is_repeated);
+        if reading.broker.is_replica() {
+            (reading.broker.state, reading.broker.cause) =
+                (BrokerState::Unavailable, Some("it has become a replica".into()));
+            return Ok(());
+        }
         let current = match scan.take() {
             Some(earlier) if earlier.expires > reading.at => earlier,
             earlier => self.scan(broker, earlier).await?,

@@ -25,6 +25,9 @@ const TOPICS_IN_FLIGHT: usize = 32;
 /// Streams per run of `added.lua`, which copies two entries of each.
 const STREAMS_PER_SCRIPT: usize = 16;
 
+/// By name, the idle milliseconds and the age in seconds of the connection that was active last.
+type Connections = BTreeMap<String, (u64, u32)>;
+
 #[derive(Debug)]
 pub(in crate::driver::admin) struct Reader {
     broker: Broker,
@@ -32,7 +35,7 @@ pub(in crate::driver::admin) struct Reader {
     now_ms: u64,
     counts_added: bool,
     denied: Mutex<BTreeSet<String>>,
-    connections: Mutex<Option<Arc<BTreeMap<String, u64>>>>,
+    connections: Mutex<Option<Arc<Connections>>>,
 }
 
 impl Reader {
@@ -70,18 +73,19 @@ impl Reader {
         Ok(shards)
     }
 
-    /// The shortest idle time in milliseconds for each connection name. Empty if `CLIENT LIST` is denied.
-    pub(super) async fn connections(&self) -> Result<Arc<BTreeMap<String, u64>>, Error> {
+    /// Empty if `CLIENT LIST` is denied.
+    pub(super) async fn connections(&self) -> Result<Arc<Connections>, Error> {
         if let Some(known) = self.connections.lock().clone() {
             return Ok(known);
         }
-        let mut listed = self.broker.connections().await?.unwrap_or_else(|| {
+        let mut listed = self.broker.connections_with_age().await?.unwrap_or_else(|| {
             self.denied.lock().insert("CLIENT LIST".into());
             Vec::new()
         });
         // Of several values with one name, a map keeps the last.
-        listed.sort_by_key(|(_, idle_s)| core::cmp::Reverse(*idle_s));
-        let by_name = listed.into_iter().map(|(name, idle_s)| (name, u64::from(idle_s) * 1_000)).collect();
+        listed.sort_by_key(|(_, idle_s, _)| core::cmp::Reverse(*idle_s));
+        let by_name =
+            listed.into_iter().map(|(name, idle_s, age_s)| (name, (u64::from(idle_s) * 1_000, age_s))).collect();
         Ok(Arc::clone(self.connections.lock().insert(Arc::new(by_name))))
     }
 

@@ -43,6 +43,7 @@ impl BrokerSnapshot {
             counts: Counts::default(),
             send_rate: None,
             is_retired: false,
+            is_in_roster: false,
         }
     }
 
@@ -70,6 +71,11 @@ impl BrokerSnapshot {
             false => BrokerState::Ready,
         };
         Ok(reader)
+    }
+
+    /// Whether the server is a replica. `REPLICAOF` leaves the connections of a demoted primary open.
+    pub(super) fn is_replica(&self) -> bool {
+        self.info.get("role").is_some_and(|role| role == "slave")
     }
 
     /// Measures latency and clock offset by the fastest of three `TIME` commands, and returns the broker's time.

@@ -1,6 +1,6 @@
 //! [`Shard`]: everything that was read about one topic on one broker.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -31,6 +31,8 @@ pub(super) struct Shard {
     pub(super) overdue_ms: u64,
     /// By group, the milliseconds since a connection or a stopping consumer showed that the group runs.
     pub(super) attended: BTreeMap<String, u64>,
+    /// The groups with a connected consumer that has finished starting.
+    pub(super) established: BTreeSet<String>,
 }
 
 /// The members of a sorted set whose scores are due times.
@@ -56,6 +58,7 @@ impl Shard {
             first_entries: BTreeMap::new(),
             overdue_ms: 0,
             attended: BTreeMap::new(),
+            established: BTreeSet::new(),
         }
     }
 

@@ -65,7 +65,14 @@ impl KnownBrokers {
             };
             self.known.push(known);
         }
-        let vanished = earlier.into_iter().filter(|known| known.broker.counts.unprocessed > 0).take(MAX_VANISHED);
+        // Around a failover, two servers have one store.
+        let is_read = |id: &String| {
+            readings.iter().any(|it| it.broker.state.was_read() && it.broker.store_id.as_ref() == Some(id))
+        };
+        earlier.retain(|known| {
+            known.broker.counts.unprocessed > 0 && !known.broker.store_id.as_ref().is_some_and(is_read)
+        });
+        let vanished = earlier.into_iter().take(MAX_VANISHED);
         self.known.extend(vanished.map(|known| known.vanished(readings)));
         rates
     }
@@ -82,7 +89,8 @@ impl KnownBrokers {
             } else if let Some(store_id) = known.broker.store_id.as_ref().filter(|_| known.broker.state.was_read()) {
                 self.forgotten.remove(store_id);
             }
-            let mut broker = BrokerSnapshot { is_retired, ..known.broker.clone() };
+            let mut broker =
+                BrokerSnapshot { is_retired, is_in_roster: members.lists(&known.broker), ..known.broker.clone() };
             if is_unavailable {
                 members.fill_in(&mut broker);
             }

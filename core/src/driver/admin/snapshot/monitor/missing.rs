@@ -29,6 +29,10 @@ impl Members<'_> {
         })
     }
 
+    pub(super) fn lists(&self, broker: &BrokerSnapshot) -> bool {
+        self.entry_of(broker).is_some_and(|entry| !entry.state.has_departed() && entry.address == broker.address)
+    }
+
     /// Whether a drain has emptied a broker lately, and since it was last read.
     pub(super) fn is_retired(&self, broker: &BrokerSnapshot) -> bool {
         self.entry_of(broker).is_some_and(|entry| {
@@ -80,6 +84,7 @@ fn vanished(entry: &RosterEntry, cause: &str) -> BrokerSnapshot {
     let held = if entry.contents.is_empty() { String::new() } else { format!("; it held {}", entry.contents) };
     let mut broker = BrokerSnapshot::at(entry.address.clone());
     (broker.state, broker.cause) = (BrokerState::Vanished, Some(format!("{cause}{held}")));
+    broker.is_in_roster = true;
     (broker.store_id, broker.read_ms) = (Some(entry.store_id.clone()), Some(entry.counted_ms));
     (broker.counts.length, broker.counts.unprocessed) = (entry.unprocessed, entry.unprocessed);
     broker

@@ -164,4 +164,5 @@ class MonitoringTest(support.TestCase):
         prometheus = Prometheus(self, self.start_dash([broker]))
         prometheus.expect("count(flota_topic_length)", 2000)
         prometheus.expect("flota_snapshot_omitted", 1, 10)
-        self.assertEqual([(labels["group"], lag) for labels, lag in prometheus.query("flota_group_lag")], [(odd, 2)])
+        lags = [(labels["group"], lag) for labels, lag in prometheus.query("flota_group_lag")]
+        self.assertEqual(lags, [(odd.replace("\n", "\\u{a}"), 2)])

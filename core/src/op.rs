@@ -188,7 +188,7 @@ impl fmt::Display for PartitionsDiffer {
         let Self { topic, broker, ours, theirs } = self;
         write!(f, "topic {topic} has {theirs} partitions on {broker}, but this service declares {ours}: ")?;
         if ours > theirs {
-            let grow = crate::diagnostic::command("topic grow", &[topic, &alloc::format!("{ours}")]);
+            let grow = crate::text::command("topic grow", &[topic, &alloc::format!("{ours}")], &[]);
             write!(f, "declare {theirs}, omit the count, or run {grow} first")
         } else {
             write!(f, "declare {theirs} or omit the count; a topic cannot shrink")

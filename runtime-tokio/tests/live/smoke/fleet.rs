@@ -118,7 +118,9 @@ impl Checked {
         while let Some(diagnostic) = within(self.diagnostics.next()).await {
             // The test servers have no persistence.
             let is_expected = diagnostic.code() == "risky_setting" || expected.contains(&diagnostic.code());
-            assert!(diagnostic.level() < Level::Warn || is_expected, "{diagnostic:?}");
+            // On a busy machine, a server can really be slow.
+            let is_load = diagnostic.code() == "broker_slow" && !flota_test_support::checks_timing();
+            assert!(diagnostic.level() < Level::Warn || is_expected || is_load, "{diagnostic:?}");
             seen.push(format!("{} {diagnostic}", diagnostic.code()));
         }
         let lost = seen.iter().filter(|line| line.starts_with("broker_unready")).count();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use flota_benches::allocations::{CountingAllocator, count, held_bytes};
 use flota_benches::announcements::{Listener, SENDER, USUAL, drain};
 use flota_benches::world::{START, World, read_reply};
-use flota_core::announce::Reject;
+use flota_core::announce::InvalidDatagram;
 use flota_core::config::Config;
 use flota_core::driver::resp::{Limits, Scan};
 use flota_core::engine::{Engine, Incarnation};
@@ -40,7 +40,7 @@ fn refused() -> Vec<(Vec<u8>, usize)> {
         with("imq-broker", GUID, "up\t10.0.4.12:0\t1"),
         with("imq-broker", GUID, "up\t10.0.4.12:6379\tsoon"),
     ];
-    assert_eq!(malformed.len(), Reject::ALL.len());
+    assert_eq!(malformed.len(), InvalidDatagram::ALL.len());
     let mut all: Vec<_> = malformed.into_iter().zip(0..).collect();
     let first = all.len();
     for (datagram, counter) in [

@@ -8,7 +8,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flota_core::announce::Reject;
+use flota_core::announce::InvalidDatagram;
 use flota_core::config::Config;
 use flota_core::diagnostic::SignatureRefusals;
 use flota_core::id::BrokerId;
@@ -288,7 +288,7 @@ fn datagram_summary(stats: &Stats, refusals: &[SignatureRefusals]) -> String {
     let mut parts = Vec::new();
     let malformed: u64 = stats.malformed.iter().sum();
     if malformed > 0 {
-        let reasons = Reject::ALL.iter().zip(&stats.malformed).filter(|(_, count)| **count > 0);
+        let reasons = InvalidDatagram::ALL.iter().zip(&stats.malformed).filter(|(_, count)| **count > 0);
         let reasons: Vec<String> = reasons.map(|(reject, count)| format!("{count} {reject}")).collect();
         parts.push(format!("{malformed} malformed ({})", reasons.join(", ")));
     }
@@ -365,8 +365,8 @@ mod tests {
     #[test]
     fn the_datagram_summary_counts_rejections_by_reason() {
         let mut stats = Stats { datagrams: 5, other_name: 2, ..Stats::default() };
-        stats.malformed[Reject::TooLong.index()] = 1;
-        stats.malformed[Reject::BadGuid.index()] = 2;
+        stats.malformed[InvalidDatagram::TooLong.index()] = 1;
+        stats.malformed[InvalidDatagram::BadGuid.index()] = 2;
         assert_eq!(
             datagram_summary(&stats, &[]),
             "received 5 datagrams: 3 malformed (1 TooLong, 2 BadGuid), 2 with another fleet name"

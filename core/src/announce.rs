@@ -46,18 +46,18 @@ pub const EMITTED_BYTES_MAX: usize = 255;
 ///
 /// # Errors
 ///
-/// Returns the first [`Reject`] that applies, in the order of [`Reject::ALL`].
-pub fn parse(datagram: &[u8]) -> Result<Announcement<'_>, Reject> {
+/// Returns the first [`InvalidDatagram`] that applies, in the order of [`InvalidDatagram::ALL`].
+pub fn parse(datagram: &[u8]) -> Result<Announcement<'_>, InvalidDatagram> {
     if datagram.len() > ACCEPTED_BYTES_MAX {
-        return Err(Reject::TooLong);
+        return Err(InvalidDatagram::TooLong);
     }
-    let text = str::from_utf8(without_end(datagram)).map_err(|_| Reject::NotUtf8)?;
-    let (_, fields) = fields(text).map_err(|_| Reject::MissingField)?;
+    let text = str::from_utf8(without_end(datagram)).map_err(|_| InvalidDatagram::NotUtf8)?;
+    let (_, fields) = fields(text).map_err(|_| InvalidDatagram::MissingField)?;
 
     if fields.name.is_empty() {
-        return Err(Reject::EmptyName);
+        return Err(InvalidDatagram::EmptyName);
     }
-    let guid = Guid::parse(fields.guid).ok_or(Reject::BadGuid)?;
+    let guid = Guid::parse(fields.guid).ok_or(InvalidDatagram::BadGuid)?;
     let up = up(fields.status)?;
     let address = address(fields.address)?;
     let status = if up {
@@ -264,9 +264,13 @@ pub enum Host<'a> {
     Name(&'a str),
 }
 
+/// The released name of [`InvalidDatagram`].
+#[cfg_attr(not(semver_checks), doc(hidden))]
+pub use InvalidDatagram as Reject;
+
 /// The reason why a datagram is invalid. The variants are listed in the order in which they are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Reject {
+pub enum InvalidDatagram {
     /// The datagram is longer than [`ACCEPTED_BYTES_MAX`].
     TooLong,
     /// The datagram is not UTF-8.
@@ -287,7 +291,7 @@ pub enum Reject {
     BadInterval,
 }
 
-impl Reject {
+impl InvalidDatagram {
     /// All reasons, in the order in which they are checked. `ALL[reject.index()] == reject`.
     pub const ALL: [Self; 9] = [
         Self::TooLong,
@@ -301,7 +305,7 @@ impl Reject {
         Self::BadInterval,
     ];
 
-    /// The position in [`Reject::ALL`], for indexing an array of counters.
+    /// The position in [`InvalidDatagram::ALL`], for indexing an array of counters.
     #[must_use]
     pub const fn index(self) -> usize {
         self as usize
@@ -325,13 +329,13 @@ impl Reject {
 }
 
 /// Writes the name of the variant.
-impl fmt::Display for Reject {
+impl fmt::Display for InvalidDatagram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }
 }
 
-impl core::error::Error for Reject {}
+impl core::error::Error for InvalidDatagram {}
 
 /// The reason why an announcement cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -406,22 +410,22 @@ fn field(text: &str) -> IResult<&str, &str, ()> {
 }
 
 /// Whether the status is `up`.
-fn up(text: &str) -> Result<bool, Reject> {
+fn up(text: &str) -> Result<bool, InvalidDatagram> {
     if text.eq_ignore_ascii_case("up") {
         Ok(true)
     } else if text.eq_ignore_ascii_case("down") {
         Ok(false)
     } else {
-        Err(Reject::BadStatus)
+        Err(InvalidDatagram::BadStatus)
     }
 }
 
-fn address(text: &str) -> Result<Address<'_>, Reject> {
+fn address(text: &str) -> Result<Address<'_>, InvalidDatagram> {
     // Split at the last colon, so that an IPv6 literal without brackets is rejected as a host rather than misread as a
     // port.
-    let (host_text, port_text) = text.rsplit_once(':').ok_or(Reject::BadAddress)?;
-    let host = host(host_text).ok_or(Reject::BadAddress)?;
-    let port = port(port_text).ok_or(Reject::BadPort)?;
+    let (host_text, port_text) = text.rsplit_once(':').ok_or(InvalidDatagram::BadAddress)?;
+    let host = host(host_text).ok_or(InvalidDatagram::BadAddress)?;
+    let port = port(port_text).ok_or(InvalidDatagram::BadPort)?;
     Ok(Address { host, port })
 }
 
@@ -457,9 +461,9 @@ fn port(text: &str) -> Option<NonZeroU16> {
     digits.parse().ok()
 }
 
-fn interval(text: &str) -> Result<Interval, Reject> {
+fn interval(text: &str) -> Result<Interval, InvalidDatagram> {
     let (_, (whole_digits, fraction_digits)) =
-        whole((digit1, opt(preceded(char('.'), digit1)))).parse(text).map_err(|_| Reject::BadInterval)?;
+        whole((digit1, opt(preceded(char('.'), digit1)))).parse(text).map_err(|_| InvalidDatagram::BadInterval)?;
     // Only digits are left, so parsing can fail only by overflow.
     let seconds: u64 = whole_digits.parse().unwrap_or(u64::MAX);
     let millis = fraction_digits.map_or(0, thousandths);

@@ -387,7 +387,7 @@ impl Timing {
 
 /// Limits on the engine's queues and tables.
 ///
-/// No queue grows without a bound. Exceeding a limit causes a [`Reject`](crate::op::Reject) or a warning.
+/// No queue grows without a bound. Exceeding a limit causes a [`RejectReason`](crate::op::RejectReason) or a warning.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The maximum number of brokers, including those that have left but are still read. At the limit, new brokers are

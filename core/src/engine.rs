@@ -69,7 +69,7 @@ use crate::machine::producer::Producer;
 use crate::machine::stalls::Stalls;
 use crate::mutant::Mutant;
 use crate::namespace::Namespace;
-use crate::op::{Listen, Op, Reject, Rejected, Stale, Sub, Verdict};
+use crate::op::{Listen, Op, RejectReason, Rejected, Stale, Sub, Verdict};
 use crate::options::{KeySource, Options};
 #[cfg(doc)]
 use crate::output::Event;
@@ -330,10 +330,10 @@ impl Engine {
                 producer.submit_push(push, &mut cx)
             }
             Op::Call(call) if !call.is_answered_once() => {
-                Err(Rejected { why: Reject::NotOneAnswer, given: Op::Call(call) })
+                Err(Rejected { why: RejectReason::NotOneAnswer, given: Op::Call(call) })
             }
             Op::Call(call) if !engine.brokers.links.is_ready(call.broker) => {
-                Err(Rejected { why: Reject::NotReady, given: Op::Call(call) })
+                Err(Rejected { why: RejectReason::NotReady, given: Op::Call(call) })
             }
             Op::Call(call) => {
                 let (producer, mut cx) = engine.lend_producer();

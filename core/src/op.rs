@@ -221,7 +221,7 @@ impl core::error::Error for OpError {}
 #[derive(Clone, Debug)]
 pub struct Rejected<T> {
     /// The reason for the rejection.
-    pub why: Reject,
+    pub why: RejectReason,
     /// The rejected argument, unchanged.
     pub given: T,
 }
@@ -236,7 +236,7 @@ impl<T: fmt::Debug> core::error::Error for Rejected<T> {}
 
 /// The reason why the engine did not accept an operation or subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reject {
+pub enum RejectReason {
     /// The body is larger than [`Limits::body_bytes`](crate::config::Limits::body_bytes). The value is the limit.
     BodyTooLarge(u32),
     /// The message has more headers than [`Limits::headers`](crate::config::Limits::headers). The value is the limit.
@@ -269,7 +269,7 @@ pub enum Reject {
     Stopping,
 }
 
-impl fmt::Display for Reject {
+impl fmt::Display for RejectReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BodyTooLarge(most) => write!(f, "the body is larger than {most} bytes (limits.body_bytes)"),
@@ -297,7 +297,11 @@ impl fmt::Display for Reject {
     }
 }
 
-impl core::error::Error for Reject {}
+impl core::error::Error for RejectReason {}
+
+/// The released name of [`RejectReason`].
+#[cfg_attr(not(semver_checks), doc(hidden))]
+pub use RejectReason as Reject;
 
 /// The settings of a subscription: one consumer in a consumer group, which reads a topic from every broker.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use core::net::SocketAddr;
 
 use bytes::Bytes;
 
-use crate::announce::{Guid, Reject};
+use crate::announce::{Guid, InvalidDatagram};
 use crate::call::{Answer, CallError};
 use crate::command::Command;
 use crate::config::Endpoint;
@@ -560,7 +560,7 @@ pub enum KeysMoved {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NotAdmitted {
     /// The datagram is not a valid announcement.
-    Malformed(Reject),
+    Malformed(InvalidDatagram),
     /// The announcement has another fleet name.
     OtherName,
     /// The announced address is outside [`Discovery::allow`](crate::config::Discovery::allow).

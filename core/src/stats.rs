@@ -1,14 +1,14 @@
 //! Counters of an engine's activity.
 
-use crate::announce::Reject;
+use crate::announce::InvalidDatagram;
 
 /// Counters of an engine's activity since it started. They only increase and are never reset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Datagrams received on the discovery socket.
     pub datagrams: u64,
-    /// Datagrams that were not valid announcements, indexed by [`Reject::index`].
-    pub malformed: [u64; Reject::ALL.len()],
+    /// Datagrams that were not valid announcements, indexed by [`InvalidDatagram::index`].
+    pub malformed: [u64; InvalidDatagram::ALL.len()],
     /// Announcements rejected because they have another fleet name.
     pub other_name: u64,
     /// Announcements rejected by the `allow`, `host_names` or `same_sender` setting of discovery.

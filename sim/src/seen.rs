@@ -9,7 +9,7 @@ use bytes::Bytes;
 use flota_core::call::{Answer, CallError};
 use flota_core::config::Endpoint;
 use flota_core::id::{BrokerId, ConnId};
-use flota_core::op::{OpError, Reject, Settled};
+use flota_core::op::{OpError, RejectReason, Settled};
 use flota_core::output::{BrokerChange, Closed, Warning};
 use flota_core::reply::StreamId;
 use flota_core::script::Script;
@@ -113,7 +113,7 @@ pub enum What {
         /// The message.
         item: Item,
         /// Whether the client accepted the message, or why it rejected it.
-        accepted: Result<(), Reject>,
+        accepted: Result<(), RejectReason>,
     },
     /// The application cancels a send.
     Cancelled {

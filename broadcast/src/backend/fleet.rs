@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use flota_tokio::op::{OpError, Reject};
+use flota_tokio::op::{OpError, RejectReason};
 use flota_tokio::output::UnreadyReason;
 use flota_tokio::{BrokerId, BrokerInfo, Client, Listener, Tls};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -236,8 +236,8 @@ fn check_available(fleet: &[BrokerInfo]) -> Result<(), Error> {
 fn convert(error: flota_tokio::Error) -> Error {
     use flota_tokio::Error::{Op, Rejected};
     let kind = match &error {
-        Rejected(Reject::BodyTooLarge(_)) => ErrorKind::TooLarge,
-        Rejected(Reject::BacklogFull) | Op(OpError::NotSent(_) | OpError::Ambiguous(_)) => ErrorKind::Unavailable,
+        Rejected(RejectReason::BodyTooLarge(_)) => ErrorKind::TooLarge,
+        Rejected(RejectReason::BacklogFull) | Op(OpError::NotSent(_) | OpError::Ambiguous(_)) => ErrorKind::Unavailable,
         _ => ErrorKind::Refused,
     };
     Error::new(kind, error)

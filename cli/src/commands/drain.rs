@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left};
-use flota_core::op::{OpError, Reject};
+use flota_core::op::{OpError, RejectReason};
 use flota_tokio::Endpoint;
 use serde::Serialize;
 
@@ -175,7 +175,7 @@ fn is_outage(error: &Error) -> bool {
         Error::Op(OpError::Refused(refused)) => {
             matches!(refused.error.class(), Busy | Loading | MasterDown | NoReplicas | ReadOnly)
         }
-        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(_)) | Error::Rejected(Reject::NotReady) => true,
+        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(_)) | Error::Rejected(RejectReason::NotReady) => true,
         other => matches!(other, Error::NoSuchBroker(_) | Error::LastBroker(_)),
     }
 }

@@ -4,7 +4,7 @@
 
 use core::fmt::{Result, Write};
 
-use super::{Announcement, Reject, Status, Transport};
+use super::{Announcement, InvalidDatagram, Status, Transport};
 
 impl Announcement<'_> {
     /// Writes the announcement as one JSON object, without white space or a newline.
@@ -38,7 +38,7 @@ impl Announcement<'_> {
     }
 }
 
-impl Reject {
+impl InvalidDatagram {
     /// Writes the reason as one JSON object, such as `{"reject":"TooLong"}`.
     ///
     /// # Errors

@@ -25,18 +25,18 @@ fn up_with(address: &str, seconds: &str) -> Vec<u8> {
     format!("imq-broker\t{GUID}\tup\t{address}\t{seconds}\tplain").into_bytes()
 }
 
-fn parsed_address(text: &str) -> Result<String, Reject> {
+fn parsed_address(text: &str) -> Result<String, InvalidDatagram> {
     parse(&up_with(text, "1")).map(|announcement| format!("{}", announcement.address))
 }
 
-fn parsed_millis(text: &str) -> Result<u64, Reject> {
+fn parsed_millis(text: &str) -> Result<u64, InvalidDatagram> {
     match parse(&up_with("10.0.4.12:6379", text))?.status {
         Status::Up { interval, .. } => Ok(interval.as_millis()),
         Status::Down => panic!("an up became a down"),
     }
 }
 
-fn parsed_status(tail: &str) -> Result<Status, Reject> {
+fn parsed_status(tail: &str) -> Result<Status, InvalidDatagram> {
     parse(format!("imq-broker\t{GUID}\t{tail}").as_bytes()).map(|announcement| announcement.status)
 }
 
@@ -79,7 +79,7 @@ fn membership_cases_parse_except_for_port_zero() {
             }
         }
     }
-    assert_eq!(refused, [(Reject::BadPort, "up then down, same guid, port 0")]);
+    assert_eq!(refused, [(InvalidDatagram::BadPort, "up then down, same guid, port 0")]);
 }
 
 /// Everything is wrong at first; each step repairs what was complained about.
@@ -98,14 +98,15 @@ fn rejection_reasons_are_checked_in_declaration_order() {
     ] {
         steps.push(text.as_bytes().to_vec());
     }
-    let found: Vec<Reject> = steps.iter().map(|step| parse(step).expect_err("something is still wrong")).collect();
-    assert_eq!(found, Reject::ALL);
+    let found: Vec<InvalidDatagram> =
+        steps.iter().map(|step| parse(step).expect_err("something is still wrong")).collect();
+    assert_eq!(found, InvalidDatagram::ALL);
     assert!(parse(format!("name\t{GUID}\tup\thost:1\t1").as_bytes()).is_ok());
 }
 
 #[test]
 fn reject_index_and_display_match_the_variant() {
-    for (index, reject) in Reject::ALL.into_iter().enumerate() {
+    for (index, reject) in InvalidDatagram::ALL.into_iter().enumerate() {
         assert_eq!(reject.index(), index);
         assert_eq!(format!("{reject}"), format!("{reject:?}"));
     }
@@ -117,19 +118,19 @@ fn the_length_limit_applies_before_trimming() {
     datagram.resize(ACCEPTED_BYTES_MAX, b'\n');
     assert!(parse(&datagram).is_ok());
     datagram.push(b'\n');
-    assert_eq!(parse(&datagram), Err(Reject::TooLong));
+    assert_eq!(parse(&datagram), Err(InvalidDatagram::TooLong));
 }
 
 #[test]
 fn the_whole_datagram_is_utf8_and_only_its_end_is_trimmed() {
     let datagram = [format!("name\t{GUID}\tdown\thost:1\t").as_bytes(), b"\xff"].concat();
-    assert_eq!(parse(&datagram), Err(Reject::NotUtf8));
+    assert_eq!(parse(&datagram), Err(InvalidDatagram::NotUtf8));
 
     assert!(parse(format!("name\t{GUID}\tdown\thost:1\0\r\n\n\0\r").as_bytes()).is_ok());
-    assert_eq!(parse(format!("name\t{GUID}\tdown\thost:1 \n").as_bytes()), Err(Reject::BadPort));
-    assert_eq!(parse(format!("name\t{GUID}\tdown\n\thost:1").as_bytes()), Err(Reject::BadStatus));
-    assert_eq!(parse(b"name\tguid\tdown\r\n"), Err(Reject::MissingField));
-    assert_eq!(parse(format!("name\t{GUID}\tdown\t").as_bytes()), Err(Reject::BadAddress));
+    assert_eq!(parse(format!("name\t{GUID}\tdown\thost:1 \n").as_bytes()), Err(InvalidDatagram::BadPort));
+    assert_eq!(parse(format!("name\t{GUID}\tdown\n\thost:1").as_bytes()), Err(InvalidDatagram::BadStatus));
+    assert_eq!(parse(b"name\tguid\tdown\r\n"), Err(InvalidDatagram::MissingField));
+    assert_eq!(parse(format!("name\t{GUID}\tdown\t").as_bytes()), Err(InvalidDatagram::BadAddress));
 }
 
 #[test]
@@ -208,13 +209,13 @@ fn addresses_that_are_refused() {
         &"a".repeat(64),
         &too_long,
     ] {
-        assert_eq!(parsed_address(&format!("{host}:6379")), Err(Reject::BadAddress), "{host:?}");
+        assert_eq!(parsed_address(&format!("{host}:6379")), Err(InvalidDatagram::BadAddress), "{host:?}");
     }
     for text in ["", "host", "10.0.4.12", "[::1]"] {
-        assert_eq!(parsed_address(text), Err(Reject::BadAddress), "{text:?} has no port at all");
+        assert_eq!(parsed_address(text), Err(InvalidDatagram::BadAddress), "{text:?} has no port at all");
     }
     for port in ["", "0", "00000", "65536", "99999999999999999999", "-1", "+1", " 1", "1 ", "1a", "0x1", "1.0", "١"] {
-        assert_eq!(parsed_address(&format!("host:{port}")), Err(Reject::BadPort), "{port:?}");
+        assert_eq!(parsed_address(&format!("host:{port}")), Err(InvalidDatagram::BadPort), "{port:?}");
     }
 }
 
@@ -237,7 +238,7 @@ fn intervals_are_cut_to_milliseconds_and_saturate() {
         assert_eq!(parsed_millis(text), Ok(millis), "{text}");
     }
     for text in ["", " 1", "1 ", "+1", "-0", "1.", ".5", ".", "1.5.", "1..5", "1.5.5", "1.-5", "1s", "١", "1.١"] {
-        assert_eq!(parsed_millis(text), Err(Reject::BadInterval), "{text:?}");
+        assert_eq!(parsed_millis(text), Err(InvalidDatagram::BadInterval), "{text:?}");
     }
 }
 

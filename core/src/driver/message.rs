@@ -17,7 +17,7 @@ use crate::call::{Answer, Ask, CallError, Serve};
 use crate::diagnostic::{Diagnostic, SignatureRefusals};
 use crate::id::{DeliveryId, ListenerId, SubId};
 use crate::list::ListSub;
-use crate::op::{Listen, Op, OpError, Outcome, Prefetch, Reject, Settled, Sub, Verdict};
+use crate::op::{Listen, Op, OpError, Outcome, Prefetch, RejectReason, Settled, Sub, Verdict};
 use crate::output::{BrokerEvent, Delivery, Gap, PartitionEvent, Warning};
 use crate::sync::{Arc, Mutex};
 use crate::time::Mono;
@@ -155,7 +155,7 @@ pub(crate) enum Completion {
     /// The result of an operation.
     Op(Result<Outcome, OpError>),
     /// The engine rejected an operation or a subscription.
-    Rejected(Reject),
+    Rejected(RejectReason),
     /// The result of a call.
     Answered(Result<Answer, CallError>),
     /// The result of a settlement.

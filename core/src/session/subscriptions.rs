@@ -7,7 +7,7 @@ use crate::config::{Endpoint, Limits};
 use crate::diagnostic::Diagnostic;
 use crate::effect::Cx;
 use crate::id::{BrokerId, DeliveryId, Slab, SubId, Table};
-use crate::op::Reject;
+use crate::op::RejectReason;
 
 /// All subscriptions of type `S`, their unsettled deliveries of type `D`, and the brokers that they can use.
 ///
@@ -52,13 +52,13 @@ impl<S, D> Subscriptions<S, D> {
     }
 
     /// Why a new subscription with this `in_flight` limit is refused, if it is.
-    pub(crate) fn refuse(&self, in_flight: u32, limits: &Limits) -> Option<Reject> {
+    pub(crate) fn refuse(&self, in_flight: u32, limits: &Limits) -> Option<RejectReason> {
         if self.closed {
-            Some(Reject::Stopping)
+            Some(RejectReason::Stopping)
         } else if in_flight == 0 {
-            Some(Reject::NoCredit)
+            Some(RejectReason::NoCredit)
         } else if self.all.len() >= limits.subscriptions as usize {
-            Some(Reject::TooManySubscriptions)
+            Some(RejectReason::TooManySubscriptions)
         } else {
             None
         }
@@ -253,11 +253,11 @@ mod tests {
     fn subscriptions_are_refused_over_the_limit_and_after_close() {
         let limits = Limits { subscriptions: 1, ..Limits::default() };
         let mut subs = Subscriptions::<_, SubId>::part(0);
-        assert_eq!((subs.refuse(1, &limits), subs.refuse(0, &limits)), (None, Some(Reject::NoCredit)));
+        assert_eq!((subs.refuse(1, &limits), subs.refuse(0, &limits)), (None, Some(RejectReason::NoCredit)));
         let only = subs.insert_with(|_| ());
-        assert_eq!(subs.refuse(1, &limits), Some(Reject::TooManySubscriptions));
+        assert_eq!(subs.refuse(1, &limits), Some(RejectReason::TooManySubscriptions));
         assert_eq!(subs.close(), [only]);
         subs.remove_with_deliveries(only);
-        assert_eq!(subs.refuse(1, &limits), Some(Reject::Stopping));
+        assert_eq!(subs.refuse(1, &limits), Some(RejectReason::Stopping));
     }
 }

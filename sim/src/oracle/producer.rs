@@ -10,7 +10,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use flota_core::op::{NotSent, OpError, Reject};
+use flota_core::op::{NotSent, OpError, RejectReason};
 use flota_core::reply::StreamId;
 use flota_core::script::Script;
 
@@ -225,7 +225,7 @@ impl Producer {
             What::Paused => sender.paused = true,
             What::Resumed => (sender.paused, sender.resumed_at) = (false, seen.at),
             What::Submitted { item, accepted: Ok(()) } => sender.waiting.push_back(*item),
-            What::Submitted { accepted: Err(Reject::BacklogFull), .. } => verdict.mark("the backlog was full"),
+            What::Submitted { accepted: Err(RejectReason::BacklogFull), .. } => verdict.mark("the backlog was full"),
             What::Done { item, result } => self.done(service, *item, result, seen, scene, verdict),
             What::Stray => verdict.fail(4, seen.at, seen.host, || {
                 "the engine resolved an operation that was already resolved or never accepted".to_string()

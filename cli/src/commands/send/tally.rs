@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flota_core::id::BrokerId;
-use flota_core::op::{NotSent, OpError, Reject, Stored};
+use flota_core::op::{NotSent, OpError, RejectReason, Stored};
 use flota_core::reply::ErrorClass;
 use flota_tokio::{Error, SendReport};
 use serde::Serialize;
@@ -84,7 +84,7 @@ impl Tally {
     }
 
     pub(super) fn count_oversized(&mut self, first: Place, lines: u64) {
-        self.count_failed(first, lines, &Error::Rejected(Reject::BodyTooLarge(body_limit())));
+        self.count_failed(first, lines, &Error::Rejected(RejectReason::BodyTooLarge(body_limit())));
     }
 
     /// Records a body whose result the command does not wait for.

@@ -19,7 +19,7 @@ use crate::driver::client::{BrokerInfo, Error};
 use crate::driver::message::Message;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
-use crate::op::{OpError, Reject};
+use crate::op::{OpError, RejectReason};
 use crate::options::Options;
 use crate::reply::ErrorClass;
 use crate::send::NotSent;
@@ -228,9 +228,8 @@ impl Scope {
 pub(super) fn is_outage(error: &Error) -> bool {
     use ErrorClass::{Busy, Loading, MasterDown, Misconf, NoReplicas, ReadOnly};
     match error {
-        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(NotSent::NotReady)) | Error::Rejected(Reject::NotReady) => {
-            true
-        }
+        Error::Op(OpError::Ambiguous(_) | OpError::NotSent(NotSent::NotReady))
+        | Error::Rejected(RejectReason::NotReady) => true,
         _ => matches!(refusal(error), Some(Busy | Loading | MasterDown | Misconf | NoReplicas | ReadOnly)),
     }
 }

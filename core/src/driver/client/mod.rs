@@ -40,7 +40,7 @@ use crate::command::Command;
 use crate::config::Endpoint;
 use crate::id::BrokerId;
 use crate::list::BadListName;
-use crate::op::{Call, Op, OpError, Outcome, PartitionsDiffer, Prefetch, Reject, Send, Stored};
+use crate::op::{Call, Op, OpError, Outcome, PartitionsDiffer, Prefetch, RejectReason, Send, Stored};
 use crate::options::Options;
 use crate::output::{Delivery, Unready};
 use crate::reply::Reply;
@@ -179,7 +179,7 @@ impl Client {
     ///
     /// The command shares a connection with the client's other traffic, so it must not block, must have exactly one
     /// reply, and must not change the connection's state. `SUBSCRIBE`, `MONITOR`, `CLIENT REPLY`, `MULTI`, `SELECT`,
-    /// similar commands and the empty command are refused with [`Reject::NotOneAnswer`](crate::op::Reject).
+    /// similar commands and the empty command are refused with [`RejectReason::NotOneAnswer`](crate::op::RejectReason).
     ///
     /// In a namespace, pass keys without the prefix: see [`Call`].
     ///
@@ -448,7 +448,7 @@ pub enum Error {
     /// The service name is invalid. Nothing was sent.
     ServiceName(BadServiceName),
     /// The client refused the operation, for example because a body is too large. Nothing was sent.
-    Rejected(Reject),
+    Rejected(RejectReason),
     /// The client accepted the operation, but it failed. The [`OpError`] tells whether it may have taken effect.
     Op(OpError),
     /// A call to a service failed.

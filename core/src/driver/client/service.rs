@@ -18,7 +18,7 @@ use super::{Client, Error};
 use crate::call::{self, Answer, Ask, BadServiceName, Content, Serve};
 use crate::driver::message::{Completion, Message, Source};
 use crate::id::BrokerId;
-use crate::op::{Reject, Verdict};
+use crate::op::{RejectReason, Verdict};
 use crate::sync::Arc;
 use crate::time::Wall;
 use crate::topic::Trace;
@@ -151,7 +151,7 @@ impl Service {
                 let after = self.timeout;
                 let wake = |ticket| Message::WakeAt { after, ticket };
                 let backlog_timer = backlog_timer.get_or_insert_with(|| inbox.push_with_ticket(wake));
-                return Pin::new(backlog_timer).poll(cx).map(|_| Ok(Completion::Rejected(Reject::BacklogFull)));
+                return Pin::new(backlog_timer).poll(cx).map(|_| Ok(Completion::Rejected(RejectReason::BacklogFull)));
             }
             completion
         });

@@ -37,7 +37,7 @@ use crate::driver::sockets::Gauge;
 use crate::driver::telemetry::{Metrics, Started};
 use crate::engine::Engine;
 use crate::id::{CallId, ListenerId, OpId, SubId};
-use crate::op::{Listen, Op, Reject};
+use crate::op::{Listen, Op, RejectReason};
 use crate::options::Options;
 use crate::output::Event;
 use crate::sync::Arc;
@@ -239,7 +239,7 @@ impl Front {
         }
     }
 
-    fn refuse(&mut self, now: Now, ticket: Ticket, started: Started, why: Reject) {
+    fn refuse(&mut self, now: Now, ticket: Ticket, started: Started, why: RejectReason) {
         self.metrics.finish(started, false, now.mono);
         self.count_failed(1);
         self.completions.push(ticket, Completion::Rejected(why));

@@ -30,7 +30,7 @@ use self::listener::Listener;
 use self::reader::Reader;
 use crate::effect::{BroadcastTag, Cx, Effect};
 use crate::id::{BrokerId, ListenerId, Slab, SubId, Table};
-use crate::op::{Listen, Reject, Rejected, Stale};
+use crate::op::{Listen, RejectReason, Rejected, Stale};
 use crate::reply::Reply;
 use crate::rng::Seed;
 use crate::session::{Identity, StoreMatch};
@@ -61,13 +61,13 @@ impl Broadcasts {
 
     pub(crate) fn listen(&mut self, spec: Listen, cx: &mut Cx<'_>) -> Result<ListenerId, Rejected<Listen>> {
         let why = if self.stopping {
-            Some(Reject::Stopping)
+            Some(RejectReason::Stopping)
         } else if spec.channel.keeps().is_none() {
-            Some(Reject::NotAChannel)
+            Some(RejectReason::NotAChannel)
         } else if spec.most == Some(0) {
-            Some(Reject::NoCredit)
+            Some(RejectReason::NoCredit)
         } else if self.listeners.len() >= cx.config.limits.subscriptions as usize {
-            Some(Reject::TooManySubscriptions)
+            Some(RejectReason::TooManySubscriptions)
         } else {
             None
         };

@@ -23,7 +23,7 @@ use crate::effect::{Cx, Effect, Route, Timer};
 use crate::id::{BrokerId, CallId, Id, Slab, SubId, Table};
 use crate::key::Key;
 use crate::mutant::Mutant;
-use crate::op::{Reject, Rejected};
+use crate::op::{RejectReason, Rejected};
 use crate::output::{Event, Warning};
 use crate::reply::{ErrorClass, ErrorReply, Reply};
 use crate::rng::{Purpose, Rng, Seed};
@@ -106,11 +106,11 @@ impl Caller {
         let is_full = self.calls.len() >= limits.backlog_ops as usize
             || (self.bytes + bytes > limits.backlog_bytes && !self.calls.is_empty());
         let why = if self.stopping {
-            Some(Reject::Stopping)
+            Some(RejectReason::Stopping)
         } else if bytes > u64::from(limits.body_bytes) {
-            Some(Reject::BodyTooLarge(limits.body_bytes))
+            Some(RejectReason::BodyTooLarge(limits.body_bytes))
         } else if is_full {
-            Some(Reject::BacklogFull)
+            Some(RejectReason::BacklogFull)
         } else {
             None
         };

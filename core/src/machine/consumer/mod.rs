@@ -59,7 +59,7 @@ use crate::command::Command;
 use crate::effect::{Client, Cx, Effect, Route, Timer, TopicTag};
 use crate::id::{BrokerId, DeliveryId, Slab, SubId};
 use crate::mutant::Mutant;
-use crate::op::{Mode, Order, Reject, Rejected, Stale, Sub, Verdict};
+use crate::op::{Mode, Order, RejectReason, Rejected, Stale, Sub, Verdict};
 use crate::output::Event;
 use crate::reply::{Reply, StreamId};
 use crate::rng::{Purpose, Rng, Seed};
@@ -187,11 +187,11 @@ impl Consumers {
 
     pub(crate) fn subscribe(&mut self, spec: Sub, cx: &mut Cx<'_>) -> Result<SubId, Rejected<Sub>> {
         let why = if spec.topic.keeps().is_some() {
-            Some(Reject::GroupOnChannel)
+            Some(RejectReason::GroupOnChannel)
         } else if !crate::name::is_name(&spec.group) {
-            Some(Reject::BadGroup)
+            Some(RejectReason::BadGroup)
         } else if spec.order != Order::None && spec.mode != Mode::Partitioned {
-            Some(Reject::OrderNeedsPartitions)
+            Some(RejectReason::OrderNeedsPartitions)
         } else {
             self.subs.refuse(spec.in_flight, &cx.config.limits)
         };

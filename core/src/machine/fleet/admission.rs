@@ -13,7 +13,7 @@ use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use super::index::HashKey;
-use crate::announce::{Announcement, Host, Reject};
+use crate::announce::{Announcement, Host, InvalidDatagram};
 use crate::config::{Discovery, Limits};
 use crate::effect::{Cx, Timer};
 use crate::output::{Event, NotAdmitted, Warning};
@@ -115,7 +115,7 @@ pub(super) struct Reports {
     timer: Option<TimerSlot>,
 }
 
-const REASONS: usize = Reject::ALL.len() + 6;
+const REASONS: usize = InvalidDatagram::ALL.len() + 6;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 const EXAMPLE_BYTES_MAX: usize = 128;
 
@@ -192,7 +192,7 @@ fn truncated(datagram: &[u8]) -> &[u8] {
 }
 
 fn reason(why: NotAdmitted) -> usize {
-    const WELL_FORMED: usize = Reject::ALL.len();
+    const WELL_FORMED: usize = InvalidDatagram::ALL.len();
     match why {
         NotAdmitted::Malformed(reject) => reject.index(),
         NotAdmitted::OtherName => WELL_FORMED,

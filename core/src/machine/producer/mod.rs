@@ -46,7 +46,7 @@ use crate::key::{self, Key};
 use crate::list::ListSpec;
 use crate::mutant::Mutant;
 use crate::name::{MessageId, fnv1a};
-use crate::op::{Call, Op, OpError, Reject, Rejected, Send, Stale};
+use crate::op::{Call, Op, OpError, RejectReason, Rejected, Send, Stale};
 use crate::output::Event;
 use crate::rng::{Purpose, Rng, Seed};
 use crate::script::Script;
@@ -275,7 +275,7 @@ impl Producer {
     /// Accepts a call and sends it.
     pub(crate) fn submit_call(&mut self, call: Box<Call>, cx: &mut Cx<'_>) -> Result<OpId, Rejected<Op>> {
         if self.stopping {
-            return Err(Rejected { why: Reject::Stopping, given: Op::Call(call) });
+            return Err(Rejected { why: RejectReason::Stopping, given: Op::Call(call) });
         }
         let op = self.ops.insert(Pending::Call(call.broker));
         cx.stats.ops += 1;
@@ -486,29 +486,29 @@ impl Producer {
 
     // ---- internals ----
 
-    fn admit(&self, send: &Send, limits: &Limits) -> Result<(), Reject> {
+    fn admit(&self, send: &Send, limits: &Limits) -> Result<(), RejectReason> {
         let message = &send.message;
         if let Some(attributes) = &message.attributes {
             if attributes.headers.len() > limits.headers as usize {
-                return Err(Reject::TooManyHeaders(limits.headers));
+                return Err(RejectReason::TooManyHeaders(limits.headers));
             }
             if send.topic.keeps().is_some() && (attributes.when != When::Now || attributes.expires.is_some()) {
-                return Err(Reject::TimedBroadcast);
+                return Err(RejectReason::TimedBroadcast);
             }
             if attributes.headers.iter().any(|(name, _)| name.is_empty()) {
-                return Err(Reject::EmptyHeaderName);
+                return Err(RejectReason::EmptyHeaderName);
             }
         }
         self.admit_body(message.body.len(), message.len(), limits)
     }
 
     /// Checks the size and backlog limits. `body` is the size of the body, and `len` also includes the attributes.
-    fn admit_body(&self, body: usize, len: usize, limits: &Limits) -> Result<(), Reject> {
+    fn admit_body(&self, body: usize, len: usize, limits: &Limits) -> Result<(), RejectReason> {
         if self.stopping {
-            return Err(Reject::Stopping);
+            return Err(RejectReason::Stopping);
         }
         if body > limits.body_bytes as usize {
-            return Err(Reject::BodyTooLarge(limits.body_bytes));
+            return Err(RejectReason::BodyTooLarge(limits.body_bytes));
         }
         let is_full = |(resends, resend_bytes): (usize, u64)| {
             let (waiting, bytes) =
@@ -516,7 +516,7 @@ impl Producer {
             waiting >= limits.backlog_ops as usize || (bytes + len as u64 > limits.backlog_bytes && waiting > 0)
         };
         if is_full((0, 0)) && is_full(self.resends.open()) {
-            return Err(Reject::BacklogFull);
+            return Err(RejectReason::BacklogFull);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use flota_core::config::Endpoint;
 use flota_core::driver::{Client, Error, Group, Job};
-use flota_core::op::{NotSent, OpError, Policy, Reject, Retention, Send, Stored};
+use flota_core::op::{NotSent, OpError, Policy, RejectReason, Retention, Send, Stored};
 use flota_core::topic::Message;
 
 use super::super::app::{self, Deed};
@@ -61,7 +61,7 @@ impl App {
                 Ok(Place { broker: state.place(broker), partition, entry })
             }
             Some(Err(Error::Op(error))) => Err(error),
-            Some(Err(Error::Rejected(Reject::Stopping))) => Err(OpError::NotSent(NotSent::Stopping)),
+            Some(Err(Error::Rejected(RejectReason::Stopping))) => Err(OpError::NotSent(NotSent::Stopping)),
             Some(Err(Error::Stopped)) => Err(unknown()),
             // The remaining errors belong to administrative calls.
             Some(Err(error)) => {

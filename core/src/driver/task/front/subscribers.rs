@@ -11,7 +11,7 @@ use crate::driver::message::{Completion, Queue, Source};
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::mutant::Mutant;
-use crate::op::{Order, Prefetch, Reject, Verdict};
+use crate::op::{Order, Prefetch, RejectReason, Verdict};
 use crate::output::Delivery;
 use crate::sync::Arc;
 use crate::time::{Mono, Now};
@@ -81,7 +81,7 @@ impl Front {
         ticket: Ticket,
     ) {
         let result = match source.clone() {
-            _ if self.closing.as_ref().is_some_and(Closing::has_begun) => Err(Reject::Stopping),
+            _ if self.closing.as_ref().is_some_and(Closing::has_begun) => Err(RejectReason::Stopping),
             Source::Topic(sub) => engine.subscribe(now, sub).map_err(|rejected| rejected.why),
             Source::List(sub) => engine.subscribe_list(now, sub).map_err(|rejected| rejected.why),
             Source::Service(serve) => engine.serve(now, serve).map_err(|rejected| rejected.why),

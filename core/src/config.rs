@@ -136,7 +136,10 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// The configuration of an engine or client. Either `discovery` or `brokers` must be set.
+/// The brokers, timeouts and limits within [`Options`](crate::options::Options), which you should prefer.
+///
+/// `Options` adds TLS, namespaces and the other settings, and gives access to its `Config` with
+/// [`config_mut`](crate::options::Options::config_mut). Either `discovery` or `brokers` must be set.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
     /// Discovers brokers through UDP announcements. The default, `None`, uses only `brokers`.

@@ -27,9 +27,11 @@
 //! | `std` | the driver, RESP and the client |
 //! | `serde` | typed messages with JSON bodies |
 //! | `lists` | the client for list queues compatible with `@imqueue/core` |
+//! | `metrics` | counters, gauges and histograms, through the `metrics` facade |
 //! | `tls` | TLS with rustls and the `ring` crypto provider |
 //! | `tls-no-provider` | TLS with the rustls provider that the application installs |
 //! | `conformance` | a test suite for runtime adapters |
+//! | `mutants` | deliberate bugs that the simulator can enable to test its oracles |
 //!
 //! # The contract
 //!
@@ -41,7 +43,8 @@
 //! 3. Write each connection's [`Output::Send`] commands in the order in which they are returned. Report to
 //!    [`Engine::handle_sent`] how many whole commands the kernel has accepted. Pass 0 if it has accepted only part of a
 //!    large command (4 KiB or more); this postpones the response timeout on a slow link. Do not report parts of smaller
-//!    commands: the kernel accepts them even if the broker is frozen.
+//!    commands: the kernel accepts them even if the broker is frozen. A write that fails must not have sent any bytes,
+//!    or an at-most-once message can be stored twice.
 //! 4. The engine ignores an input for a closed [`ConnId`](id::ConnId), because sockets can report late.
 //! 5. No behaviour of a peer or a socket makes a method fail. A request of the application is either rejected
 //!    immediately, which returns its argument, or completed later exactly once.
@@ -178,7 +181,9 @@ mod position;
 mod redact;
 pub mod reply;
 pub mod rng;
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod router;
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod script;
 mod send;
 mod session;
@@ -188,6 +193,7 @@ mod sync;
 #[doc(hidden)]
 pub mod text;
 pub mod time;
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod timers;
 #[cfg(feature = "std")]
 pub mod tls;

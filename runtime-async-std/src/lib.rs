@@ -4,6 +4,9 @@
 //! [`connect_with`] runs the client's I/O as an async-std task; with smol or any other executor, use [`start_with`] and
 //! spawn the driver yourself.
 //!
+//! The first page of `flota-tokio` has a tour by task, and says which type to prefer where two do one job. Start with
+//! [`Client`], [`Topic`], [`Group`] and [`Job`]; administration is in [`admin`].
+//!
 //! # Example
 //!
 //! ```no_run
@@ -27,16 +30,6 @@
 //! }
 //! ```
 //!
-//! # Messaging patterns
-//!
-//! | Pattern | Each message goes to | Start with |
-//! | --- | --- | --- |
-//! | Work queue | one consumer in each group, at least once | [`Topic`], [`Group`], [`Job`] |
-//! | Ordered work queue | one consumer in each group, in order per key | [`Message::key`], [`Group::order`], [`Fence`] |
-//! | Broadcast | every current subscriber | [`Broadcast`], [`Listener`] |
-//! | Request/reply | one server, which replies | [`Service`], [`Request`] |
-//! | List queue | one consumer, in Rust or `@imqueue/core` | `List` (feature `lists`) |
-//!
 //! # Features
 //!
 //! No feature is enabled by default.
@@ -45,6 +38,7 @@
 //! | --- | --- |
 //! | `serde` | JSON helpers, such as `send_json`, `run_json`, `publish_json`, `call_json` and `serve_json` |
 //! | `lists` | List queues that interoperate with `@imqueue/core`; implies `serde` |
+//! | `metrics` | Counters, gauges and histograms, through the `metrics` facade |
 //! | `tls` | TLS with rustls and the ring crypto provider; needs a C compiler |
 //! | `tls-no-provider` | TLS with the crypto provider that your application installs as the rustls default |
 
@@ -53,20 +47,17 @@ mod net;
 use flota_core::driver::{Alarm, Driver};
 
 #[doc(inline)]
-pub use flota_core::driver::app::*;
+pub use flota_core::driver::app::listed::*;
+#[doc(hidden)]
+pub use flota_core::driver::app::unlisted::*;
 
 pub use net::AsyncIo;
 
-/// Validates `config`, starts the driver as an async-std task, and returns the client. With discovery enabled, it also
-/// binds the UDP socket for announcements.
-///
-/// This does not wait for a broker. Sends and consumers wait for one themselves, or you can await [`Client::ready`].
-/// For TLS, namespaces and the other [`Options`], use [`connect_with`].
+/// Connects with a bare [`Config`]. Prefer [`connect_with`], which also accepts [`Options`].
 ///
 /// # Errors
 ///
-/// [`ConnectError`] if the configuration is invalid or a local resource, such as the UDP socket, is unavailable. An
-/// unreachable broker is not an error: the client keeps trying in the background.
+/// As for [`connect_with`].
 pub async fn connect(config: Config) -> Result<Client, ConnectError> {
     connect_with(config).await
 }
@@ -82,16 +73,20 @@ pub async fn connect(config: Config) -> Result<Client, ConnectError> {
 ///
 /// # Errors
 ///
-/// As for [`connect`]. `rediss://` needs the feature `tls`.
+/// As for [`connect_with`]. `rediss://` needs the feature `tls`.
 pub async fn connect_url(urls: &str) -> Result<Client, ConnectError> {
     connect_with(Options::from_url(urls).map_err(ConnectError::Config)?).await
 }
 
-/// Like [`connect`], but accepts [`Options`] as well as a [`Config`].
+/// Validates the [`Options`], starts the driver as an async-std task, and returns the client.
+///
+/// This does not wait for a broker. Sends and consumers wait for one themselves, or you can await
+/// [`Client::ready_within`]. With discovery enabled, it binds the UDP socket for announcements.
 ///
 /// # Errors
 ///
-/// As for [`connect`].
+/// [`ConnectError`] if the configuration is invalid or a local resource, such as the UDP socket, is unavailable. An
+/// unreachable broker is not an error: the client keeps trying in the background.
 pub async fn connect_with(options: impl Into<Options>) -> Result<Client, ConnectError> {
     let (driver, client) = start_with(options)?;
     // The handle is not needed: the client notices when the driver ends, even by a panic.
@@ -113,7 +108,7 @@ pub async fn connect_with(options: impl Into<Options>) -> Result<Client, Connect
 ///
 /// # Errors
 ///
-/// As for [`connect`].
+/// As for [`connect_with`].
 pub fn start(config: Config) -> Result<(Driver<AsyncIo>, Client), ConnectError> {
     start_with(config)
 }
@@ -122,7 +117,7 @@ pub fn start(config: Config) -> Result<(Driver<AsyncIo>, Client), ConnectError> 
 ///
 /// # Errors
 ///
-/// As for [`connect`].
+/// As for [`connect_with`].
 pub fn start_with(options: impl Into<Options>) -> Result<(Driver<AsyncIo>, Client), ConnectError> {
     flota_core::driver::connect_with(options, AsyncIo::new(), Alarm::new(net::Timer::default()), net::Udp::from_std)
 }

@@ -3,6 +3,25 @@
 //! Flota treats independent servers (*brokers*) as one *fleet*. The client spreads messages over the brokers, consumes
 //! from all of them, and keeps working when one fails. The servers need no module and no cluster mode.
 //!
+//! # Tour
+//!
+//! - **Connect.** Pass [`Options::from_env`] to [`connect_with`], or a URL to [`connect_url`], and share the [`Client`].
+//!   [`Client::ready_within`] reports a wrong address or password.
+//! - **Send.** [`Client::topic`] returns a [`Topic`], a work queue. [`Topic::send`] takes a body, or a [`Message`] with
+//!   headers, a [key](Message::key) or a [delay](Message::delay).
+//! - **Consume.** [`Topic::group`] returns a [`Group`], and [`Group::run`] calls your handler with each [`Job`].
+//!   Delivery is at least once, so make handlers idempotent.
+//! - **Retry.** A handler's error retries the message, as [`Group::retry`] and [`Group::max_deliveries`] specify. A
+//!   [`Reject`] dead-letters it immediately.
+//! - **Shut down.** [`Worker::run_until`] stops your handlers on a signal, and [`Client::close`] flushes the rest.
+//! - **Keep order.** [`Group::order`] handles the messages of each key one at a time.
+//! - **Reach every instance.** [`Client::broadcast`] returns a [`Broadcast`] channel, which a [`Listener`] reads.
+//! - **Call a service.** [`Client::service`] returns a [`Service`], to call it or to serve each [`Request`].
+//! - **Share a queue with `@imqueue/core`.** `Client::list` returns a `List` (feature `lists`).
+//! - **Monitor.** Install a `tracing` subscriber for warnings. [`Client::health`] answers liveness and readiness probes.
+//! - **Administer.** The [`admin`] module reads lag, replays dead letters, pauses groups and drains brokers.
+//! - **Test.** `embedded::Fleet` in the crate `flota-sim` runs brokers inside your test, without a Redis server.
+//!
 //! # Example
 //!
 //! Start local brokers with `flota dev`, or use any Redis server, and set `FLOTA_BROKERS` to their addresses.
@@ -26,32 +45,16 @@
 //! }
 //! ```
 //!
-//! Work queues deliver at least once, so make handlers idempotent. By default, a failed message is retried with
-//! exponential backoff and dead-lettered after five attempts; return a [`Reject`] to dead-letter it immediately. A
-//! message is only as durable as the broker that stores it, unless `Topic::replicas` makes the send wait for replicas.
+//! The repository has the manual in `docs/`, and a complete service in `examples/src/bin/orders.rs`.
 //!
-//! # Messaging patterns
+//! # Which to prefer
 //!
-//! | Pattern | Each message goes to | Start with |
+//! | To | Prefer | Instead of |
 //! | --- | --- | --- |
-//! | Work queue | one consumer in each group | [`Topic`], [`Group`], [`Job`] |
-//! | Ordered work queue | one consumer in each group, in order per key | [`Message::key`], [`Group::order`], [`Fence`] |
-//! | Delayed job | a work queue, when it is due | [`Message::delay`], [`Message::at`] |
-//! | Broadcast | every current subscriber | [`Broadcast`], [`Listener`] |
-//! | Request/reply | one server, which replies | [`Service`], [`Request`] |
-//! | List queue | one consumer, in Rust or `@imqueue/core` | `List` (feature `lists`) |
-//!
-//! # Running a service
-//!
-//! | Task | See |
-//! | --- | --- |
-//! | Configure brokers, passwords and TLS | [`Options::from_env`], [`connect_url`], [`Tls`], [`Client::ready_within`] |
-//! | Shut down cleanly | [`Worker`], [`Run`], [`Client::close`] |
-//! | Log and monitor | Install a `tracing` subscriber; [`Client::diagnostics`], [`Stats`] |
-//! | Inspect groups and replay dead letters | [`Admin`] |
-//! | Test without a Redis server | `embedded::Fleet` in the crate `flota-sim` |
-//!
-//! The repository has a manual in `docs/`, and a complete service in `examples/src/bin/orders.rs`.
+//! | configure a client | [`Options`] and [`connect_with`] | [`Config`] and [`connect`], which lack TLS and namespaces |
+//! | watch for faults | [`Diagnostic`], from [`Client::diagnostics`] | [`FleetEvent`], which has only some of them |
+//! | read lag and backlog | [`admin::Snapshot`] | [`admin::TopicReport`], which covers only topics |
+//! | stop handlers | [`Worker`] | a [`Stopper`] for each [`Run`] |
 //!
 //! # Features
 //!
@@ -61,6 +64,7 @@
 //! | --- | --- |
 //! | `serde` | JSON helpers, such as `send_json`, `run_json`, `publish_json`, `call_json` and `serve_json` |
 //! | `lists` | List queues that interoperate with `@imqueue/core`; implies `serde` |
+//! | `metrics` | Counters, gauges and histograms, through the `metrics` facade |
 //! | `tls` | TLS with rustls and the ring crypto provider; needs a C compiler |
 //! | `tls-no-provider` | TLS with the crypto provider that your application installs as the rustls default |
 
@@ -69,24 +73,17 @@ mod net;
 use flota_core::driver::Alarm;
 
 #[doc(inline)]
-pub use flota_core::driver::app::*;
+pub use flota_core::driver::app::listed::*;
+#[doc(hidden)]
+pub use flota_core::driver::app::unlisted::*;
 
 pub use net::Tokio;
 
-/// Validates `config`, starts the driver as a task on the current runtime, and returns the client. With discovery
-/// enabled, it also binds the UDP socket for announcements.
-///
-/// This does not wait for a broker. Sends and consumers wait for one themselves, or you can await [`Client::ready`].
-/// For TLS, namespaces and the other [`Options`], use [`connect_with`].
+/// Connects with a bare [`Config`]. Prefer [`connect_with`], which also accepts [`Options`].
 ///
 /// # Errors
 ///
-/// [`ConnectError`] if the configuration is invalid or a local resource, such as the UDP socket, is unavailable. An
-/// unreachable broker is not an error: the client keeps trying in the background.
-///
-/// # Panics
-///
-/// Outside a tokio runtime, or if the runtime has I/O or time disabled.
+/// As for [`connect_with`].
 pub async fn connect(config: Config) -> Result<Client, ConnectError> {
     connect_with(config).await
 }
@@ -102,16 +99,24 @@ pub async fn connect(config: Config) -> Result<Client, ConnectError> {
 ///
 /// # Errors
 ///
-/// As for [`connect`]. `rediss://` needs the feature `tls`.
+/// As for [`connect_with`]. `rediss://` needs the feature `tls`.
 pub async fn connect_url(urls: &str) -> Result<Client, ConnectError> {
     connect_with(Options::from_url(urls).map_err(ConnectError::Config)?).await
 }
 
-/// Like [`connect`], but accepts [`Options`] as well as a [`Config`].
+/// Validates the [`Options`], starts the driver as a task on the current runtime, and returns the client.
+///
+/// This does not wait for a broker. Sends and consumers wait for one themselves, or you can await
+/// [`Client::ready_within`]. With discovery enabled, it binds the UDP socket for announcements.
 ///
 /// # Errors
 ///
-/// As for [`connect`].
+/// [`ConnectError`] if the configuration is invalid or a local resource, such as the UDP socket, is unavailable. An
+/// unreachable broker is not an error: the client keeps trying in the background.
+///
+/// # Panics
+///
+/// Outside a tokio runtime, or if the runtime has I/O or time disabled.
 pub async fn connect_with(options: impl Into<Options>) -> Result<Client, ConnectError> {
     let alarm = Alarm::new(net::Timer::default());
     let (driver, client) = flota_core::driver::connect_with(options, Tokio::new(), alarm, net::Udp::from_std)?;

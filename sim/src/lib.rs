@@ -46,12 +46,15 @@ pub mod embedded;
 pub mod fidelity;
 mod fleeting;
 pub mod invariants;
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod lease;
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod oracle;
 pub mod plan;
 pub mod report;
 pub mod rng;
 pub mod scenario;
+#[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod seen;
 pub mod shrink;
 pub mod sim;

@@ -355,8 +355,10 @@ impl Queue {
     }
 }
 
-/// A change in the fleet, or a condition that an operator should know about. See
-/// [`Client::events`](crate::driver::Client::events).
+/// A change in the fleet, from [`Client::events`](crate::driver::Client::events). Prefer [`Diagnostic`].
+///
+/// This enum cannot gain variants, so it omits stalls, handler failures and many other conditions.
+/// [`Client::diagnostics`](crate::driver::Client::diagnostics) reports all of them.
 #[derive(Clone, Debug)]
 pub enum FleetEvent {
     /// A broker joined, left or changed state.

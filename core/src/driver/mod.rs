@@ -11,6 +11,7 @@
 
 mod admin;
 mod alarm;
+pub mod app;
 mod certificates;
 pub mod client;
 mod connect;
@@ -70,41 +71,3 @@ pub use task::turn::{Driver, Setup};
 pub use testing::conformance;
 
 pub use crate::position::{Moment, Position};
-
-/// The application API. Each runtime crate re-exports all of it.
-pub mod app {
-    pub use super::{
-        Admin, Answering, Batch, Batches, Broadcast, BrokerInfo, Client, CloseReport, ConnectError, ConsumerStatus,
-        Coverage, DeadLetter, DeadLetterPages, Diagnostics, Drain, Drained, Each, Error, FleetEvent, FleetEvents,
-        Group, GroupChange, GroupReport, GroupState, GroupStatus, Grown, HandlerResult, InUse, Inspection, IntoAnswer,
-        IntoVerdict, Job, Left, LeftKind, Letters, Listener, Moment, NewestDeadLetters, Overflow, PartitionReport,
-        Position, Published, Receipt, Reject, Request, Retained, Run, Seen, SendReport, Sends, Service, SocketInfo,
-        Spawned, Stopped, Stopper, Subscription, Sweep, Swept, Tail, Topic, TopicOnBroker, TopicReport,
-    };
-    #[cfg(feature = "serde")]
-    pub use super::{AnsweringJson, CallJsonError, Typed};
-    pub use super::{
-        BrokerSnapshot, BrokerState, Counts, GroupSnapshot, Monitor, PartitionGroupSnapshot, PartitionSnapshot,
-        ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
-    };
-    pub use super::{Doctor, Finding, Health, HealthStatus, RosterEntry, RosterState};
-    pub use super::{
-        InvalidRate, JobList, JobState, ListedJob, NoBrokerReady, ScheduledMessage, ScheduledSelection, Worker,
-    };
-    #[cfg(feature = "lists")]
-    pub use super::{List, Mail, Mails};
-    pub use crate::call::{Answer, CallError, Content};
-    pub use crate::command::Command;
-    pub use crate::config::{Config, Endpoint};
-    pub use crate::diagnostic::{Diagnostic, SignatureFault, SignatureRefusals};
-    pub use crate::id::BrokerId;
-    pub use crate::op::{Order, Policy, Retention, Retry, Settled, Start, Stored, Verdict};
-    pub use crate::options::{Options, Propagator};
-    pub use crate::reply::StreamId;
-    pub use crate::stats::Stats;
-    pub use crate::tls::Tls;
-    #[doc(inline)]
-    pub use crate::topic::{Fence, Message, MessageId, Trace, When};
-    pub use crate::url::BrokerUrl;
-    pub use crate::{call, config, diagnostic, list, op, output, reply, topic};
-}

@@ -2,10 +2,11 @@
 
 #![allow(unused_imports, reason = "resolving the imports is the test")]
 
+use flota_core::announce::Reject as InvalidDatagram;
 use flota_core::call::{Answer, Ask, BadServiceName, CallError, Content, Failed, Serve, Service};
 use flota_core::config::Announce;
 use flota_core::list::{BadListName, ListSpec, ListSub, OnList, PREFIX, Push};
-use flota_core::op::{NotSent, Policy, Refused, Retention};
+use flota_core::op::{NotSent, Policy, Refused, Reject, Retention};
 use flota_core::topic::lease::{Change, Contact, Fence, Lease, Scope, Terms, Token, Want};
 use flota_core::topic::{
     Attributes, BadName, BadTraceparent, Expires, MAX_PARTITIONS, Message, MessageId, TRACEPARENT, TRACESTATE,

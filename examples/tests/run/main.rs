@@ -5,6 +5,7 @@
 mod api;
 #[cfg(unix)]
 mod orders;
+mod public_paths;
 mod simulator;
 #[cfg(unix)]
 mod telemetry;

@@ -8,7 +8,9 @@ use super::{Admin, GroupStatus};
 use crate::config::Endpoint;
 use crate::driver::client::Error;
 
-/// The state of a topic, summed over the available brokers. Returned by [`Admin::topics`].
+/// The state of a topic, from [`Admin::topics`]. Prefer [`Snapshot`](super::Snapshot), which has more figures.
+///
+/// The counts are sums over the available brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicReport {
     /// The topic's name.

@@ -143,7 +143,7 @@ impl Client {
         self.fleet.brokers()
     }
 
-    /// Returns a stream of future fleet changes and warnings.
+    /// Returns a stream of future fleet changes. Prefer [`diagnostics`](Self::diagnostics), which also reports faults.
     #[must_use]
     pub fn events(&self) -> FleetEvents {
         let events = Events::new();
@@ -364,7 +364,9 @@ impl Completion {
     }
 }
 
-/// A stream of fleet changes and warnings, created by [`Client::events`]. It ends when the client is closed.
+/// A stream of fleet changes, created by [`Client::events`]. Prefer [`Diagnostics`](super::Diagnostics).
+///
+/// The stream ends when the client is closed.
 #[derive(Debug)]
 pub struct FleetEvents(Arc<Events>);
 

@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use flota_core::config::{Config, Endpoint};
-use flota_core::driver::sockets::Clock;
+use flota_core::driver::sockets::{Clock, configure_stream};
 use flota_core::driver::{Connection, identity};
 use flota_core::engine::Engine;
 use flota_core::id::ConnId;
@@ -128,7 +128,7 @@ fn dial(to: &Endpoint) -> std::io::Result<TcpStream> {
         Endpoint::Ip(address) => TcpStream::connect_timeout(address, Duration::from_secs(1))?,
         Endpoint::Name(host, port) => TcpStream::connect((&**host, *port))?,
     };
-    stream.set_nodelay(true)?;
+    configure_stream(&stream)?;
     stream.set_nonblocking(true)?;
     Ok(stream)
 }

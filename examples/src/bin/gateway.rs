@@ -12,7 +12,7 @@ use std::error::Error;
 use std::io;
 
 use flota_core::config::{Config, Endpoint};
-use flota_core::driver::sockets::Clock;
+use flota_core::driver::sockets::{Clock, configure_stream};
 use flota_core::driver::{Connection, identity};
 use flota_core::engine::Engine;
 use flota_core::id::ConnId;
@@ -177,7 +177,7 @@ fn is_connected(stream: &TcpStream) -> io::Result<bool> {
         return Err(error);
     }
     match stream.peer_addr() {
-        Ok(_) => stream.set_nodelay(true).map(|()| true),
+        Ok(_) => configure_stream(stream).map(|()| true),
         Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
         Err(error) => Err(error),
     }

@@ -1,6 +1,7 @@
 # Scales the Deployment of deploy/examples/service.yaml between 0 and 20 workers with KEDA. Prometheus must scrape the
 # chart's dashboard: set metrics.podMonitor.enabled and metrics.podMonitor.labels. If Prometheus scrapes several fleets, add
 # job="NAMESPACE/flota-dashboard" to each selector of the query. See docs/monitoring.md.
+# Once work is due, a worker starts within the sum of the snapshot, scrape and polling intervals.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:

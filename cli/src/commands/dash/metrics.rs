@@ -1,4 +1,4 @@
-//! The fleet-wide metrics, in Prometheus's text format. `docs/monitoring.md` lists them.
+//! The fleet-wide metrics, in Prometheus's text format. `docs/metrics.md` lists them.
 //!
 //! The text is built from each snapshot rather than through a recorder, so the series of a deleted topic end with it.
 

@@ -37,6 +37,10 @@ impl Admin {
     /// A broker that cannot be read is reported as [unavailable](BrokerState::Unavailable), even if it is the only one.
     /// The call waits for discovery and for first connection attempts, but not for `timing.send_init`.
     ///
+    /// A snapshot takes five `SCAN` passes, about seven commands per topic and four per partition with one group,
+    /// pipelined on one connection per broker. The smallest ACL user is enough, but memory figures need `INFO` and
+    /// connected consumers need `CLIENT LIST`. A broker that stops responding delays one snapshot by `timing.response`.
+    ///
     /// ```
     /// # use flota_core::driver::{Client, Error};
     /// # async fn example(client: Client) -> Result<(), Error> {

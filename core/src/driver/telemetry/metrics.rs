@@ -2,6 +2,29 @@
 //!
 //! The driver, the engine and the handles count in plain memory, and the driver flushes the counts to the recorder twice
 //! a second. Counters and gauges are changed by differences, so that the clients of one process add up.
+//!
+//! It also flushes when it is idle, before `Client::close` returns and when a subscription ends. The last two then
+//! remove their share from the gauges. `docs/metrics.md` lists the series; these are the finer rules.
+//!
+//! # Counting
+//!
+//! - Sends with an invalid name, and sends on a closed client, do not count as failed. A call that its server answered
+//!   with an error does.
+//! - A prefetched message is not yet consumed. A broadcast is consumed when it enters the listener's buffer.
+//! - The last attempt of a failing message is a dead letter and not a retry. So is a message that a claim finds at the
+//!   delivery limit, and a rejected message of a list queue. A duplicate that `dedupe` postpones is a retry.
+//! - A claim follows a dead consumer, a release or a lost reply.
+//! - A served request is acknowledged when its reply is queued, including an error reply.
+//! - In `flota_client_brokers`, an announcer counts only its own server, and a replica as `ready`.
+//! - The limit of 500 label values applies to each of these: the `topic` of sends, the pair of `topic` and `group`,
+//!   `service`, and `broker`. Control characters in a name are escaped.
+//!
+//! # Sampling
+//!
+//! A histogram records every duration up to 256 a second. Under a higher steady load it records an even sample of 128
+//! to 256 a second, and up to 1,024 in the first half second of a burst. A busy second therefore weighs no more in a
+//! quantile than a moderate one. A batch is one handler call, and a handler's time ends with its result, panic or
+//! cancellation.
 
 mod brokers;
 mod labels;

@@ -215,6 +215,9 @@ pub struct GroupSnapshot {
     /// [`GroupStatus::start`](crate::driver::GroupStatus::start).
     pub start: String,
     /// Messages not yet delivered, including the due retries that consumers have moved to the retry stream.
+    ///
+    /// Messages on a broker that no consumer of the group has reached yet count too. If the group's start position may
+    /// lie among or after them, they are left out and the lag is a lower bound.
     pub lag: u64,
     /// Whether the lag may be higher, because counting was capped or a broker was not read.
     pub lag_is_lower_bound: bool,

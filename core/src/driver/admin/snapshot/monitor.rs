@@ -36,6 +36,8 @@ const SCAN_REUSE: u32 = 20;
 /// Unlike [`Admin::snapshot`], a monitor reports rates, keeps the last figures of brokers that are unavailable or have
 /// vanished, and keeps listing a list queue for an hour after its last message.
 ///
+/// A vanished broker is listed until its data is back at any address, or until it is dismissed.
+///
 /// Finding topics requires `SCAN`. If scanning a broker takes over 100 ms, the result is reused for 20 times as long as
 /// the scan took. New topics, partitions and retry streams, and the messages in flight of list queues, are that late.
 ///

@@ -1,4 +1,7 @@
 //! The requests that change the fleet. Each is logged with its result.
+//!
+//! A replay or drop affects exactly the selected dead letters. A message that failed in two groups has two, and each is
+//! selected on its own.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! Middleware that checks `Host`, `Origin`, the token and the permission to make changes, and sets security headers.
+//!
+//! `Origin`, if present, must match `Host` or a value of `--allow-host`, including the port.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! The JSON of a topic's jobs, and the requests that run a retry or a scheduled message now.
+//!
+//! A listing reads at most 95 MiB on each broker, and shows 4 KiB of a job's body.
 
 use std::sync::Arc;
 

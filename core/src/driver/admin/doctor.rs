@@ -38,7 +38,7 @@ use super::{Admin, Snapshot};
 use crate::driver::{Client, ConnectError};
 use crate::options::Options;
 
-/// Checks a fleet for problems. Created by [`Admin::doctor`]; `docs/doctor.md` lists the checks.
+/// Checks a fleet for problems. Created by [`Admin::doctor`]; `docs/findings.md` lists the checks.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error};
@@ -51,6 +51,35 @@ use crate::options::Options;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// To check repeatedly, keep the doctor and take the snapshots from a [monitor](Admin::monitor).
+///
+/// # Brokers
+///
+/// - The brokers of `flota dev` are not checked for settings or permissions.
+/// - Replicas are checked for their eviction policy, persistence and memory limit, but only with
+///   [`connect_with`](Self::connect_with). The loss of a primary's last replica is reported for `repl-backlog-ttl`.
+/// - `connections_nearly_full` needs `INFO`, but not `CONFIG`.
+/// - `clock_was_ahead` examines the 512 longest streams of a broker, for ids more than 1 s in the future.
+/// - `broker_slow` uses the best of three round trips.
+///
+/// # Waiting work
+///
+/// - Consumers get 30 s for a deploy. Those of older releases and other programs leave no record when they stop, so
+///   only a doctor that saw them earlier, such as a dashboard's, allows them that time.
+/// - Without `CLIENT LIST`, a consumer counts as running for 30 s after its last read or renewal.
+/// - List messages carry no time and no attempt count, so a queue without a consumer for 30 s is a warning at once.
+/// - A worker whose command cannot start is `group_stalled` in some of its pauses, and otherwise `group_behind`. `flota
+///   doctor` watches a late backlog for up to 6 s to see whether it shrinks.
+/// - Attempts are sampled in the 40 groups with the most retries, and need `EVAL`.
+/// - `dead_letters` gives the most common reason among the newest 20.
+///
+/// # Permissions
+///
+/// The doctor needs neither `ACL` nor `CONFIG`. On Redis 7 and Valkey, a script asks the server about each command of
+/// the smallest ACL. On Redis 6.2, or without `EVAL`, each command is sent in a form that has no effect. Those commands
+/// appear in `ACL LOG` and the error statistics, and `HSETNX`, `LPUSH` and `RPUSH` are not checked. `WAIT` and
+/// subcommands other than `XGROUP CREATE` and `XINFO GROUPS` are never checked.
 #[derive(Debug)]
 pub struct Doctor {
     admin: Admin,

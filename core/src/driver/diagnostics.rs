@@ -31,6 +31,9 @@ impl Client {
     /// also gets up to 256 earlier ones, so a call right after `connect` misses nothing.
     ///
     /// The driver also logs each one through `tracing`, so a program with a subscriber needs this only to react to them.
+    ///
+    /// `sends_repeated` and `sends_possibly_lost` carry a count, and are reported at most every 10 s. `announce_failed`
+    /// is reported for three destinations each, and once for the rest.
     #[must_use]
     pub fn diagnostics(&self) -> Diagnostics {
         let events = Events::new();
@@ -40,6 +43,11 @@ impl Client {
     }
 
     /// The conditions that block sending, reading or announcing now, including those too recent to be reported.
+    ///
+    /// A reported stall ends with `recovered`, at the same level, after one second without a failure. If a read
+    /// connection timed out, its replacement must first outlast that timeout. A broker that stops after a complete
+    /// drain has no stall. If the process lacks a file descriptor only for a further connection to a broker, the code
+    /// is `read_stalled` or `replication_stalled` instead of `out_of_descriptors`.
     ///
     /// # Errors
     ///

@@ -78,6 +78,19 @@ impl Health {
     }
 
     /// Why the client is not healthy, worst first. `docs/health.md` lists the codes.
+    ///
+    /// `consumer_stuck` is reported for:
+    ///
+    /// - a runner (`run`, `serve`, `flota serve`) that was not polled for its handler timeout plus 5 s;
+    /// - a runner whose handlers have their own threads, if a handler has timed out and has not returned after a second
+    ///   timeout plus 5 s;
+    /// - a loop over a subscription, or `flota pop`, that leaves a message waiting for `Options::max_poll_interval`;
+    /// - `flota consume`, if it leaves a message waiting for `--handler-timeout` plus 3 s, as when its output is not
+    ///   read.
+    ///
+    /// `handlers_stuck` ends with a success, or after the handler timeout plus 5 s without another timeout.
+    /// `worker_paused` and `handlers_failing` end with a success, or after 90 s without a message. For `not_consuming`,
+    /// a key of the wrong type is checked again once a minute.
     #[must_use]
     pub fn reasons(&self) -> &[Diagnostic] {
         &self.reasons

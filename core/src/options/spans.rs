@@ -33,6 +33,29 @@ impl Options {
     /// By default the client creates no spans.
     ///
     /// These spans stay within the process. To link them across processes, use [`propagator`](Self::propagator) instead.
+    ///
+    /// `send`, `create` and `call` have the kind *producer*, and the current span as their parent. `handle` and `serve`
+    /// have the kind *consumer*, and link to the sender of each message. They start a new trace for a batch of several
+    /// messages, or without a valid `traceparent`. `settle` has the kind *client* and is a child of `handle`; only
+    /// topics and lists have it. In OpenTelemetry, the name is followed by the destination, as in `send orders`.
+    ///
+    /// | Attribute | Value |
+    /// | --- | --- |
+    /// | `messaging.system` | `flota` |
+    /// | `messaging.operation.name` | The span's name |
+    /// | `messaging.operation.type` | `send`, `create`, `process` or `settle` |
+    /// | `messaging.destination.name` | The topic, channel, list or service |
+    /// | `messaging.message.id` | For a single send, and for the handler of one message of a topic |
+    /// | `messaging.destination.partition.id` | As `messaging.message.id` |
+    /// | `messaging.consumer.group.name` | For the handlers of a topic |
+    /// | `messaging.flota.attempt` | `Job::attempt` |
+    /// | `messaging.flota.verdict` | For `settle`: `done`, `retry`, `reject` or `release` |
+    /// | `server.address`, `server.port` | The broker, for the send, handler and verdict of one message |
+    /// | `messaging.batch.message_count` | For `send_all` and for batches |
+    ///
+    /// A failed span has the status *error* with the error's text, and the attribute `error.type`. For a handler, that
+    /// is `retry` or `reject`. For a send or call, it is `not_sent`, `ambiguous`, `refused`, `rejected`, `timeout`,
+    /// `failed`, `stopped` or `_OTHER`.
     pub fn spans(mut self) -> Self {
         self.settings.spans.get_or_insert_with(|| SharedPropagator::new(NoPropagation));
         self
@@ -42,6 +65,9 @@ impl Options {
     ///
     /// Each message and request then carries the `traceparent` of the span that sent it, and that span is the parent of
     /// the handler's span. A message that already has a `traceparent` header keeps it.
+    ///
+    /// The `send` span of such a message links to that context. Without a propagator, `Message::trace` and `Job::trace`
+    /// carry a context by hand.
     pub fn propagator(mut self, propagator: impl Propagator) -> Self {
         self.settings.spans = Some(SharedPropagator::new(propagator));
         self

@@ -1,10 +1,19 @@
 # The broker image: a Redis or Valkey server with its announcer. See docs/broker-image.md. Build from the repository's root:
 #
 #   docker build -f deploy/Dockerfile -t flota-broker .
+#
+# This needs BuildKit, the default since Docker 23. Buildah needs `--format docker` to keep the health check.
 
 # The builder's glibc must not be newer than that of the base.
 ARG BUILDER=rust:1-bookworm
 # A Debian-based image with Redis 6.2 or later, or Valkey, such as valkey/valkey:9.
+# Alpine does not work. A server opens only volumes whose snapshot format it knows; append-only files start with one.
+#
+#   Server               Licence                    Writes the format      Its volumes open in
+#   Redis 6.2, 7.0, 7.2  BSD-3-Clause               REDIS0009, 0010, 0011  the same or a later Redis; Valkey 9
+#   Redis 7.4            RSALv2 or SSPLv1           REDIS0012              Redis 7.4 and 8.8
+#   Redis 8.8            RSALv2, SSPLv1 or AGPLv3   REDIS0014              Redis 8.8
+#   Valkey 9             BSD-3-Clause               VALKEY080              Valkey 9
 ARG BASE=redis:7.4-bookworm
 
 # To use the prebuilt binary DIR/flota instead of this stage, pass `--build-context binary=DIR`.

@@ -4,6 +4,9 @@
 #   for name in password announce-key; do openssl rand -hex 32 >secrets/$name; chmod 644 secrets/$name; done
 #   docker compose up --detach
 #   docker compose run --rm worker flota send orders "4 apples"
+#
+# Compose mounts secret files with their owner and mode, so user 999 needs mode 644. The folder's mode keeps others out.
+# Each broker keeps its data in a subdirectory slot-N of the volume `data`. A drained slot contains the file .drained.
 name: flota
 
 x-container: &container

@@ -6,6 +6,32 @@
 #   entrypoint.sh alive                                                 exit 0 also while it loads or is busy
 #   entrypoint.sh COMMAND [ARGUMENT]...                                 run any other command unchanged
 #
+# A server argument is refused if a variable controls its setting, except --maxmemory. The IMQ_REDIS_CONF file can set
+# appendfsync and maxmemory. Give Docker --no-healthcheck for another command that runs for long. As PID 1, the script
+# reaps orphans, so it needs no --init.
+#
+# It also runs on a Linux host, as any user. It needs the folder entrypoint/ beside it, bash 4.4, util-linux 2.33,
+# flota, the server and its CLI, and openssl for TLS.
+#
+#   Event                Effect                                             Exit status
+#   SIGTERM              drains and withdraws the broker, stops the server  1 if the drain left messages, else 0
+#   SIGINT, SIGQUIT      the same without a drain                           130, or 0 with IMQ_BROKER_MODE=none
+#   SIGHUP, 2nd SIGTERM  none
+#   the server exits     withdraws the broker                               the server's, or 1 if that is 0
+#   the announcer exits  stops the server                                   the announcer's, or 1 if that is 0
+#
+# The variables are named as in the @imqueue broker image, whose volumes open with Redis 7.4 or later. The differences:
+#
+#                                     @imqueue image                         this image
+#   Announcer                         a Redis module                         a process, so --loadmodule is allowed
+#   SIGTERM                           leaves the messages on the broker      drains the broker first
+#   Persistence                       rdb; writes outlast a failed snapshot  aof; with rdb, that stops writes
+#   Default maxmemory                 none                                   half of the container's limit
+#   Announced addresses               every matching interface               one
+#   unicaster without DEPLOYMENT_ENV  refused                                uses the pod's namespace
+#   Invalid port or interval          replaced by the default                refused
+#   White space in a password         refused                                spaces are allowed
+#
 # shellcheck source-path=SCRIPTDIR
 set -euo pipefail
 # The kernel discards signals that PID 1 does not handle.

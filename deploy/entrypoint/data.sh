@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # server.sh assigns persistence.
 # Chooses and locks the data directory, and makes sure that the server loads the data in it.
+# A switch to aof or both converts dump.rdb, after a trial load of it.
 
 readonly MAX_SLOTS=1000
 # Marks a slot whose broker was empty when it stopped.

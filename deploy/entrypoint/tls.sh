@@ -1,5 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2034 # Shares variables with server.sh and announcer.sh.
 # Configures the server's listeners, and the announcer's TLS connections to its own server and to other brokers.
+# The announcer trusts FLOTA_TLS_CA, else IMQ_TLS_CA_FILE, else a self-signed certificate, else the system's roots.
+# It presents the broker's certificate, so set FLOTA_TLS_CERT and FLOTA_TLS_KEY if that lacks the usage clientAuth.
 
 tls='' tls_port='' tls_plaintext='' tls_auth_clients='' tls_cert='' tls_key='' tls_ca='' tls_passphrase=''
 

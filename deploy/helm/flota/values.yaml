@@ -1,4 +1,6 @@
-# docs/kubernetes.md explains how these settings work together.
+# docs/kubernetes.md explains how these settings work together. The chart refuses unknown values.
+# `helm upgrade --reuse-values` leaves a section such as metrics or dashboard off if the release has none.
+# --reset-then-reuse-values gives it the defaults.
 
 # No image is published. Build deploy/Dockerfile, push it to your registry, and name it here.
 image:
@@ -18,11 +20,18 @@ fullnameOverride: ""
 replicaCount: 3
 # OrderedReady starts and stops one broker at a time, and waits while one is not ready. Parallel does not wait, so it can
 # stop brokers that others must drain into. Default: the policy of the running StatefulSet, or else OrderedReady.
+# With OrderedReady, a broker must be ready for 15 s before the next one starts or restarts.
+# With Parallel, `helm upgrade` refuses to restart brokers during a scale-in, while one is not ready (except the
+# highest, which restarts first) or with autoscaling.minReplicas=1, and refuses to scale in during a rollout.
+# Kubernetes 1.33 ignores minReadySeconds with Parallel, so from the next change to the pods their readiness probe must
+# pass for 15 s instead.
+# `helm template` and Argo CD cannot read the running policy, so set it here for a fleet that has Parallel.
 podManagementPolicy: ""
 
 # The TCP port of each broker, with or without TLS.
 port: 6379
 # The family of the pods' primary addresses: IPv4 or IPv6.
+# With IPv6, services need FLOTA_DISCOVER=[::]:63000. @imqueue supports only IPv4.
 ipFamily: IPv4
 
 # A broker has no CPU limit by default, because throttling delays every client of a single-threaded server.
@@ -48,18 +57,23 @@ discovery:
   name: imq-broker
   port: 63000
   # More destinations as HOST:PORT, such as the headless Service of pods in another namespace.
+  # Brokers watch only their own namespace, so @imqueue services elsewhere need this. Give their Service
+  # publishNotReadyAddresses: true, and name it like listeners.billing.svc:63000.
   extraTargets: []
 
 drain:
   # A stopping broker first moves its messages to the other brokers. Without this they stay on its volume.
   enabled: true
   # The time limit of the drain. The pod's termination grace period is 30 s longer.
+  # A broker takes from about 25 s up to that period to stop.
   timeoutSeconds: 120
 
 persistence:
   # If false, the data is in an emptyDir: it survives a restart of the container, but not the deletion of the pod.
   enabled: true
   # At least four times maxmemory. Kubernetes does not allow changes to size or storageClass after the installation.
+  # To grow the volumes, edit each claim, run `kubectl delete statefulset NAME --cascade=orphan`, and upgrade with the
+  # new size. The space is for the append-only file and its rewrite.
   size: 8Gi
   # Default: the cluster's default class. "-" selects volumes that have no class.
   storageClass: ""
@@ -69,6 +83,8 @@ persistence:
 
 # auth, signing and tls each generate a Secret unless existingSecret names one. `helm upgrade` keeps the generated
 # values. `helm template` and Argo CD cannot read them back, so set existingSecret if you deploy that way.
+# The generated Secrets are NAME-auth, NAME-signing and NAME-tls. They are immutable, so that such a change fails
+# instead of locking services out.
 auth:
   # Require a password.
   enabled: true
@@ -87,6 +103,8 @@ tls:
   # Accept only TLS connections.
   enabled: false
   # A Secret with tls.crt, tls.key and ca.crt. Brokers also use the certificate as clients of each other.
+  # So does the dashboard, and the certificate needs the usages serverAuth and clientAuth. A generated Secret is valid
+  # for ten years, and also has client.crt and client.key for services.
   existingSecret: ""
   # The DNS name in the brokers' certificate. Default: NAME.NAMESPACE.svc.
   serverName: ""
@@ -128,6 +146,8 @@ networkPolicy:
 
 metrics:
   # Each broker's announcer serves /metrics, /healthz and /readyz, without authentication. The probes use the last two.
+  # If false, the probes check only the server. For an image whose flota has no --metrics, set this and
+  # dashboard.enabled to false.
   enabled: true
   port: 9464
   # Add the annotations prometheus.io/scrape and prometheus.io/port to the pods, unless podAnnotations has such a key.
@@ -143,6 +163,7 @@ metrics:
 
 # `flota dash`: the web page, and the metrics of the whole fleet. It shares the brokers' image, security contexts,
 # nodeSelector and tolerations.
+# Delete a dashboard that you deployed yourself, or Grafana counts the fleet twice.
 dashboard:
   # true, false or auto. auto is true unless the token would be the only generated Secret, which `helm template` and
   # Argo CD would replace each time.
@@ -156,6 +177,7 @@ dashboard:
   # The FLOTA_NAMESPACE of your services.
   keyNamespace: ""
   # More flags, such as [--expect-brokers=3, --allow-host=flota.example.com].
+  # Behind an Ingress, --allow-host is required.
   extraArgs: []
   # The peers that the network policy lets connect, including Prometheus. Default: all pods of the cluster.
   clients:
@@ -170,6 +192,8 @@ podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
+# A HorizontalPodAutoscaler, which needs the cluster's metrics server.
+# A fleet keeps its size when `helm upgrade` adds it.
 autoscaling:
   enabled: false
   minReplicas: 2
@@ -177,9 +201,10 @@ autoscaling:
   # The average CPU use of a broker to aim for. A server runs commands on one core, so stay well below 1000m.
   # Memory is a poor signal: a new broker takes over no stored messages, and a server returns freed memory slowly.
   targetCPU: 600m
-  # More entries for the autoscaler's spec.metrics.
+  # More entries for the autoscaler's spec.metrics, such as one for the servers' used_memory.
   extraMetrics: []
   # The load must stay low for this long before a broker is removed.
+  # Brokers are removed one at a time, at least 5 minutes or one termination grace period apart.
   scaleDownAfterSeconds: 900
 
 # Timing of the probes. Startup and liveness also pass while the server loads its data, runs a long script or drains.

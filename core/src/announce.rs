@@ -10,6 +10,34 @@
 //! returns a reason if they are invalid.
 //!
 //! An announcer with [`Keys`] appends a [`Signature`] as the seventh field, which [`parse`] ignores.
+//!
+//! # Hostile datagrams
+//!
+//! `docs/threat-model.md` lists the main attacks. With or without keys, a listener also limits these:
+//!
+//! - **Junk.** Parsing is bounded. Rejections are counted by reason, reported in aggregate and never answered.
+//! - **An address where no broker listens.** It costs one table entry, and connection attempts with backoff. A broker
+//!   gets messages only after the TCP connection, the handshake, the role check and `PING` have succeeded.
+//! - **A forged `down`.** Consumers keep reading the broker, and its next `up` restores it without a reconnect.
+//! - **An extreme interval.** Intervals are clamped to `Timing::interval_cap`, and time arithmetic saturates.
+//! - **New GUIDs for a known address.** An address keeps at most `Limits::guids_per_address`, each with its own
+//!   deadline. The client checks on the live connection whether the process has changed.
+//! - **One GUID for two brokers.** The second is taken for another address of the first, and is not read. It becomes a
+//!   separate member with its own next announcement, if the fleet has room. The handshake shows which process answers.
+//! - **GUIDs whose hashes collide.** Hash tables use a secret seed.
+//! - **A flood.** The driver reads queued datagrams before it fires timers, so that a broker does not expire while its
+//!   announcement waits in the socket. Timers wait for at most 131,072 datagrams.
+//!
+//! A listener with keys also does the following:
+//!
+//! - It refuses a forged, altered or unsigned datagram before it uses a connection, a table entry or a rate limit. The
+//!   cost is at most one HMAC per key. It warns about each kind of refusal at once, and then at most once a minute.
+//! - It accepts each announcement at most once, and never after a later one for the address. So it refuses an old
+//!   `down` after a later `up`, even if it missed the original or the server has a new GUID.
+//! - It cannot recognise a replay of an announcement that it missed, until a later one arrives. For a new process, that
+//!   covers [`SIGNATURE_WINDOW`] plus the time by which the announcer's clock is ahead.
+//!
+//! Announcements contain no secret, so a wrong destination learns only what an eavesdropper would.
 
 use alloc::vec::Vec;
 use core::fmt::{self, Write as _};

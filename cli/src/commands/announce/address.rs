@@ -1,4 +1,16 @@
 //! Chooses the address to advertise when `--advertise` is not given.
+//!
+//! The first rule that applies decides, once, at startup:
+//!
+//! 1. `SELECTED_INTERFACES`, a list of text prefixes separated by commas, must match exactly one address of this host.
+//!    IPv6 addresses count only if no IPv4 address matches.
+//! 2. If `--redis` is not a loopback address, that address is advertised. The name of another host is an error.
+//! 3. If every destination is a loopback address or `localhost`, the server's loopback address is advertised.
+//! 4. The candidates are this host's addresses, except loopback and link-local ones and those of interfaces that are
+//!    down. The preferences are, in order: a subnet that contains every IP address in `--to`; an interface that does
+//!    not lead to this host's containers or virtual machines, as `docker0`, `cni0` and `virbr0` do; IPv4.
+//!
+//! If several candidates remain, or none, the command exits with status 2 and lists the addresses.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Merges the announcer's destinations: the addresses and names in `--to`, and the pods of `--kubernetes`.
+//!
+//! A new destination gets an `up` at once, and a removed one gets no `down`. A destination that is down, or a slow
+//! lookup, delays no other. A broadcast needs no default route, unless the advertised address is loopback or not local.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

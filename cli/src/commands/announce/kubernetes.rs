@@ -1,4 +1,8 @@
 //! Follows the pods of a Kubernetes namespace: lists them, then watches for changes, or polls if it may not watch.
+//!
+//! Every IPv4 and IPv6 address of a pod is a destination, also while it starts or terminates, until it has succeeded or
+//! failed. While the API fails, the last list stays in use however old it is: `REDIS_BROADCAST_PODS_MAX_AGE` has no
+//! effect. The token file is read again before each list and watch, so a rotated token needs no restart.
 
 mod api;
 mod outage;

@@ -1,4 +1,9 @@
 //! The settings of `--kubernetes`: which pods to follow, and how often to ask.
+//!
+//! The namespace is `DEPLOYMENT_ENV`, else the pod's own, else that of the `KUBECONFIG` context. `--namespace` is
+//! unrelated: it sets the prefix of Redis keys. `REDIS_BROADCAST_PODS_REFRESH` defaults to 1 s for each 100 pods, up to
+//! 5 s. `REDIS_BROADCAST_PODS_TIMEOUT` defaults to 5 s and is at most 60 s. A watch is renewed after four times that
+//! limit, and counts as dead after five.
 
 use std::fs;
 use std::time::Duration;

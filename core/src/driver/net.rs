@@ -105,7 +105,8 @@ pub trait Socket: Unpin {
     /// Receives one datagram, truncated to fit `into`, and returns its length and sender.
     ///
     /// Return `Pending` only if no datagram is queued, and never to yield to other tasks. The driver takes it to mean
-    /// that it has seen every announcement, and may then expire brokers.
+    /// that it has seen every announcement, and may then expire brokers. A cooperative budget breaks this rule, so the
+    /// driver runs `unconstrained` on tokio. The conformance suite does not detect this mistake.
     ///
     /// # Errors
     ///

@@ -1,4 +1,25 @@
 //! The numbers, names and descriptions of the invariants that the simulator checks.
+//!
+//! [`ALL`] is the list; follow its "Source" link to read it. Each invariant from 1 on has at least one mutant.
+//! [`AnyScenario`](crate::scenario::AnyScenario) gives the bounds of invariants 66 to 78, under the scenarios that
+//! check them.
+//!
+//! # Where they are checked
+//!
+//! Oracles check most invariants at every event of a run. The exceptions are:
+//!
+//! - Invariant 44 compares two runs, so only `flota-sim mutants` and the tests check it.
+//! - Invariants 23, 24, 49 and 50 are checked by a separate simulation of the lease protocol, which `flota-sim mutants`
+//!   and the `leases` tests run.
+//!
+//! # Exemptions
+//!
+//! - Fairness (16) exempts a broker that has fallen behind: a confirmation took 10 ms, or it has over 4 more
+//!   unconfirmed sends than the least loaded broker (31 with eight or more brokers). That broker may lose turns and
+//!   make them up later. The other brokers are still compared exactly.
+//! - Ordering (22) is not checked for entries that a former owner read because the network delayed its read for longer
+//!   than a lease lasts.
+//! - Fencing tokens need not increase (46) after a broker lost data or its clock jumped.
 
 /// The invariant that the model broker implements every command sent to it. A violation is a gap in the simulator.
 pub const GAP: u8 = 0;

@@ -6,7 +6,6 @@ mod api;
 #[cfg(unix)]
 mod orders;
 mod public_paths;
-mod simulator;
 #[cfg(unix)]
 mod telemetry;
 

@@ -5,6 +5,22 @@
 //!
 //! A command that the model does not implement gets an `unknown command` error, and is recorded as a
 //! [gap](Broker::gaps). A gap fails a simulation, because the run would no longer show how a real server behaves.
+//!
+//! # Differences from a real server
+//!
+//! The model covers Redis 6.2, Redis 7.0 and Valkey 8.1. Each version difference that it reproduces has a test in
+//! `src/broker/tests/versions.rs`. It does not model:
+//!
+//! - TLS, Redis Cluster, client-side caching, databases other than 0 and users other than `default`.
+//! - The replication protocol and Sentinel's election. `WAIT` exists only in runs that have replicas, and the
+//!   replication offsets in `INFO` count commands instead of bytes.
+//! - Keyspace notifications other than key expiry, and commands and options that Flota does not use.
+//! - Memory overhead: only keys and values count.
+//! - `SUBSCRIBE`, `UNSUBSCRIBE` and `HELLO` inside `MULTI`, and a subscriber publishing to itself there.
+//! - The order of a `SCAN` over several pages, and of unsubscribing from all channels.
+//! - Valkey's formatting of large whole scores: the model uses an exponent.
+//! - In scripts: MessagePack other than strings and arrays of strings, RESP3 replies other than numbers, `#!lua` flags,
+//!   and languages other than Lua. Time stands still during a script, although it advances on servers before 7.2.
 
 mod blocking;
 mod call;

@@ -5,11 +5,7 @@
 //! simulated time in microseconds, unless a name says otherwise.
 //!
 //! The ownership of exclusive partitions is read from the broker's own record, which is what its scripts compare with.
-//! Two cases are exempt:
-//!
-//! - Ordering (invariant 22) is not checked for entries that a former owner read because the network delayed its read
-//!   for longer than a lease lasts.
-//! - Fencing tokens need not increase (invariant 46) after a broker lost data or its clock jumped.
+//! The module [`invariants`](crate::invariants) lists the exemptions.
 
 mod address;
 mod blame;

@@ -80,7 +80,30 @@ pub enum AnyScenario {
     /// Drains by hand and for shutdown overlap with failovers of sources and targets, group changes and restarts. The
     /// disks of a broker are deleted when its drain succeeds. Always runs in full fidelity.
     ///
-    /// Invariants 74 and 75 apply in addition to those of [`Scenario::Operator`].
+    /// Up to three of 2 to 4 brokers are drained, and a failover leaves two primaries for up to 10 s. Groups are
+    /// running, paused, absent, created while a broker is down, or created after the drains.
+    ///
+    /// Invariants 74 and 75 apply in addition to those of [`Scenario::Operator`], with these exemptions:
+    ///
+    /// - A drained broker confirms no further send (74), without exception.
+    /// - A replaced primary confirms no send after 3 s (74), except while its successor has a fault.
+    /// - Every group handles every confirmed message (74), except:
+    ///   - a message that expired, or whose broker was full before it knew the group;
+    ///   - an older message, if the group was created after the drains began and the topic has other groups;
+    ///   - a send that a failover discarded before every replica had confirmed it, if its producer reported
+    ///     `sends_possibly_lost` or ended.
+    /// - Attempt numbers continue (75), except for a message that was stored twice, or whose last delivery a failover
+    ///   may have undone.
+    /// - A handled id is not handled again (75), except:
+    ///   - in a delivery during a failover, an outage or a restart, or in the 4 s after one;
+    ///   - if several brokers are drained, an id that is first handled between the last second of a drain and the stop
+    ///     of its server.
+    /// - A key's order holds (75), except:
+    ///   - in a group that was resumed or received messages during the drains;
+    ///   - for a resent message whose first copy has expired;
+    ///   - if a server is down or full during the drains, or a drain or a producer restarts;
+    ///   - for a key that its producer moved off a broker that was not draining, or whose new home was failing over
+    ///     when a drain for shutdown ran out of time.
     Planned,
     /// One group of 8 to 40 workers, most with 1 to 3 credits, on 1 to 4 brokers with 1 to 16 partitions. A quarter of the
     /// runs use a namespace.

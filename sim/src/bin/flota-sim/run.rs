@@ -275,6 +275,7 @@ enum Name {
     Panic(&'static str),
 }
 
+/// The `--json` line of one seed. `hash` has 16 hex digits, and only a failure has `invariant` and `text`.
 #[derive(Serialize)]
 struct Line<'a> {
     scenario: &'a str,
@@ -311,6 +312,7 @@ impl<'a> Line<'a> {
     }
 }
 
+/// The summary line of `--json`. `marks` has the coverage counts.
 #[derive(Serialize)]
 struct Last<'a> {
     seeds_run: u64,

@@ -1,6 +1,7 @@
 //! The model broker against real servers: the same commands, the same replies, the same data.
 //!
-//! Sequences come from seeds; a difference is shrunk and printed with its seed. Environment:
+//! Sequences come from seeds; a difference is shrunk and printed with its seed. The test also fails if a command or
+//! option ran too rarely. Environment:
 //!
 //! * `FLOTA_SERVERS`: a folder with a folder per server; see `sim/servers.sh`. The path is searched, too.
 //! * `FLOTA_REQUIRE_REDIS=1`: no server at all is a failure.

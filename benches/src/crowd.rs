@@ -2,6 +2,8 @@
 //!
 //! Every worker is a client with its own connections. All clients run in this process, on one core, and the servers
 //! share another core. The servers count the commands, including those that scripts run.
+//!
+//! The largest rows need about 16,000 file descriptors, so the command raises its soft limit to the hard limit.
 
 use std::time::Duration;
 

@@ -24,28 +24,28 @@ enum Command {
     #[command(after_help = "Examples:
   flota-benches e2e --quick
   flota-benches e2e --rows send,consume --contenders flota
-  flota-benches e2e --rounds 5 --json > docs/performance/e2e.jsonl")]
+  flota-benches e2e --rounds 5 --json > benches/results/e2e.jsonl")]
     E2e(e2e::Options),
     /// Measure fleets with a slow broker, capped brokers, many brokers, a replica or a million keys, against their aims
     #[command(after_help = "Examples:
   flota-benches fleet --rows late-send --rounds 1
   flota-benches fleet --rows equal,mixed
-  flota-benches fleet --json > docs/performance/fleet.jsonl")]
+  flota-benches fleet --json > benches/results/fleet.jsonl")]
     Fleet(fleet::Options),
     /// Measure the commands, latency and throughput of up to 2,000 workers with one handler each, against their aims
     #[command(after_help = "Examples:
   flota-benches crowd --rows topic-50,call --commands
-  flota-benches crowd --json > docs/performance/crowd.jsonl")]
+  flota-benches crowd --json > benches/results/crowd.jsonl")]
     Crowd(crowd::Options),
     /// Measure throughput and latency against NATS JetStream (needs nats-server)
     #[command(after_help = "Examples:
   flota-benches nats --rows send --rounds 1
-  flota-benches nats --json > docs/performance/nats.jsonl")]
+  flota-benches nats --json > benches/results/nats.jsonl")]
     Nats(e2e::nats::Options),
     /// Measure the cost of more brokers, partitions and messages in flight, and of discovering 10,000 brokers
     #[command(after_help = "Examples:
   flota-benches scale --rounds 1
-  flota-benches scale --json > docs/performance/scale.jsonl")]
+  flota-benches scale --json > benches/results/scale.jsonl")]
     Scale(scale::Options),
     /// Measure throughput over mutual TLS, relative to plaintext
     #[command(after_help = "Examples:
@@ -55,7 +55,7 @@ enum Command {
     #[command(after_help = "Examples:
   flota-benches producers --messages 50000")]
     Producers(producers::Options),
-    /// Regenerate the tables and plots of docs/performance.md and docs/performance/ from the saved results, without measuring
+    /// Regenerate the tables in benches/results/README.md and the plots in docs/performance/, without measuring
     #[command(after_help = "Examples:
   flota-benches publish")]
     Publish,

@@ -1,4 +1,14 @@
 //! Sends per second of one client that 1, 2, 4 and 8 threads share.
+//!
+//! The threads, the driver and the server share two cores, so this shows the cost of contention and not the gain from
+//! more cores. On the hardware of `docs/benchmarks.md`, with 200,000 messages per thread and up to 256 in flight, the
+//! rates are 642, 696, 578 and 663 thousand a second.
+//!
+//! This test measures only the cost of passing messages to the driver:
+//!
+//! ```sh
+//! cargo test --release -p flota-core --features std --lib cost_of_sharing_the_inbox -- --ignored --nocapture
+//! ```
 
 use std::thread;
 use std::time::Instant;

@@ -1,6 +1,6 @@
-//! Generates the tables and plots of `docs/performance.md` and the pages in `docs/performance/`.
+//! Generates the tables in `benches/results/README.md` and the plots in `docs/performance/`.
 //!
-//! The inputs are in `docs/performance/`: the JSON output of `e2e`, `e2e --peers`, `fleet`, `crowd`, `nats` and `scale`.
+//! The inputs are in `benches/results/`: the JSON output of `e2e`, `e2e --peers`, `fleet`, `crowd`, `nats` and `scale`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -19,8 +19,9 @@ use crate::scale::PerMessage;
 ///
 /// A file is missing or has no results, or a page lacks a table marker.
 pub(crate) fn run() -> Outcome<()> {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
-    let folder = docs.join("performance");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("results");
+    let plots = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance");
+    let page = folder.join("README.md");
     let mut scores: Vec<Score> = read(&folder.join("e2e.jsonl"))?;
     let ours = names(&scores, |score| score.contender.clone());
     let peers: Vec<Score> = read(&folder.join("peers.jsonl"))?;
@@ -29,18 +30,18 @@ pub(crate) fn run() -> Outcome<()> {
     let rows = names(&scores, row);
     scores.sort_by_key(|score| rows.iter().position(|name| *name == row(score)));
     let scale: Vec<PerMessage> = read(&folder.join("scale.jsonl"))?;
-    std::fs::write(folder.join("throughput.svg"), throughput(&scores))?;
-    std::fs::write(folder.join("latency.svg"), latency(&scores))?;
-    std::fs::write(folder.join("scaling.svg"), scaling(&scale))?;
+    std::fs::write(plots.join("throughput.svg"), throughput(&scores))?;
+    std::fs::write(plots.join("latency.svg"), latency(&scores))?;
+    std::fs::write(plots.join("scaling.svg"), scaling(&scale))?;
     let fleet: Vec<Figure> = read(&folder.join("fleet.jsonl"))?;
     let crowd: Vec<Figure> = read(&folder.join("crowd.jsonl"))?;
     let nats: Vec<Score> = read(&folder.join("nats.jsonl"))?;
-    replace(&docs.join("performance.md"), "fleet", &fleet_table(&fleet))?;
-    replace(&folder.join("crowd.md"), "crowd", &crowd_table(&crowd))?;
-    replace(&docs.join("performance.md"), "nats", &format!("{}{}", nats::HEADER, nats::lines(&nats)))?;
-    replace(&folder.join("one-broker.md"), "throughput", &throughput_table(&scores))?;
-    replace(&folder.join("one-broker.md"), "latency", &latency_table(&scores))?;
-    replace(&folder.join("scale.md"), "scaling", &scaling_table(&scale))
+    replace(&page, "fleet", &fleet_table(&fleet))?;
+    replace(&page, "crowd", &crowd_table(&crowd))?;
+    replace(&page, "nats", &format!("{}{}", nats::HEADER, nats::lines(&nats)))?;
+    replace(&page, "throughput", &throughput_table(&scores))?;
+    replace(&page, "latency", &latency_table(&scores))?;
+    replace(&page, "scaling", &scaling_table(&scale))
 }
 
 /// Parses the lines of a file that are a `T`. Other lines are skipped, because a run prints several kinds.

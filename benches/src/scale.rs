@@ -1,4 +1,11 @@
 //! Measures how cost grows with brokers, partitions, messages in flight and announcements.
+//!
+//! `publish` tabulates only the brokers. The other results, on the hardware of `docs/benchmarks.md`:
+//!
+//! - A message takes 1.8 µs of client CPU with 1 partition, and 2.9 µs with 1,000.
+//! - A message takes 700 bytes with 10,000 in flight, and 500 bytes with 100,000.
+//! - The engine handles up to 2.4 million announcements a second, and a client that reads its socket 300,000.
+//! - Among 10,000 brokers, a silent one expires 1 ms after its deadline.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};

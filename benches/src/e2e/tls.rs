@@ -1,4 +1,20 @@
 //! Throughput over mutual TLS, relative to plaintext against the same server in the same round.
+//!
+//! Results on the hardware of `docs/benchmarks.md`, with TLS 1.3 and a server built with OpenSSL 3.0. The CPU columns
+//! are measured with own cores.
+//!
+//! | Workload | Ratio, own cores | Ratio, one core | Client CPU µs: plain, TLS | Server CPU µs: plain, TLS |
+//! | --- | --: | --: | --: | --: |
+//! | send, 64 B | 1.30 | 0.87 | 0.97, 1.22 | 1.92, 2.14 |
+//! | consume, 64 B | 0.90 | 0.90 | 0.82, 0.98 | 1.83, 2.49 |
+//! | send + consume, 64 B | 0.91 | 0.92 | 1.77, 1.96 | 3.39, 3.54 |
+//! | send, 1 KiB | 0.69 | 0.60 | 1.61, 2.64 | 3.09, 4.55 |
+//! | consume, 1 KiB | 0.64 | 0.55 | 1.03, 1.86 | 2.30, 3.38 |
+//! | send + consume, 1 KiB | 0.75 | 0.72 | 2.78, 4.44 | 5.46, 7.98 |
+//!
+//! At 1 KiB the server's single thread is the limit. The cipher, the client's buffer sizes and the number of messages
+//! in flight have no measurable effect. The ratio of 1.30 is not a gain from TLS: in that row the plaintext run left
+//! the server idle for a third of the time.
 
 use clap::Args;
 

@@ -280,9 +280,17 @@ pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(600);
 pub struct Timing {
     /// The timeout for connecting to a broker, including TLS and the handshake. Time spent on a slow DNS lookup is not
     /// counted. Default 2 s; a broker on the same network responds in milliseconds.
+    ///
+    /// A lookup may take 20 s. When lookups take an eighth of this timeout or longer, connections use the latest
+    /// result, which is refreshed every 5 s.
     pub connect: Duration,
     /// The maximum time that a blocking read waits on the server. Default 2 s. With `block_margin`, a dead read
     /// connection is detected within 3 s.
+    ///
+    /// If the server forbids `CLIENT UNBLOCK` or `CLIENT ID`, reads block for at most 250 ms. Stopping a consumer, a
+    /// `compatible` call, and the first message after a subscription changes what it reads can then take that much
+    /// longer. If only `CLIENT UNBLOCK` is forbidden and `INFO` works, reads are shortened after the first refusal, so
+    /// the first wake-up waits for the whole of `block`.
     pub block: Duration,
     /// The extra time allowed for the reply to a blocking read. Default 1 s, because servers round timeouts up to their
     /// next tick.
@@ -292,8 +300,15 @@ pub struct Timing {
     pub response: Duration,
     /// The interval between `PING`s on an idle command connection. They detect half-open connections at almost no cost.
     /// Default 15 s.
+    ///
+    /// A value below `response` applies to read connections too. If a server closes an idle connection sooner, every
+    /// idle connection to it is then pinged after a quarter of the observed time. An announcer, and a client with a
+    /// call that waits for its reply, ping every 500 ms from the start.
     pub idle_ping: Duration,
     /// The first reconnect delay. It grows with each failure, up to `backoff_cap`. Default 100 ms.
+    ///
+    /// The delay doubles. A broker that is announced again is dialled immediately, and a replica or a loading server at
+    /// least once a second.
     pub backoff_base: Duration,
     /// The maximum reconnect delay. It must not be below `backoff_base`. Default 30 s.
     pub backoff_cap: Duration,
@@ -333,6 +348,8 @@ pub struct Timing {
     /// consumers of a group.
     ///
     /// Default 15 s. A consumer renews its leases five times in this period, so one or two lost replies do no harm.
+    ///
+    /// `Group::claim_after` overrides it for one group.
     pub lease_ttl: Duration,
 }
 
@@ -394,7 +411,8 @@ impl Timing {
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The maximum number of brokers, including those that have left but are still read. At the limit, new brokers are
-    /// rejected and known ones are kept. At least 1. Default 10,000.
+    /// rejected and known ones are kept, unless one has left and has been empty for [`Timing::drain`]. At least 1.
+    /// Default 10,000.
     pub brokers: u32,
     /// The number of announcement GUIDs remembered per address. At least 1. Default 4, which covers a server module and
     /// a sidecar announcer, before and after a restart.

@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 /// that is dialled. Files are in PEM format. They are read again for every new connection, so renewing them needs no
 /// restart.
 ///
+/// Files may be in UTF-16 with a byte order mark, and their PEM text may be indented. The system's roots are read at
+/// startup and when one of the files changes; `SSL_CERT_FILE` and `SSL_CERT_DIR` override them.
+///
 /// ```
 /// use flota_core::{config::Config, options::Options, tls::Tls};
 ///

@@ -23,6 +23,9 @@ use crate::text::unquoted;
 /// are percent-decoded; reserved characters other than `%` may also be left unencoded. `Display`, `Debug` and parse errors
 /// never show them.
 ///
+/// The database may also be given as `?db=2`. In `redis://WORD@HOST`, `WORD` is the user name if the fleet has a
+/// password. Otherwise it is the password, as in `redis-cli`.
+///
 /// ```
 /// use flota_core::url::BrokerUrl;
 ///

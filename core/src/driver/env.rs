@@ -40,6 +40,10 @@ impl Options {
     /// `FLOTA_*` variables override the others. An empty variable counts as unset. Quotes around a value are removed,
     /// except from a password and the namespace.
     ///
+    /// With `FLOTA_TLS=off`, the certificate variables apply to `rediss://` URLs only. `IMQ_REDIS_TLS=false` disables
+    /// all `IMQ_REDIS_TLS_*` variables. A byte order mark, final line ends and blank lines in `FLOTA_PASSWORD` are
+    /// ignored. Spaces and quotes belong to the password; if a broker rejects it, the error points them out.
+    ///
     /// # Errors
     ///
     /// The first invalid variable. [`ConfigError::field`] is its name.

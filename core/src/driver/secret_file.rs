@@ -1,4 +1,6 @@
 //! Files that hold passwords, certificates and keys.
+//!
+//! Each may be in UTF-8, or in UTF-16 with a byte order mark.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;

@@ -1,4 +1,11 @@
 //! Runs the `--exec` command for one message or request.
+//!
+//! When a command exits, the rest of its process group is killed; background processes that hold its output open get
+//! 0.5 s to finish first. When a command is killed, so are its descendants in other groups. A daemon that has left both
+//! the group and the process tree survives, for example one started by `setsid -w sh -c 'daemon >/dev/null 2>&1 &'`.
+//!
+//! A stop signal may reach the commands as well as the worker. A command that then fails has its message released
+//! without using a delivery, unless its status snoozes or rejects. One that handles the signal may finish.
 
 mod blame;
 mod exit;

@@ -1,6 +1,10 @@
 //! `--idle`: tells an empty queue from one that cannot be read.
 //!
 //! Scripts take exit status 0 to mean that no message is left, so one unreadable member of the fleet is a failure.
+//!
+//! A broker is unreadable if it is unreachable, refuses reads, or does not answer `PING` within 5 s. The messages of
+//! the other brokers have been handled by then. With `consume --rate`, the idle time starts when the rate allows the
+//! next message.
 
 use std::future::pending;
 use std::time::Duration;

@@ -1,4 +1,11 @@
 //! How destructive commands report the unprocessed messages that they discard.
+//!
+//! Messages are counted just before the change. Counting stops after a million entries or 500 MiB of one partition, and
+//! for `topic delete` wherever `flota topics` caps the lag. Redis trims by age in whole stream nodes, so `topic retain`
+//! may leave up to 100 of the counted messages in each partition for a later trim.
+//!
+//! In a dry run, an unknown group, dead letter or scheduled message fails as it does in the real command, and connected
+//! consumers only cause a warning.
 
 use flota_core::driver::{Discarded, Error};
 use serde::Serialize;

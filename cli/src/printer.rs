@@ -1,4 +1,7 @@
 //! Prints messages to standard output, and reports a reader that stalls or leaves.
+//!
+//! When the reader closes the pipe, the command logs how many messages it acknowledged. On Linux it also counts the
+//! messages still in the pipe, and waits up to 2 s at exit for them to be read.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,7 +1,8 @@
 //! Parsers for durations, points in time, numbers, addresses and switches as people type them. With the feature `std`.
 //!
 //! The `flota` command reads its flags with these functions, so a service that uses them for its own settings accepts the
-//! same forms.
+//! same forms, except for a time without a date. Keywords ignore case. `5M` is refused, because it could mean minutes or
+//! months.
 //!
 //! ```
 //! use std::time::Duration;

@@ -3,6 +3,10 @@
 //! The shell uses these for a command that it cannot run, but a script can also do so because of its input. The worker is
 //! at fault until there is evidence against the message: another message works, the missing program's name comes from the
 //! message, or no other message fails and nothing points to the worker.
+//!
+//! While the worker is at fault, it pauses and is not ready; a limit on processes has the same effect. `consume`
+//! releases the message, and with `--idle` or `--max` exits 1 if this lasts for the idle time, and at least 3 s.
+//! `serve` leaves the request to another server. A request that is itself the cause gets its error after 3 s.
 
 use std::collections::VecDeque;
 use std::process::{Command, Stdio};

@@ -3,6 +3,9 @@
 //! PID 1 adopts every orphan, such as a command's background process, and must reap it. The worker cannot do that itself:
 //! waiting for any child would take the exit status of its commands from tokio. So PID 1 starts the worker again as its
 //! child, and only forwards signals and reaps.
+//!
+//! It forwards `SIGTERM`, `SIGINT`, `SIGHUP`, `SIGQUIT`, `SIGUSR1` and `SIGUSR2`. It exits with the worker's status, or
+//! with 128 plus the signal that killed the worker.
 
 use std::env;
 use std::io;

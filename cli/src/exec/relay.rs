@@ -1,4 +1,8 @@
 //! Copies a command's output to the worker's streams, and times the command.
+//!
+//! Output is forwarded in parts and has no size limit. If its reader stalls, the commands of `consume` wait. That wait
+//! does not count towards `--handler-timeout`, unless the stalled stream is standard output on a terminal. `serve`
+//! keeps answering: its log output is queued, then dropped. Both continue without a log if standard error is closed.
 
 use std::io;
 use std::os::fd::AsFd;

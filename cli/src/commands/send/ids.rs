@@ -1,4 +1,7 @@
 //! `send --print-ids`: prints the id of each stored message, in input order.
+//!
+//! An id is printed as soon as all earlier lines have a result. If standard output is closed or its disk is full, the
+//! rest of the input is still sent; a full disk then gives exit status 1.
 
 use std::collections::BTreeMap;
 

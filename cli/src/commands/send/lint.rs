@@ -1,4 +1,7 @@
 //! Warns about input that is sent as it is but is probably a mistake.
+//!
+//! A warning names the first line of its kind (the first ten with broken JSON), and the total follows at the end. Plain
+//! text for `push` is reported once, if other lines are JSON objects. With `--raw`, only `broken_json` is reported.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Counts the results of sends, and explains an early stop.
+//!
+//! Up to 256 lines per ready broker are unconfirmed at a time, and later lines do not wait for a slow broker's replies.
+//! An early stop therefore reports how many later lines are stored, and how many more may be.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

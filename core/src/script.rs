@@ -8,6 +8,14 @@
 //! - Due times are compared with the server's `TIME`, because the clocks of services differ.
 //! - A script checks first, then writes, and acknowledges last, because an error does not roll back earlier writes.
 //! - A script is safe to run again with the same arguments, because its reply may be lost.
+//!
+//! Some details of the scripts are not part of the stored format (`docs/wire.md`):
+//!
+//! - One run of `move.lua` takes at most 100 messages or 1 MiB.
+//! - Fields with a default value are omitted, because the cost of an entry depends more on the number of its fields
+//!   than on their length. Very wide entries are folded because a script cannot add them otherwise.
+//! - The prefix of `dead-last-error` makes the consumers, dead letters and replays of every release drop that field.
+//! - A group whose start lies beyond the last entry starts with the next one, because the clock may have been set back.
 
 /// One of Flota's Lua scripts. [`Command::Eval`](crate::command::Command::Eval) runs it, with `EVALSHA` if the broker
 /// has it cached.

@@ -82,6 +82,16 @@ const SCRIPT_VALUES: usize = 7_900;
 
 /// Administration of a fleet, created by [`Client::admin`].
 ///
+/// # Cost
+///
+/// A call about one topic or channel visits only the keys of that name. One about a list queue also searches up to
+/// 20,000 other keys on each broker. Listing all topics, taking a snapshot, deleting a topic or group, and draining
+/// visit all keys, in `SCAN` calls of 1,000. Dead letters, tails and drains read pages of at most 1 MiB plus one entry.
+///
+/// Lag is counted on the broker, up to 2,000 entries or 1 MiB on each side of the group's position. If both counts
+/// reach that cap, the figure from `XINFO GROUPS` is used. If that is missing or contradicts the counts, the lag is a
+/// lower bound.
+///
 /// # Unavailable brokers
 ///
 /// If no broker is ready, a call waits for `timing.send_init` and then fails with

@@ -15,6 +15,9 @@
 //! There are two record brokers because the usual cause of a duplicate is an unavailable broker. If that was the first
 //! record broker, the second takes its place. A message that cannot be looked up is delivered, because handling it
 //! twice is better than never.
+//!
+//! On a full broker, records may exceed `maxmemory` by the larger of 4 MiB and 5% of it, plus one batch. Beyond that,
+//! known ids are still skipped, but new ones are not recorded there.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -6,6 +6,9 @@
 //! The script goes by the registry of groups, so a group whose consumers are offline keeps its unread entries. Unless
 //! memory is nearly full, acknowledged entries stay for a minute, so that a group created a moment later still finds
 //! them. A retry stream belongs to one group, and is trimmed regardless of the topic's retention.
+//!
+//! Memory is nearly full above 90% of `maxmemory`. A consumer trims at least every 15 s plus 1.2 times `claim_period`,
+//! and when it stops. Redis removes whole stream nodes, so up to 100 small entries can remain.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;

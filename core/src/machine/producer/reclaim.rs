@@ -3,6 +3,8 @@
 //! Consumers trim their own topics, but one that exits leaves its last minute of acknowledged messages behind. A pass
 //! finds all streams with `SCAN` and trims each by the retention stored on the broker, without the minimum age. A pass has
 //! one command in flight, and passes are spaced so that many blocked producers do not overload the broker.
+//!
+//! A producer that may not run `SCAN` trims only its own topics.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -2,6 +2,10 @@
 //!
 //! A process that creates a channel per user would grow the table without limit, so a timer evicts idle entries. An
 //! evicted topic is registered again at its next send, as it would be by a new process.
+//!
+//! An evicted entry leaves 20 to 40 bytes, which the next new name reuses. The most recently used idle topics stay if
+//! their groups, partition count or retention are known, so that new brokers can be told. Pushes and calls keep no
+//! state per name.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;

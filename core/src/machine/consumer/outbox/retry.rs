@@ -8,6 +8,14 @@
 //! unlimited copies could double the broker's memory. Beyond the overdraft, a failed message stays pending and is
 //! retried *in place*: when its delay is over, it is released and claimed again, which needs no copy. Waiting for
 //! memory instead would deadlock, because a pending entry blocks the trim that frees memory.
+//!
+//! The overdraft is the larger of 1 MiB and 5% of `maxmemory` (1 MiB without `INFO`), plus one batch. It is reset when
+//! the broker has free memory, or a day after its last use. From its third delivery, a message that is retried in place
+//! is delivered on its own. If its consumer stops, it is claimed regardless of the delay. Beyond 1,000 such messages,
+//! each counts against `in_flight` on that broker.
+//!
+//! A dead letter needs no overdraft: it adds one copy per rejecting group until the original is trimmed. Due retries,
+//! due scheduled messages and list settlements only move a message.
 
 use alloc::sync::Arc;
 use core::time::Duration;

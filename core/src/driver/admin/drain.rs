@@ -61,6 +61,41 @@ const SOON_MS: u64 = 60_000;
 /// A drain covers the client's own [namespace](crate::options::Options::namespace), or the keys outside all namespaces
 /// if the client has none.
 ///
+/// # What is moved
+///
+/// A moved message keeps its id, age, expiry, due time and attempt number, and lands in a partition that the target's
+/// consumers read. Only the groups that have not handled it receive it. Broadcasts and requests are neither moved nor
+/// counted. Consumers count as absent after 30 s, and a drain waits only for messages that are due within a minute.
+///
+/// - A backlog is stored once if every group needs it. It is copied for each group if some groups have handled it, if
+///   its messages have keys and a group is running, or if the topic has a length limit. Such copies stop when the
+///   target's memory is 80% full, if `INFO` is allowed.
+/// - A target's replicas confirm each copy before the original is removed. A primary that has lost its replicas gets no
+///   messages, because one of them may have replaced it. The first move to a broker with replicas can wait 2.5 s for a
+///   new primary to appear. An interruption leaves at most 100 messages on both brokers.
+/// - An oversized message that no broker accepts stays, with the later messages of its key. After 16 such refusals, the
+///   rest of the topic stays too.
+/// - A list is a queue if its first or last element is a message envelope (a UUID `id`, `message` and `from`, or the
+///   gzip form), or if it is under `imq` or a [given prefix](Self::with_prefix).
+///
+/// A topic with one partition and one group takes fewer than 25 round trips, plus four for each further 100 messages
+/// without keys. Replicas and a drain for shutdown each add one for each 100. The ACL `+@all -@dangerous` is
+/// sufficient: without `CLIENT LIST`, consumers are detected by their idle times and leases.
+///
+/// # The order of keys
+///
+/// A key keeps its order for groups that are paused, absent or not yet created. Its messages go to the broker that
+/// producers now use for it. Sends with a key pause for `Timing::rehome_after` when their producer notices the drain.
+///
+/// - If that broker is full, or is unavailable when the drain starts, for more than 15 s or during
+///   [`move_all`](Self::move_all), the next one is used. The key's older and newer messages can then end up on
+///   different brokers.
+/// - If a target fails partway through a key, the other topics are still moved. Restore it before starting a new drain,
+///   or the rest of the key goes elsewhere. A drain for shutdown waits 15 s for it.
+/// - A target that starts to drain while it receives a key can pass on the key's newer messages first.
+///
+/// # Example
+///
 /// ```
 /// # use flota_core::driver::{Client, Error};
 /// # async fn example(client: Client, sleep_one_second: impl AsyncFn()) -> Result<(), Error> {

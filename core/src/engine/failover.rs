@@ -2,6 +2,13 @@
 //!
 //! A replica is never read or written. It is dialled until it is promoted, and its store then counts as moved. A primary
 //! that has been replaced counts as a replica of its successor.
+//!
+//! A listed replica is dialled once or twice a second, also while it is down or answers with an error such as
+//! `MASTERDOWN`. While its primary is ready it causes no warning, and admin calls neither count it nor miss it.
+//!
+//! The manual's minimum for Sentinel's `down-after-milliseconds` was measured with a primary that restarts as a replica
+//! before the failover. At 4000, Sentinel promoted the other server after 30 to 34 s. At 3000 it did so in one of two
+//! runs, and at 2000 never, because it rejects that server as disconnected for too long.
 
 use super::Engine;
 use crate::effect::Replica;

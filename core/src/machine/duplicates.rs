@@ -7,6 +7,13 @@
 //! Equal ids alone do not prove a clone. The store may have moved while the old connection hangs, and without `INFO`
 //! one server may be known by two addresses. So each broker that becomes ready is compared with the others by a round
 //! trip.
+//!
+//! A broker that appears later goes on standby. Of two that are found within `COLD_START`, the one with the longer
+//! uptime is used. On a tie or without `INFO` it is the lower address, unless the client has already sent. The standby
+//! takes over at once if the broker in use leaves or drains (`duplicate_store_takeover`), or becomes a replica
+//! (`duplicate_store_resolved`). It also takes over, and stays in use, after an outage of `Timing::rehome_after`. A new
+//! store id ends the standby too (`duplicate_store_resolved`). Under `Placement::Strict`, a keyed message goes to its
+//! fixed address regardless.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -1,4 +1,7 @@
 //! Identifies the store and the server process behind a broker.
+//!
+//! A broker that was too full to get a store id, and reconnects with one, is the same store for topics and lists.
+//! Broadcast subscribers start over there.
 
 use alloc::sync::Arc;
 

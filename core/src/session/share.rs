@@ -5,6 +5,10 @@
 //! full count against a broker: a consumer that keeps up with the other brokers has credit to spare.
 //!
 //! Every read also costs a round trip. Scarce credit therefore goes to a few brokers at a time, in batches.
+//!
+//! While the consumer keeps up with the other brokers, a slow one can use up to three quarters of the credit. Otherwise
+//! it keeps its minimum: with 256 credits, 4 brokers and a latency of 50 ms, that is 16 messages per read, or 320 per
+//! second.
 
 use super::Credit;
 use crate::router::{MANY, run_length};

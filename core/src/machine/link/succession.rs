@@ -6,6 +6,15 @@
 //!
 //! A server that has completed its handshake is *held* until that comparison is possible: while a new client may not have
 //! reached the successor yet, and while the replication id of a possible predecessor is read again.
+//!
+//! A server that starts from a copied snapshot names that replication id too, but was never a replica, so it is a
+//! clone. Without `INFO`, only a client that has seen the successor as a replica, in its fixed list, recognises the
+//! promotion. If the old primary restarts as a primary, or a second failover follows before its demotion, running
+//! clients still treat it as replaced, while new clients see cloned stores.
+//!
+//! With the default timing, clients leave an old primary within 2 s of the promotion. A new client with a fixed list
+//! holds a primary with replicas until the other listed servers have answered, for at most `STARTUP`. With discovery it
+//! holds it for all of that time.
 
 use alloc::format;
 use alloc::sync::Arc;

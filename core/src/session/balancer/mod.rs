@@ -13,6 +13,10 @@
 //! messages, and the broker skips turns until the others have caught up. A run is limited by a count and not by time,
 //! or a slow broker would get the longest runs. It ends early when the broker has confirmed everything, so messages that
 //! are sent one after another still rotate.
+//!
+//! "Clearly more" means by over half the average, and by more than `SLACK`. A broker that is only a few milliseconds
+//! farther away is not slow, but gets less under heavy load, because more of its messages are in flight. The longer
+//! runs of a fleet with 16 or more brokers apply only until 32 messages are in flight for every broker.
 
 mod load;
 #[cfg(test)]

@@ -6,6 +6,20 @@
 //! successor appears, the replicas' last acknowledgements take the place of that offset.
 //!
 //! For a broker without replicas the journal is a counter, and a rare `INFO` notices a first replica.
+//!
+//! What is sent again depends on what the producer sees:
+//!
+//! - The successor: the sends after the offset of its promotion, and at most `MARK_EVERY` of earlier ones.
+//! - Only the demotion: the sends that some replica had not acknowledged, to other brokers, after `SEEN_WITHIN`.
+//! - Only an unreachable primary: the same after `FAILOVER_WITHIN`, if another broker is ready. If any send has a key,
+//!   this happens before the keys move.
+//!
+//! All journals of a client share `Limits::backlog_bytes`, and each send counts 256 bytes more than its size. A close
+//! whose grace period ends during a failover reports its sends as possibly lost. A producer that never saw the promoted
+//! server as a replica, and cannot reach it before it restarts, cannot detect the loss.
+//!
+//! `cli/tests/cli/failover/` tests this with real servers, announcers and Sentinel. Its control run, with neither
+//! resends nor replicated sends, does lose messages.
 
 mod journal;
 mod reports;

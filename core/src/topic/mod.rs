@@ -273,6 +273,13 @@ impl Message {
     ///
     /// With a key, the delay starts when the broker stores the message, so messages of one key with the same delay keep
     /// their order.
+    ///
+    /// If more than 4,096 messages of a partition have the same due time, the rest (up to about a million) are up to
+    /// 257 ms late, which keeps their order.
+    ///
+    /// Consumers poll each broker for due messages at least every 1.5 s, and every second while messages are due within
+    /// a minute or recently were. A delay above 1.5 s is therefore late by milliseconds, a delay of 1 s by up to 0.5 s,
+    /// and a shorter one by up to 1.5 s. A message that closely follows another due message can be up to 1 s late.
     #[must_use]
     pub fn delay(self, delay: Duration) -> Self {
         self.with(|attributes| attributes.when = When::After(delay))

@@ -47,6 +47,32 @@ use crate::sync::Arc;
 ///
 /// The `run` methods return a *runner*, a [`Run`](super::run::Run) future that calls the handler and settles each
 /// message.
+///
+/// # Large groups
+///
+/// From five consumers on, the consumers of a group share the waiting and the housekeeping on each broker. A message
+/// wakes one or two idle consumers, and one consumer at a time polls, scans and trims for the group. Trimming costs
+/// more if few messages are spread over many partitions.
+///
+/// - If the consumers that wait or poll for the group crash or freeze, others take over within 3.5 s, and usually
+///   within 1.5 s. A message, a due message or a claim can be that much later, once. A consumer that stops cleanly
+///   hands over to an idle one at once.
+/// - Consumers work alone, at a higher cost, in an [exclusive](Self::partitioned) group, and on a broker that is full,
+///   draining or no longer announced. So do those of release 0.1.0, which can share the group.
+/// - A killed consumer stays listed in its group as `disconnected` for an hour, and counts towards the five.
+///
+/// # Failing workers
+///
+/// A consumer that fails 8 different messages in a row pauses between messages until one succeeds, unless
+/// [`slow_when_failing`](crate::options::Options::slow_when_failing) is off. List consumers and servers do the same,
+/// and a server pauses for at most 2 s.
+///
+/// - If other workers take the messages, the pauses double from 100 ms to 30 s. A failure is retried at once and uses
+///   no attempt if another worker is busy, or if this worker was also the last to fail that message. During a pause of
+///   more than 1 s, other workers get its exclusive partitions.
+/// - If no other worker takes the messages, or others fail them too, the worker fails up to 256 messages between pauses
+///   of 1 s, so that a bad backlog still reaches the dead letters.
+/// - If the group often has streaks of failures between successes, the streak that starts a pause grows to match.
 #[derive(Clone, Debug)]
 #[must_use = "a group consumes nothing until you call `run` or `subscribe`"]
 pub struct Group {
@@ -100,6 +126,31 @@ impl Group {
     /// many as the handlers finish in 10 ms. Slow consumers thus leave the backlog to others, and fast ones do not wait
     /// for reads. The default never exceeds 256 (64 for [`subscribe`](Self::subscribe)) or twice what the handlers
     /// hold, whichever is more.
+    ///
+    /// | Settings | Handlers | Messages in flight |
+    /// | --- | --- | --- |
+    /// | `concurrency(n)` | n | n plus 10 ms of work; at most 256 or 2n, whichever is more |
+    /// | `in_flight(m)` | m | m |
+    /// | both | the smaller of n and m | m |
+    /// | neither, with `run` or `serve` | 256 | 256 |
+    /// | neither, with `run_batch` | 1 | one batch plus 10 ms of work |
+    /// | neither, with `subscribe` | the jobs that the loop holds at once | those plus 10 ms of work; at most 64 |
+    ///
+    /// - Speed and size are estimated from recent messages. If handlers suddenly slow down or messages suddenly grow,
+    ///   the messages already requested stay with this consumer.
+    /// - A read reserves credit on every stream of the topic: brokers × partitions, doubled once there are retries. The
+    ///   automatic limit can be exceeded by one message per additional stream, so that empty streams leave no handler
+    ///   idle.
+    /// - An explicit limit is never exceeded. If it is below the number of streams, or slow handlers leave less than
+    ///   that, the consumer reads one message at a time from each stream that has a backlog.
+    /// - Messages that wait for their key or for a blocking retry count only towards the upper limit.
+    /// - With the automatic limit, a crashed consumer's messages are claimed only for free handlers. A message
+    ///   therefore does not use up its deliveries while it waits behind a poison message.
+    /// - Credit that is reserved for a read on a frozen broker is freed when the connection times out. That can pause
+    ///   the subscription once, for a few seconds.
+    ///
+    /// Programs that drive the engine themselves get the same behaviour from
+    /// [`Engine::set_prefetch`](crate::Engine::set_prefetch).
     pub fn in_flight(mut self, messages: u32) -> Self {
         self.capacity.in_flight = Some(messages);
         self
@@ -133,6 +184,15 @@ impl Group {
     ///
     /// With [`run_batch`](Self::run_batch), a batch holds at most one second's messages, and counts as full.
     ///
+    /// Batches shrink so that a second holds a whole number of them: `rate(15)` with a maximum of 10 gives two batches
+    /// of up to 7.
+    ///
+    /// The rate is a ceiling: slow handlers need enough [`concurrency`](Self::concurrency) to reach it, and a busy
+    /// machine stays below it. Up to 20 a second, starts are never closer than the rate allows. Higher rates make up
+    /// for late timers, so a single second can exceed the rate by up to 5%. Waiting does not count towards
+    /// `handler_timeout`, `claim_after` or `max_deliveries`, and does not delay a stop. With exclusive partitions, the
+    /// backlog stays in this consumer's own partitions.
+    ///
     /// ```
     /// # use flota_core::driver::{Client, HandlerResult, Job};
     /// # async fn call_api(_: Job) -> HandlerResult { Ok(()) }
@@ -154,6 +214,13 @@ impl Group {
     /// the same value in all consumers of a group.
     ///
     /// Default: 30 s. With exclusive partitions the default is 15 s, and the range is 3 s to 10 min.
+    ///
+    /// A consumer renews its messages in flight every third of this time, so it need not exceed a handler's running
+    /// time. A broker's downtime does not count: after the broker starts or returns, consumers claim nothing there for
+    /// up to this time, so that owners can renew first. Exclusive leases do expire during an outage.
+    ///
+    /// A consumer that was suspended for longer has its messages handled twice. In a shared group, its acknowledgements
+    /// of them still count, but its retries and rejections do not.
     pub fn claim_after(mut self, silence: Duration) -> Self {
         self.claim_after = Some(silence);
         self
@@ -162,6 +229,10 @@ impl Group {
     /// Sets how often this consumer looks for messages to [claim](Self::claim_after). Default: 5 s.
     ///
     /// An idle consumer also polls for scheduled messages every 1.5 s, or every 30% of this period if that is longer.
+    ///
+    /// A period above 5 s also slows the polls for released messages, which otherwise reach an idle consumer within a
+    /// second. Replayed dead letters, and entries that `XNACK` (Redis 8.8) left without an owner, are found with the
+    /// next scan at the latest. Each period varies by up to 20%.
     pub fn claim_period(mut self, period: Duration) -> Self {
         self.claim_period = Some(period);
         self
@@ -171,6 +242,10 @@ impl Group {
     ///
     /// This is the highest [`Job::attempt`]. A process that was suspended for longer than its lease may see a message
     /// of an exclusive partition one extra time.
+    ///
+    /// A delivery counts as soon as the broker makes it, even if the consumer dies before its handler starts. A message
+    /// that was delivered twice without being settled may be what crashes its consumer. A subscription runs only one
+    /// such message at a time, so that one poison message does not take others to the dead letters.
     pub fn max_deliveries(mut self, deliveries: u32) -> Self {
         self.max_deliveries = Some(deliveries);
         self
@@ -188,7 +263,7 @@ impl Group {
     /// 5 min.
     ///
     /// Each retry waits a random time between half and all of its delay, so that messages that failed together spread
-    /// out.
+    /// out. It returns some milliseconds after it is due, or up to 1.5 s late if its consumer has died.
     pub fn retry(mut self, base: Duration, cap: Duration) -> Self {
         self.retry = Some((base, cap));
         self
@@ -203,8 +278,8 @@ impl Group {
     ///
     /// The consumer checks two brokers before it delivers a message, which costs a round trip, and updates them
     /// afterwards. Each keeps about 200 bytes per message for `window`. A duplicate gets through if both brokers were
-    /// unavailable, out of memory or had lost their data at either time, or if a newly started consumer had not
-    /// discovered them yet.
+    /// unavailable, out of memory or had lost their data at either time, if a broker joined in between, or if a
+    /// newly started consumer had not discovered them yet.
     ///
     /// Deduplication never loses a message. A copy in flight delays the others only while its consumer is alive, and a
     /// failed or dead-lettered message does not count as handled.
@@ -219,6 +294,14 @@ impl Group {
     /// Partitions are divided evenly, and consumers beyond the number of partitions stay idle. When a consumer joins,
     /// leaves or dies, partitions move within seconds, and the new owner first handles the old owner's unfinished
     /// messages. Use [`Job::fence`] to protect a database from a previous owner's late writes.
+    ///
+    /// - When a consumer joins, a partition moves once its running handlers have finished, or after
+    ///   [`handler_timeout`](Self::handler_timeout) plus 5 s. Shares are balanced again a second or two after a
+    ///   handover.
+    /// - If a broker restarts without its data, partitions move after their consumer has settled the messages that it
+    ///   had already fetched there. This takes at most one lease, and causes no stall warning.
+    /// - Reads are not fenced on the broker. A read that is delayed for longer than a lease can take messages after a
+    ///   handover. The new owner claims them with its next scan, and handles them late.
     pub fn partitioned(mut self) -> Self {
         self.mode = Mode::Partitioned;
         self

@@ -423,6 +423,9 @@ impl fmt::Debug for Job {
 ///
 /// Awaiting it is optional: the verdict is already queued, and dropping the receipt cancels nothing.
 ///
+/// A verdict frees its handler and its credit immediately. It stays queued until the broker replies or the subscription
+/// ends.
+///
 /// It resolves within `Timing::response` (default 5 s), if necessary as [unconfirmed](Settled::is_unconfirmed). After
 /// such a timeout, further receipts for that broker resolve as unconfirmed immediately, until the broker replies.
 pub struct Receipt {

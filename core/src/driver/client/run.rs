@@ -57,6 +57,8 @@ impl Group {
     /// Failures are reported as `handler_failed` [diagnostics](Client::diagnostics). [`IntoVerdict`] lists the return
     /// types.
     ///
+    /// Each subscription reports up to five distinct errors in 10 s, and then a count of the rest.
+    ///
     /// ```
     /// # use flota_core::driver::{Client, Error, Job};
     /// # async fn charge(_: &[u8]) -> Result<(), std::io::Error> { Ok(()) }

@@ -60,6 +60,10 @@ impl Topic {
     /// never shrinks. Sends that specify a conflicting count fail with
     /// [`OpError::Partitions`](crate::op::OpError::Partitions). Default: the topic's existing count, or 1 if it has
     /// none.
+    ///
+    /// After an administrator has grown the topic, producers and consumers follow within 10 s plus the group's
+    /// [`claim_period`](Group::claim_period), even if they still specify the old count. They also apply the change to
+    /// brokers that were unavailable.
     #[must_use]
     pub fn partitions(mut self, partitions: u32) -> Self {
         let retention = self.spec.as_ref().ok().and_then(|spec| spec.retention());

@@ -12,6 +12,35 @@ use crate::{Error, ErrorKind, Handler, Options, Subscription, delivery};
 
 /// Connects to the broker at `url`, with the default [`Options`]. The [crate documentation](crate) lists the schemes.
 ///
+/// # URLs
+///
+/// List several servers with commas; they share the scheme and the credentials. Percent-encode `/` and `%` in a
+/// password. An unknown parameter is an error, and errors never quote the password.
+///
+/// - Fleet: `redis://` or `valkey://`, and `rediss://` or `valkeys://` for TLS. The default port is 6379. These take
+///   `USER:PASSWORD@` and `/DATABASE`, and read no variable. For different passwords, list complete URLs. `flota://`
+///   reads the `FLOTA_*` variables instead, for discovery, namespaces and password files.
+/// - NATS: `nats://` or `tls://`, with the default port 4222. These take `USER:PASSWORD@`, `TOKEN@` or `creds=FILE`,
+///   and `replicas=N` (default 1).
+/// - RabbitMQ: `amqp://` (port 5672) or `amqps://` (port 5671). These take `USER:PASSWORD@` (default `guest`), `/VHOST`
+///   (default `/`), `heartbeat=SECONDS` (default 5) and `auth_mechanism=external`.
+/// - Kafka: `kafka://` or `kafkas://`, with the default port 9092. These take `USER:PASSWORD@`, with `sasl=plain` (the
+///   default), `scram-sha-256` or `scram-sha-512`.
+/// - In memory: `memory://NAME`. Equal names share one broker within the process.
+///
+/// Each TLS scheme takes three PEM files, and reads them again for each new connection. `tls_ca` replaces the system's
+/// root certificates; on RabbitMQ it adds to them. `tls_cert` and `tls_key` are for mutual TLS. To use a rustls
+/// provider other than ring, install it before you connect.
+///
+/// With a list of Flota brokers, this fails if none is reachable, or if any of them rejects the password or fails TLS.
+/// With discovery, it listens for 1.2 s more to find every broker.
+///
+/// # Logging
+///
+/// Failed handlers, outages and gaps are `tracing` warnings. The warning about a lasting outage is repeated every 10 s,
+/// except on a fleet, which has its own diagnostics. The other clients log each connection attempt; silence them with
+/// the filter `async_nats=off,lapin=off,rskafka=off`.
+///
 /// # Errors
 ///
 /// If the URL is invalid, or the broker is unreachable or rejects the connection. The first connection is not retried, so
@@ -47,6 +76,17 @@ impl Broker {
     /// several round trips.
     ///
     /// A name has 1 to 100 ASCII letters, digits, `-`, `_` and `.`. Each dot must stand between two other characters.
+    ///
+    /// RabbitMQ reserves the prefix `amq.`. On NATS and Kafka, `a.b` and `a_b` cannot both exist. The channel `a.b`
+    /// stays on the broker as:
+    ///
+    /// - Fleet: the stream `stream:broadcast:a.b`.
+    /// - NATS: the stream `a_b` with the subject `a.b`, created with Interest retention, file storage and the
+    ///   [backlog](Options::backlog) as its message limit. An existing stream is never changed. It must have Interest
+    ///   or Limits retention, and the channel as its only subject. A WorkQueue stream fails with
+    ///   [`ErrorKind::Conflict`].
+    /// - RabbitMQ: the durable fanout exchange `a.b-fanout`.
+    /// - Kafka: the topic `a.b`, created with one partition and the cluster's default replication and retention.
     ///
     /// # Errors
     ///
@@ -137,6 +177,23 @@ impl Channel {
     ///
     /// `handler` receives every message published from then on, one at a time, and none published before this call. After
     /// an outage the subscription reconnects by itself, and tells the handler if it may have missed messages.
+    ///
+    /// It reconnects without limit, with a backoff from 50 ms to 2 s. The backends differ as follows:
+    ///
+    /// - Fleet: a subscriber buffers 1,024 messages, keeps no state on the brokers and catches up after a lost
+    ///   connection. It gets a gap when a broker has trimmed or lost messages, is unreachable for longer than the
+    ///   timeout, or leaves without a drain. A broker that joins late can deliver messages from up to a second before
+    ///   this call.
+    /// - NATS: a subscriber has an ephemeral, deliver-new pull consumer without acknowledgements, which the server
+    ///   deletes 30 s after a `kill -9`. It buffers up to four pulls of 1,024 messages or 4 MiB. A lost connection or a
+    ///   jump in the stream's sequence numbers is a gap.
+    /// - RabbitMQ: a subscriber has its own connection, thread and exclusive auto-delete queue, and buffers 512
+    ///   messages. A lost connection is a gap. If the queue is longer than the [backlog](Options::backlog), the
+    ///   subscriber starts with a new queue and reports a gap. RabbitMQ drops the oldest messages of a queue that is
+    ///   about 10% longer.
+    /// - Kafka: a subscriber reads every partition from its end offset, over one connection per partition, and buffers
+    ///   about 1 MiB for each. It never joins a group or commits an offset. A lost connection is a gap, unless it is
+    ///   back within about a second. So are new partitions, for which it checks every 60 s.
     ///
     /// # Errors
     ///

@@ -46,6 +46,9 @@ impl Options {
     }
 
     /// Sets the largest body that `publish` accepts. Default: 1,000,000 bytes, which fits the default limit of every broker.
+    ///
+    /// A larger body fails with [`ErrorKind::TooLarge`](crate::ErrorKind::TooLarge), and so does one over the broker's
+    /// own limit.
     #[must_use]
     pub fn max_message_bytes(mut self, bytes: usize) -> Self {
         self.max_message_bytes = bytes;

@@ -251,6 +251,9 @@ impl Listener {
     ///
     /// If you maintain a cache from this channel, rebuild it when this number increases. [`Client::events`] reports the
     /// broker, position and size of each gap.
+    ///
+    /// If a broker loses data before it is read, the gap is reported as possible rather than certain. Before Redis 7.0,
+    /// a gap has no size.
     #[must_use]
     pub fn gaps(&self) -> u64 {
         self.queue.gaps()

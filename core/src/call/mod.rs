@@ -3,6 +3,12 @@
 //! A request is pushed to a list on one broker; there is one list per service and minute. Servers wait on every broker.
 //! The reply goes through the same broker, to a list that the caller named in the request. Every list has a TTL, so
 //! nothing needs cleaning up. Other systems use the same format; see `docs/wire.md`.
+//!
+//! A list of requests expires 90 s after its last write, and a list of replies after 30 s.
+//!
+//! The caller's clock selects the minute. A clock difference below a minute can delay a request by 250 ms, or by up to
+//! 1.2 s when nearly all of more than 12 servers are busy or have just left. With a larger difference, Flota warns and
+//! servers do not find the requests.
 
 pub(crate) mod envelope;
 

@@ -81,6 +81,25 @@ impl Sender {
 /// Each message is delivered to one consumer, at least once. It stays on its broker while it is in flight, so a
 /// consumer that dies loses nothing. One producer's messages arrive in order only if they are all stored on the same
 /// broker.
+///
+/// # Recovery
+///
+/// A message in flight has a key of its own, which only `SCAN` can find. Consumers scan all keys only after one of them
+/// has died or lost its connection. Otherwise the consumers of a queue together read 20,000 keys every 10 s on each
+/// broker.
+///
+/// - The messages of a dead Flota consumer return within 101 s. The scan starts 30 to 40 s after its last heartbeat, so
+///   it adds time only if it takes more than 50 s. After a broker starts or returns, consumers first get up to 35 s to
+///   renew their leases.
+/// - `@imqueue/core` workers and older Flota versions send no heartbeats. Their messages return after their deadline,
+///   plus up to 10 s for every 20,000 keys of the broker. Those clients run their own scans, so this applies only when
+///   none of them is left. They also recover the messages of Flota consumers.
+///
+/// # Many consumers
+///
+/// A broker wakes one waiting consumer per message, so the cost of a message barely depends on the number of consumers
+/// or brokers. One consumer per broker moves the delayed messages, and each of the others looks for an overdue one once
+/// a second. An idle consumer costs each broker about 2 commands a second.
 #[derive(Clone, Debug)]
 #[must_use = "a list handle does nothing until you call `push`, `run` or `subscribe`"]
 pub struct List {
@@ -226,7 +245,7 @@ impl List {
     /// Pushes a message for delivery after a delay, or at a time on the broker's clock.
     ///
     /// While the queue has a consumer, the message arrives on time. If the delay is under 1 s, it may be up to 1 s
-    /// late.
+    /// late. The delay starts when the broker stores the message, so equal delays keep their order on that broker.
     ///
     /// # Errors
     ///

@@ -168,6 +168,10 @@ impl Service {
     /// Servers share the requests, and each request goes to one of them. If that server is unresponsive for 5 s,
     /// another one handles the request too, and the first reply wins.
     ///
+    /// A broker wakes one waiting server per request, so the cost of a call barely depends on the number of servers or
+    /// brokers. An idle server costs each broker about 15 commands a second, and fewer than 5 from 60 servers on. Every
+    /// server watches for dead ones, so a takeover is as prompt after most servers have died.
+    ///
     /// The runner continues until you [stop](Run::stopper) it or close the client. Prefetched requests then go to other
     /// servers.
     pub fn serve<H, F>(&self, mut handler: H) -> Run<Each<impl FnMut(Job) -> Answering<F> + use<H, F>>, Answering<F>>

@@ -113,9 +113,8 @@ impl Topic {
     ///
     /// - Consumers can receive a message before it is confirmed, and even if its send fails as ambiguous.
     /// - Only the send is confirmed, which for a delayed message is the write that schedules it. Later writes rely on
-    ///   asynchronous replication: acknowledgements, retries, dead letters, replays and the moves of a drain. A failover
-    ///   can undo them, so a message may be delivered again. A message that a drain has moved can be lost if its new
-    ///   broker fails before replicating it.
+    ///   asynchronous replication: acknowledgements, retries, dead letters and replays. A failover can undo them, so a
+    ///   message may be delivered again. A drain waits for the replicas of its targets.
     /// - Concurrent sends with one key keep their order only if they have the same replica count.
     ///
     /// ```

@@ -134,7 +134,7 @@ class MonitoringTest(support.TestCase):
 
         exported = get(f"http://{dash}/metrics")
         subprocess.run(["promtool", "check", "metrics"], input=exported, text=True, check=True)
-        documented = set(SERIES.findall((ROOT / "docs/monitoring.md").read_text()))
+        documented = set(SERIES.findall((ROOT / "docs/metrics.md").read_text()))
         self.assertEqual(set(re.findall(r"# TYPE (\w+)", exported)) - documented, set())
 
     def test_grafana_shows_the_called_service_also_under_a_service_monitor(self):

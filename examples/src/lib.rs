@@ -6,79 +6,37 @@
 pub mod propagator;
 
 #[cfg(doctest)]
-mod user_guide {
-    #[doc = include_str!("../../README.md")]
-    struct Readme;
+mod pages {
+    macro_rules! pages {
+        ($($name:ident: $path:literal,)*) => { $(#[doc = include_str!($path)] struct $name;)* };
+    }
 
-    #[doc = include_str!("../../docs/getting-started.md")]
-    struct GettingStarted;
-
-    #[doc = include_str!("../../docs/work-queues.md")]
-    struct WorkQueues;
-
-    #[doc = include_str!("../../docs/ordering.md")]
-    struct Ordering;
-
-    #[doc = include_str!("../../docs/replication.md")]
-    struct Replication;
-
-    #[doc = include_str!("../../docs/broadcast.md")]
-    struct Broadcast;
-
-    #[doc = include_str!("../../docs/request-reply.md")]
-    struct RequestReply;
-
-    #[doc = include_str!("../../docs/list-queues.md")]
-    struct ListQueues;
-
-    #[doc = include_str!("../../docs/configuration.md")]
-    struct Configuration;
-
-    #[doc = include_str!("../../docs/monitoring.md")]
-    struct Monitoring;
-
-    #[doc = include_str!("../../docs/connecting.md")]
-    struct Connecting;
-
-    #[doc = include_str!("../../docs/diagnostics.md")]
-    struct Diagnostics;
-
-    #[doc = include_str!("../../docs/doctor.md")]
-    struct Doctor;
-
-    #[doc = include_str!("../../docs/health.md")]
-    struct Health;
-
-    #[doc = include_str!("../../docs/metrics.md")]
-    struct Metrics;
-
-    #[doc = include_str!("../../docs/tracing.md")]
-    struct Tracing;
-}
-
-#[cfg(doctest)]
-mod reference {
-    #[doc = include_str!("../../docs/embedding.md")]
-    struct Embedding;
-}
-
-#[cfg(doctest)]
-mod testing {
-    #[doc = include_str!("../../docs/testing.md")]
-    struct Testing;
-}
-
-#[cfg(doctest)]
-mod packages {
-    #[doc = include_str!("../../runtime-tokio/README.md")]
-    struct Tokio;
-
-    #[doc = include_str!("../../runtime-async-std/README.md")]
-    struct AsyncStd;
-}
-
-#[cfg(doctest)]
-mod simulator {
-    #[doc = include_str!("../../docs/simulator.md")]
-    struct Simulator;
+    pages! {
+        Readme: "../../README.md",
+        AsyncStdReadme: "../../runtime-async-std/README.md",
+        TokioReadme: "../../runtime-tokio/README.md",
+        Broadcast: "../../docs/broadcast.md",
+        Configuration: "../../docs/configuration.md",
+        Connecting: "../../docs/connecting.md",
+        Consuming: "../../docs/consuming.md",
+        Deduplication: "../../docs/deduplication.md",
+        Diagnostics: "../../docs/diagnostics.md",
+        Embedding: "../../docs/embedding.md",
+        GettingStarted: "../../docs/getting-started.md",
+        Health: "../../docs/health.md",
+        ListQueues: "../../docs/list-queues.md",
+        Monitoring: "../../docs/monitoring.md",
+        Operations: "../../docs/operations.md",
+        Ordering: "../../docs/ordering.md",
+        Replication: "../../docs/replication.md",
+        RequestReply: "../../docs/request-reply.md",
+        Retries: "../../docs/retries.md",
+        Scheduling: "../../docs/scheduling.md",
+        Sending: "../../docs/sending.md",
+        Shutdown: "../../docs/shutdown.md",
+        Simulating: "../../docs/simulating.md",
+        Testing: "../../docs/testing.md",
+        Tls: "../../docs/tls.md",
+        Tracing: "../../docs/tracing.md",
+    }
 }

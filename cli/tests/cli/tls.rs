@@ -145,7 +145,7 @@ impl Producer {
     }
 }
 
-/// The steps of `docs/connecting.md`, while messages flow.
+/// The steps of `docs/tls.md`, while messages flow.
 #[test]
 fn a_fleet_moves_from_plaintext_to_tls_without_losing_a_message() {
     require_redis!();

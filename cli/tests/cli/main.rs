@@ -32,6 +32,7 @@ mod jobs;
 #[cfg(target_os = "linux")]
 mod limits;
 mod lists;
+mod manual;
 mod messages;
 mod namespace;
 mod no_broadcast;

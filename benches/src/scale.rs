@@ -6,6 +6,8 @@
 //! - A message takes 700 bytes with 10,000 in flight, and 500 bytes with 100,000.
 //! - The engine handles up to 2.4 million announcements a second, and a client that reads its socket 300,000.
 //! - Among 10,000 brokers, a silent one expires 1 ms after its deadline.
+//!
+//! The share of a core that `docs/performance.md` gives for 10,000 brokers includes the engine's wake-ups.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};

@@ -53,7 +53,7 @@
 //! | --- | --- | --- |
 //! | configure a client | [`Options`] and [`connect_with`] | [`Config`] and [`connect`], which lack TLS and namespaces |
 //! | watch for faults | [`Diagnostic`], from [`Client::diagnostics`] | [`FleetEvent`], which has only some of them |
-//! | read lag and backlog | [`admin::Snapshot`] | [`admin::TopicReport`], which covers only topics |
+//! | read lag and backlog | [`admin::Snapshot`] | [`admin::TopicReport`], which has fewer figures |
 //! | stop handlers | [`Worker`] | a [`Stopper`] for each [`Run`] |
 //!
 //! # Features

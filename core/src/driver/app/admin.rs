@@ -30,8 +30,8 @@
 //! | Empty a broker before you stop it | [`Admin::drain`] | [`Drain`], [`Drained`] |
 //! | Learn whether a call missed a broker | [`Admin::take_coverage`] | [`Coverage`] |
 //!
-//! Prefer [`Snapshot`] to [`TopicReport`]: it also covers brokers, channels and list queues, and names the brokers that
-//! could not be read.
+//! Prefer [`Snapshot`] to [`TopicReport`]: one call covers the brokers, topics, channels and list queues, and names the
+//! brokers that could not be read.
 
 pub use crate::driver::{
     Admin, BrokerSnapshot, BrokerState, ConsumerStatus, Counts, Coverage, DeadLetter, DeadLetterPages, Discarded,

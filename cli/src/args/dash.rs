@@ -28,8 +28,8 @@ pub(crate) struct DashArgs {
     /// Listen on this address; port 0 picks a free port, and any address but loopback requires --token-file
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8630", value_parser = listen_address)]
     pub(crate) listen: SocketAddr,
-    /// Let viewers replay and drop dead letters, pause and resume groups, cancel scheduled messages and dismiss vanished
-    /// brokers; each change is logged
+    /// Let viewers replay and drop dead letters, pause and resume groups, run or cancel scheduled messages, run retries
+    /// now and dismiss vanished brokers; each change is logged
     #[arg(long)]
     pub(crate) allow_changes: bool,
     /// Require the token in FILE, of at least 16 characters; create one with `openssl rand -hex 32`
@@ -47,8 +47,8 @@ pub(crate) struct DashArgs {
     pub(crate) interval: Duration,
     /// Report an error while the fleet has fewer than N brokers [default: any number]
     ///
-    /// An announcer withdraws a broker that is frozen or dead. Without this flag, such a broker stays on the page only if
-    /// it held unprocessed messages.
+    /// Only needed if the announcers keep no roster, which otherwise shows a missing broker. Without both, a frozen or
+    /// dead broker stays on the page only if it held unprocessed messages.
     #[arg(long, value_name = "N", value_parser = count::<usize>(..))]
     pub(crate) expect_brokers: Option<usize>,
     /// The prefix of the Redis keys of list queues

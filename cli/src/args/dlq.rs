@@ -41,8 +41,8 @@ pub(crate) enum DlqCommand {
     /// Deliver dead letters again to the groups that failed to process them
     ///
     /// Each message returns to its original partition, and its delivery count restarts. Other groups do not receive it
-    /// again. Each message is requeued and removed from the dead letters atomically, so an interrupted replay loses and
-    /// duplicates nothing and can be repeated.
+    /// again. Each message is requeued and removed from the dead letters atomically, so an interrupted replay loses nothing
+    /// and can be repeated. An interruption can duplicate only an entry with more than 3,950 fields.
     #[command(after_help = examples(&[
         ("Replay one dead letter, by an id from `flota dlq list`", r#"flota dlq replay orders "$id""#),
         ("Replay all of them, 100 per second", "flota dlq replay orders --all --rate 100"),

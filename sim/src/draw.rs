@@ -14,7 +14,9 @@ use crate::plan::{ExtendedPlan, Plan};
 use crate::report::Report;
 use crate::seen::Seen;
 use crate::trial::Trial;
-use film::Film;
+pub(crate) use film::Film;
+#[cfg(feature = "apps")]
+pub(crate) use film::{Labels, Mark};
 use lanes::Timeline;
 
 /// Runs a plan and returns its result with an HTML page that shows the timeline, the end of the trace and the faults.
@@ -45,16 +47,29 @@ fn record(plan: &ExtendedPlan, render: fn(&Film, &Report) -> String) -> (Trial, 
 }
 
 fn page(film: &Film, report: &Report) -> String {
+    page_between(film, report, &text::header(report), &text::details(report))
+}
+
+/// Returns an HTML page with the timeline of a recorded run, and `text` below it.
+#[cfg(feature = "apps")]
+pub(crate) fn page_with_text(film: &Film, report: &Report, text: &str) -> String {
+    page_between(
+        film,
+        report,
+        &format!("<h1>{}</h1>\n", title(report)),
+        &format!("<pre>{}</pre>\n", text::escape(text)),
+    )
+}
+
+fn page_between(film: &Film, report: &Report, above: &str, below: &str) -> String {
     const WIDTH: f64 = 1_342.0;
     let Timeline { elements, height } = lanes::timeline(film, report, WIDTH, 300);
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width\"><title>{}</title>\n<style>{TIMELINE_STYLE}{PAGE_STYLE}</style></head>\n\
-         <body>\n{}<div class=\"scroll\"><svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" \
-         aria-label=\"timeline of the run\">\n{elements}</svg></div>\n{}</body></html>\n",
+         <body>\n{above}<div class=\"scroll\"><svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" \
+         aria-label=\"timeline of the run\">\n{elements}</svg></div>\n{below}</body></html>\n",
         title(report),
-        text::header(report),
-        text::details(report),
     )
 }
 

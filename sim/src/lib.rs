@@ -1,7 +1,9 @@
 //! A deterministic simulator for Flota.
 //!
-//! The simulator tests Flota itself and the handlers that you build on it. [`Sim`] runs your handlers in a simulated fleet,
-//! injects faults such as crashes and network partitions, and runs your checks. The same seed always produces the same run.
+//! The simulator tests Flota itself and the code that you build on it. The same seed always produces the same run.
+//!
+//! For async code that takes a `Client`, use the module `apps`. [`Sim`] runs synchronous handlers in a simulated fleet,
+//! injects faults such as crashes and network partitions, and runs your checks:
 //!
 //! ```
 //! use flota_sim::{Job, Sim, Verdict};
@@ -30,6 +32,7 @@
 //!
 //! | Feature | Default | Adds |
 //! |---|---|---|
+//! | `apps` | no | The `apps` module: your async tokio services in the simulator, on virtual time |
 //! | `embedded` | no | The `embedded` module: Redis-compatible brokers that run inside your process and listen on real sockets |
 //! | `tokio` | no | `embedded::client` and `embedded::Fleet`, for testing a service with the real client and no installed server |
 //! | `cli` | yes | The `flota-sim` command |
@@ -37,6 +40,8 @@
 //!
 //! Use `default-features = false` when you add this crate to your dev-dependencies.
 
+#[cfg(feature = "apps")]
+pub mod apps;
 pub mod broker;
 pub mod clock;
 mod dense;

@@ -13,7 +13,10 @@
 //!
 //! The simulator calls a handler at a random moment between the start of its simulated work and its verdict. A crash
 //! before the call leaves no effects. A crash after the call leaves all of the handler's effects, but the message is
-//! not acknowledged.
+//! not acknowledged. A crash never interrupts a handler call: to crash between two steps, return [`Verdict::Crash`] there.
+//!
+//! Handlers are synchronous, and only consume topics. One that uses real clocks, randomness or I/O cannot be replayed.
+//! `cargo run -p flota-sim --example planted_bug` finds a handler that charges twice.
 
 mod application;
 mod notes;

@@ -89,9 +89,12 @@ thread_local! {
 }
 
 pub(crate) fn text_of(panic: &(dyn Any + Send)) -> String {
+    format!("panicked{}: {}", PLACE.with_borrow_mut(std::mem::take), message_of(panic))
+}
+
+pub(crate) fn message_of(panic: &(dyn Any + Send)) -> &str {
     let words = panic.downcast_ref::<&str>().copied();
-    let words = words.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("(no message)");
-    format!("panicked{}: {words}", PLACE.with_borrow_mut(std::mem::take))
+    words.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("(no message)")
 }
 
 fn never_began(plan: Plan, text: String) -> Report {

@@ -12,13 +12,32 @@ use crate::seen::{Given, Hand, Host, Phase, Seen, What};
 use crate::world::broker_at;
 
 /// The recording of a run.
-pub(super) struct Film {
+pub(crate) struct Film {
     /// The start of each phase, in microseconds.
     pub(super) phases: Vec<(u64, Phase)>,
     pub(super) brokers: Vec<BrokerFilm>,
     pub(super) services: Vec<ServiceFilm>,
     /// The time of the latest observation.
     pub(super) end: u64,
+    pub(super) labels: Labels,
+}
+
+/// Names that replace the plan's numbers. Each list is indexed like the plan's, and may be shorter.
+#[derive(Default)]
+pub(crate) struct Labels {
+    pub(crate) brokers: Vec<String>,
+    pub(crate) services: Vec<String>,
+    pub(crate) faults: Vec<String>,
+}
+
+impl Labels {
+    pub(super) fn broker(&self, index: usize) -> String {
+        self.brokers.get(index).cloned().unwrap_or_else(|| format!("broker {index}"))
+    }
+
+    pub(super) fn service(&self, index: usize) -> String {
+        self.services.get(index).cloned().unwrap_or_else(|| format!("service {index}"))
+    }
 }
 
 #[derive(Default)]
@@ -60,7 +79,7 @@ pub(super) enum View {
 
 /// An event in the life of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Mark {
+pub(crate) enum Mark {
     /// A service sent a message, or a broker stored an entry.
     Sent,
     /// A message was delivered to the application, or a broker returned an entry to a consumer.
@@ -74,13 +93,25 @@ pub(super) enum Mark {
 }
 
 impl Film {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             phases: Vec::new(),
             brokers: plan.brokers.iter().map(|_| BrokerFilm::default()).collect(),
             services: plan.services.iter().map(|_| ServiceFilm::new(plan.brokers.len())).collect(),
             end: 0,
+            labels: Labels::default(),
         }
+    }
+
+    /// Completes the recording of applications, whose message events the simulator sees only on the brokers. `marks` has
+    /// the time and service of each event. Services without a label are not drawn.
+    #[cfg(feature = "apps")]
+    pub(crate) fn finish(&mut self, end: u64, labels: Labels, marks: impl Iterator<Item = (u64, u32, Mark)>) {
+        self.services.truncate(labels.services.len());
+        for (at, service, mark) in marks {
+            self.services.get_mut(service as usize).into_iter().for_each(|film| film.moments.push((at, mark)));
+        }
+        (self.end, self.labels) = (end, labels);
     }
 
     /// Returns the time at which all faults healed.
@@ -88,7 +119,7 @@ impl Film {
         self.phases.iter().find(|(_, phase)| *phase == Phase::Liveness).map(|(at, _)| *at)
     }
 
-    pub(super) fn see(&mut self, seen: &Seen) {
+    pub(crate) fn see(&mut self, seen: &Seen) {
         self.end = seen.at;
         match seen.host {
             Host::World => {

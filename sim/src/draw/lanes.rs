@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::film::{Film, Mark, State, View};
+use super::film::{Film, Labels, Mark, State, View};
 use super::scale::{LEFT, Scale, pack, spans};
 use super::text::{escape, is_instant, place, seconds, trouble};
 use crate::invariants;
@@ -14,6 +14,8 @@ use crate::seen::{Host, Phase};
 const HOSTS: usize = 24;
 /// The most rows of faults in one lane. The page's table lists all faults.
 const FAULT_ROWS: usize = 8;
+/// The longest name that fits to the left of its lane. A longer one gets its own row.
+const NAME_CHARS: usize = 11;
 const FAULT_HEIGHT: f64 = 14.0;
 const MARKS_HEIGHT: f64 = 22.0;
 /// The height of one broker's row in a service's lane.
@@ -28,12 +30,12 @@ pub(super) struct Timeline {
 /// Draws the legend and the lanes of a run, `width` units wide and with `bins` bars in each histogram.
 pub(super) fn timeline(film: &Film, report: &Report, width: f64, bins: usize) -> Timeline {
     let scale = Scale::to(film.end, film.healed_at().unwrap_or(0), width - 12.0, bins);
-    let canvas = |y| Canvas { svg: String::new(), y, scale, end: film.end };
+    let canvas = |y| Canvas { svg: String::new(), y, scale, end: film.end, labels: &film.labels };
     let (mut back, mut over) = (canvas(0.0), canvas(0.0));
     let mut canvas = canvas(56.0);
     canvas.network(&report.plan);
     for (index, broker) in film.brokers.iter().enumerate().take(HOSTS) {
-        canvas.begin_lane(&format!("broker {index}"));
+        canvas.begin_lane(&film.labels.broker(index));
         canvas.states(&broker.states);
         canvas.marks(&broker.moments, &["stored", "delivered", "acknowledged", "claimed", "dead letters"]);
         canvas.faults(&report.plan, |fault| {
@@ -41,7 +43,7 @@ pub(super) fn timeline(film: &Film, report: &Report, width: f64, bins: usize) ->
         });
     }
     for (index, service) in film.services.iter().enumerate().take(HOSTS) {
-        canvas.begin_lane(&format!("service {index}"));
+        canvas.begin_lane(&film.labels.service(index));
         canvas.states(&service.states);
         for (broker, views) in service.views.iter().take(HOSTS) {
             canvas.views(*broker, views);
@@ -87,14 +89,15 @@ const LEGEND_HEIGHT: f64 = 17.0;
 const LEGEND_COLUMN: f64 = 150.0;
 
 /// A drawing that grows downwards.
-struct Canvas {
+struct Canvas<'a> {
     svg: String,
     y: f64,
     scale: Scale,
     end: u64,
+    labels: &'a Labels,
 }
 
-impl Canvas {
+impl Canvas<'_> {
     fn rect(&mut self, (from, to): (f64, f64), (y, height): (f64, f64), class: &str, title: &str) {
         let width = (to - from).max(1.2);
         let _ = writeln!(
@@ -157,6 +160,9 @@ impl Canvas {
         let _ = writeln!(self.svg, "<line class=\"edge\" x1=\"0\" y1=\"{y:.1}\" x2=\"{right}\" y2=\"{y:.1}\"/>");
         self.y += 6.0;
         self.text(4.0, self.y + 10.0, "name", name);
+        if name.chars().count() > NAME_CHARS {
+            self.y += 14.0;
+        }
     }
 
     fn states(&mut self, states: &[(u64, State)]) {
@@ -176,15 +182,15 @@ impl Canvas {
     }
 
     fn views(&mut self, broker: u32, views: &[(u64, View)]) {
-        let y = self.y;
-        self.text(12.0, y + 8.0, "dim small", &format!("sees broker {broker}"));
+        let (y, broker) = (self.y, self.labels.broker(broker as usize));
+        self.text(12.0, y + 8.0, "dim small", &format!("sees {broker}"));
         for (from, to, view) in spans(views, self.end) {
             let (class, word) = match view {
                 View::Unknown => continue,
                 View::Member => ("member", "is not ready"),
                 View::Ready => ("ready", "is ready"),
             };
-            let title = format!("broker {broker} {word} from {} to {}", seconds(from), seconds(to));
+            let title = format!("{broker} {word} from {} to {}", seconds(from), seconds(to));
             self.rect((self.scale.x(from), self.scale.x(to)), (y + 2.0, 6.0), class, &title);
         }
         self.y += VIEW_HEIGHT;
@@ -236,9 +242,8 @@ impl Canvas {
     }
 
     fn faults(&mut self, plan: &Plan, here: impl Fn(&Fault) -> bool) {
-        let shown: Vec<&Fault> =
-            plan.faults.iter().filter(|fault| here(fault) && fault.at_ms * 1000 <= self.end).collect();
-        let bars: Vec<(f64, f64, String)> = shown.iter().map(|fault| self.bar(plan, fault)).collect();
+        let shown = plan.faults.iter().enumerate().filter(|(_, fault)| here(fault) && fault.at_ms * 1000 <= self.end);
+        let (shown, bars): (Vec<_>, Vec<_>) = shown.map(|(index, fault)| (fault, self.bar(plan, index, fault))).unzip();
         let room: Vec<(f64, f64)> = bars
             .iter()
             .map(|(from, to, label)| (*from, to.max(from + 8.0 + label.chars().count() as f64 * 5.4)))
@@ -262,14 +267,15 @@ impl Canvas {
         self.y += rows.min(FAULT_ROWS) as f64 * FAULT_HEIGHT;
     }
 
-    fn bar(&self, plan: &Plan, fault: &Fault) -> (f64, f64, String) {
+    fn bar(&self, plan: &Plan, index: usize, fault: &Fault) -> (f64, f64, String) {
+        let label = self.labels.faults.get(index).cloned().unwrap_or_else(|| trouble(&fault.what));
         let from = fault.at_ms.max(plan.warm_up_ms);
         let until = if is_instant(&fault.what) { from } else { fault.until_ms().min(plan.heal_at_ms) };
         let from_x = self.scale.x(from * 1000);
         if fault.for_ms == Fault::PERMANENT_MS {
-            return (from_x, self.scale.right(), trouble(&fault.what));
+            return (from_x, self.scale.right(), label);
         }
-        (from_x, self.scale.x(until * 1000).max(from_x + 3.0), trouble(&fault.what))
+        (from_x, self.scale.x(until * 1000).max(from_x + 3.0), label)
     }
 
     fn moments_of_failure(&mut self, report: &Report, bottom: f64) {

@@ -216,7 +216,7 @@ impl World {
         }
     }
 
-    fn promote(&mut self, index: u32) -> Option<()> {
+    pub(super) fn promote(&mut self, index: u32) -> Option<()> {
         let planned = self.k.extensions.planned.as_ref()?;
         let (failover, lag_us, now) = (*planned.failovers.get(index as usize)?, planned.lag_us, self.k.at);
         let roles = *self.k.roles.get(&failover.broker)?;

@@ -20,7 +20,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
-use flota_core::config::Config;
+use flota_core::config::{Config, ConfigError};
 use flota_core::driver::{Client, Driver, Setup};
 use flota_core::engine::Incarnation;
 use flota_core::options::Options;
@@ -42,7 +42,7 @@ pub(crate) struct FullService {
     life: u32,
     outside: Outside,
     executor: Executor,
-    /// `None` if a test scenario owns the client instead of the plan.
+    /// `None` if a test or an application owns the client instead of the plan.
     client: Option<Client>,
     /// The driver's task.
     driver: u64,
@@ -66,16 +66,11 @@ impl FullService {
     pub(crate) fn start(index: u32, life: u32, clock: &HostClock, k: &mut Kernel) -> Self {
         let config = super::config::engine_config(&k.plan, index);
         let keys = k.signing.as_ref().map(super::signing::Signing::keys);
-        let namespace = k.extensions.namespace.clone();
         // The oracles of the other scenarios assume that a worker keeps its speed, whatever the messages' fates.
         let slows = k.extensions.workers.is_some();
-        let make = |Setup { config, net, socket, gauge, alarm, incarnation, seed }| {
-            let options = super::config::options(config, namespace.as_deref()).slow_when_failing(slows);
-            let options = keys.into_iter().fold(options, Options::announce_keys);
-            let made = Driver::with_options(options, net, socket, gauge, alarm, (incarnation, seed));
-            made.map(|(driver, client)| (Box::pin(driver) as Task, client))
-        };
-        let (mut service, client) = Self::launch(index, life, clock, k, config, make).expect("a plan's configuration");
+        let options = super::config::options(config, k.extensions.namespace.as_deref()).slow_when_failing(slows);
+        let options = keys.into_iter().fold(options, Options::announce_keys);
+        let (mut service, client) = Self::connect(index, life, clock, k, options).expect("a plan's configuration");
         if k.judges_diagnostics() {
             service.watch_diagnostics(&client);
         }
@@ -83,6 +78,21 @@ impl FullService {
         service.client = Some(client);
         service.look(k);
         service
+    }
+
+    /// Creates a process that runs only a driver, and returns the client to the caller.
+    pub(super) fn connect(
+        index: u32,
+        life: u32,
+        clock: &HostClock,
+        k: &mut Kernel,
+        options: Options,
+    ) -> Result<(Self, Client), ConfigError> {
+        let config = options.config().clone();
+        Self::launch(index, life, clock, k, config, |Setup { net, socket, gauge, alarm, incarnation, seed, .. }| {
+            let made = Driver::with_options(options, net, socket, gauge, alarm, (incarnation, seed));
+            made.map(|(driver, client)| (Box::pin(driver) as Task, client))
+        })
     }
 
     /// Creates a process with the driver that `make` builds, and returns the client to the caller.
@@ -126,7 +136,7 @@ impl FullService {
     }
 
     /// Passes the client's diagnostics to the oracles.
-    fn watch_diagnostics(&mut self, client: &Client) {
+    pub(super) fn watch_diagnostics(&mut self, client: &Client) {
         let (outside, index, mut diagnostics) = (self.outside.clone(), self.index, client.diagnostics());
         self.executor.spawn(Box::pin(async move {
             while let Some(diagnostic) = diagnostics.next().await {
@@ -285,8 +295,14 @@ impl FullService {
 
     // ---- polling ----
 
+    /// How often a task has been woken.
+    #[cfg(feature = "apps")]
+    pub(super) fn wakes(&self) -> u64 {
+        self.executor.wakes()
+    }
+
     /// Schedules a poll if any task is woken.
-    fn look(&mut self, k: &mut Kernel) {
+    pub(super) fn look(&mut self, k: &mut Kernel) {
         if self.polls_soon || !self.executor.has_work() {
             return;
         }

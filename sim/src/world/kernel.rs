@@ -17,7 +17,7 @@ use flota_core::id::ListenerId;
 
 use crate::plan::{Extensions, Plan, SlowdownKind};
 use crate::rng::Rng;
-use crate::seen::{Host, Item, Line, Seen, What};
+use crate::seen::{Host, Item, Line, Seen, TraceHash, What};
 
 /// A scheduled simulation event.
 #[derive(Clone, Debug)]
@@ -127,6 +127,8 @@ pub(crate) struct Kernel {
     pub(crate) seen: Vec<Seen>,
     /// A user-supplied application, which replaces the plan's bodies and fates.
     pub(crate) application: Option<Rc<RefCell<dyn Application>>>,
+    /// A hash of the bytes that drivers have written. It is kept only for applications that the plan does not describe.
+    pub(crate) written: Option<TraceHash>,
     /// Events handled so far.
     pub(crate) events: u64,
     /// The source of randomness for the network.
@@ -185,6 +187,7 @@ impl Kernel {
             net: Net::default(),
             seen: Vec::new(),
             application: None,
+            written: None,
             events: 0,
             network: Rng::new(seed, "network"),
             hosts: Rng::new(seed, "hosts"),
@@ -280,6 +283,12 @@ impl Kernel {
         self.sequence += 1;
         let tie = if self.plan.shuffled { self.order.next() } else { 0 };
         self.queue.push(Reverse(Entry { at: at.max(self.at), tie, sequence: self.sequence, event }));
+    }
+
+    /// The true time of the next event.
+    #[cfg(feature = "apps")]
+    pub(crate) fn next_at(&self) -> Option<u64> {
+        self.queue.peek().map(|Reverse(entry)| entry.at)
     }
 
     /// Takes the next event and advances the clock to it.

@@ -10,6 +10,8 @@ mod fast;
 mod faults;
 mod flood;
 mod full;
+#[cfg(feature = "apps")]
+pub(crate) mod hosting;
 mod kernel;
 pub(crate) mod managed;
 mod namespace;

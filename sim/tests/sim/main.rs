@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+#[cfg(feature = "apps")]
+mod apps;
 #[cfg(feature = "cli")]
 mod command;
 mod differential;

@@ -1,6 +1,7 @@
 //! A single-threaded executor that picks the next woken task at random, from the run's seed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -17,11 +18,15 @@ pub(super) struct Executor {
 
 /// The woken tasks. The mutex exists only because a `Waker` must be `Send` and `Sync`.
 #[derive(Default)]
-struct Woken(Mutex<BTreeSet<u64>>);
+struct Woken {
+    tasks: Mutex<BTreeSet<u64>>,
+    /// The number of calls to wakers.
+    calls: AtomicU64,
+}
 
 impl Woken {
     fn set(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -36,6 +41,7 @@ impl Wake for TaskWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
+        self.woken.calls.fetch_add(1, Ordering::Relaxed);
         self.woken.set().insert(self.number);
     }
 }
@@ -59,6 +65,12 @@ impl Executor {
     /// Whether a task is woken.
     pub(super) fn is_woken(&self, number: u64) -> bool {
         self.woken.set().contains(&number)
+    }
+
+    /// How often a task has been woken, even if it was woken already.
+    #[cfg(feature = "apps")]
+    pub(super) fn wakes(&self) -> u64 {
+        self.woken.calls.load(Ordering::Relaxed)
     }
 
     /// Whether any task is woken.

@@ -247,6 +247,7 @@ impl State {
     /// Sends the driver's bytes to the broker, and records the commands that they complete.
     fn give(&mut self, line: Line, bytes: &[u8]) {
         let Some(end) = self.ends.get_mut(&line) else { return };
+        self.k.written.iter_mut().for_each(|hash| hash.bytes(bytes));
         end.requests.feed(bytes);
         end.partly += bytes.len() as u64;
         let mut commands = Vec::new();

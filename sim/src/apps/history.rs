@@ -1,0 +1,232 @@
+//! The history of a run: each message's events, derived from the changes on the brokers, and those of processes and faults.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use flota_core::key;
+use flota_core::reply::StreamId;
+
+use super::Sent;
+use crate::broker::{Change, msgpack};
+use crate::draw::Mark;
+
+/// The three kinds of place that a test can inspect.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Store {
+    Topic,
+    Channel,
+    DeadLetters,
+}
+
+/// One event of the history.
+#[derive(Clone, PartialEq)]
+pub(super) struct Line {
+    /// Simulated time, in microseconds.
+    pub(super) at: u64,
+    pub(super) text: String,
+    /// The index of the message, unless the event is one of a process or a fault.
+    message: Option<usize>,
+    /// The process that acted, and the event's mark in the timeline.
+    mark: Option<(u32, Mark)>,
+}
+
+/// Where and when a broker's data changed.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    pub(super) at: u64,
+    pub(super) server: u32,
+    pub(super) broker: u32,
+    /// The process whose command ran last. `None` while a server lists the data that it has loaded.
+    pub(super) process: Option<u32>,
+}
+
+struct Message {
+    sent: Sent,
+    /// Whether the message has met a fault, or taken an unusual path.
+    is_suspect: bool,
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    /// The name of each process.
+    names: Vec<String>,
+    messages: Vec<Message>,
+    /// Messages by kind of store, name and id.
+    ids: BTreeMap<(Store, String, String), usize>,
+    /// Messages by server, stream and entry id.
+    entries: BTreeMap<(u32, Bytes, StreamId), usize>,
+    /// The contents of each store in order of arrival, without duplicates.
+    stores: BTreeMap<(Store, String), Vec<Sent>>,
+    lines: Vec<Line>,
+}
+
+impl History {
+    pub(super) fn new(names: Vec<String>) -> Self {
+        Self { names, ..Self::default() }
+    }
+
+    pub(super) fn name(&self, process: u32) -> &str {
+        self.names.get(process as usize).map_or("a client", String::as_str)
+    }
+
+    pub(super) fn stored(&self, store: Store, name: &str) -> Vec<Sent> {
+        self.stores.get(&(store, name.to_string())).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn lines(&self) -> &[Line] {
+        &self.lines
+    }
+
+    /// The time of the last event.
+    pub(super) fn last_at(&self) -> u64 {
+        self.lines.last().map_or(0, |line| line.at)
+    }
+
+    pub(super) fn marks(&self) -> impl Iterator<Item = (u64, u32, Mark)> {
+        self.lines.iter().filter_map(|line| line.mark.map(|(process, mark)| (line.at, process, mark)))
+    }
+
+    /// Records an event of a process or a fault.
+    pub(super) fn note(&mut self, at: u64, text: String) {
+        self.lines.push(Line { at, text, message: None, mark: None });
+    }
+
+    /// Marks the last message of a process that fails or meets a fault.
+    pub(super) fn suspect_last_of(&mut self, process: u32) {
+        let last = self.lines.iter().rfind(|line| line.mark.is_some_and(|(actor, _)| actor == process));
+        if let Some(message) = last.and_then(|line| line.message) {
+            self.messages[message].is_suspect = true;
+        }
+    }
+
+    pub(super) fn see(&mut self, origin: Origin, change: &Change) {
+        let entry = |key: &Bytes, id: &StreamId| self.entries.get(&(origin.server, key.clone(), *id)).copied();
+        match change {
+            Change::Added { key, id, fields } => {
+                let message = self.added(origin, &String::from_utf8_lossy(key), Sent::new(fields));
+                self.entries.extend(message.map(|message| ((origin.server, key.clone(), *id), message)));
+            }
+            Change::Field { key, value: Some(packed), .. } if key.ends_with(b":body") => {
+                self.postponed(origin, &String::from_utf8_lossy(key), packed);
+            }
+            // A consumer renews its messages by claiming them from itself.
+            Change::Pending { key, group, id, consumer, from, .. } if from.as_ref() != Some(consumer) => {
+                let Some(message) = entry(key, id) else { return };
+                let group = String::from_utf8_lossy(group);
+                let (origin, mark, verb) = match (process_of(consumer), from) {
+                    (None, _) => (origin, Mark::Retried, "releases"),
+                    (process, None) => {
+                        (Origin { process: origin.process.and(process), ..origin }, Mark::Given, "receives")
+                    }
+                    (_, Some(_)) => (origin, Mark::Retried, "claims"),
+                };
+                self.record(origin, message, mark, verb, &format!("in group {group}"));
+            }
+            Change::Acked { key, id, .. } => {
+                let Some(message) = entry(key, id) else { return };
+                // The script of a retry, a dead letter or a move also acknowledges the old entry.
+                if self.lines.last().is_none_or(|line| (line.at, line.message) != (origin.at, Some(message))) {
+                    self.record(origin, message, Mark::Acked, "acknowledges", "");
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Records a new stream entry, and returns its message.
+    fn added(&mut self, origin: Origin, key: &str, sent: Sent) -> Option<usize> {
+        let broker = origin.broker;
+        if let Some(topic) = key::parse_dead_letters(key) {
+            let message = self.message(Store::Topic, topic, &sent).0;
+            let letters = self.stores.entry((Store::DeadLetters, topic.to_string())).or_default();
+            let same = |other: &Sent| ["id", "dead-group"].iter().all(|of| other.field_str(of) == sent.field_str(of));
+            let reason = format!("because of {:?}", sent.reason().unwrap_or_default());
+            if !letters.iter().any(same) {
+                letters.push(sent);
+                self.record(origin, message, Mark::Dead, "dead-letters", &reason);
+            }
+            return Some(message);
+        }
+        if let Some((topic, ..)) = key::parse_retry_stream(key) {
+            return Some(self.message(Store::Topic, topic, &sent).0);
+        }
+        let topic = key::parse_partition(key).map(|(topic, _)| (Store::Topic, topic));
+        let (store, name) = topic.or(key::parse_broadcast(key).map(|channel| (Store::Channel, channel)))?;
+        let (message, is_new) = self.message(store, name, &sent);
+        self.messages[message].is_suspect |= !is_new && origin.process.is_some();
+        self.record(origin, message, Mark::Sent, "stores", &format!("in {name} on broker {broker}"));
+        Some(message)
+    }
+
+    /// Records a scheduled message or a retry that was put into a bucket.
+    fn postponed(&mut self, origin: Origin, key: &str, packed: &Bytes) -> Option<()> {
+        let mut parts = key.strip_prefix("streaming:mq:")?.split(':');
+        let (kind, topic, sent) = (parts.next()?, parts.next()?, Sent::new(&msgpack::texts(packed)?));
+        let message = self.message(Store::Topic, topic, &sent).0;
+        if kind == "delay" {
+            self.record(origin, message, Mark::Sent, "schedules", &format!("for {topic} on broker {}", origin.broker));
+        } else {
+            let error = sent.field_str("dead-last-error").and_then(|text| text.splitn(3, ' ').nth(2));
+            let reason = error.map(|error| format!("because of {error:?}")).unwrap_or_default();
+            self.record(origin, message, Mark::Retried, "schedules a retry of", &reason);
+        }
+        Some(())
+    }
+
+    /// The index of a message, and whether it is new.
+    fn message(&mut self, store: Store, name: &str, sent: &Sent) -> (usize, bool) {
+        let next = self.messages.len();
+        let id = sent.field_str("id").map_or_else(|| next.to_string(), str::to_string);
+        let message = *self.ids.entry((store, name.to_string(), id)).or_insert(next);
+        if message == next {
+            self.messages.push(Message { sent: sent.clone(), is_suspect: false });
+            self.stores.entry((store, name.to_string())).or_default().push(sent.clone());
+        }
+        (message, message == next)
+    }
+
+    fn record(&mut self, origin: Origin, message: usize, mark: Mark, verb: &str, rest: &str) {
+        let Some(process) = origin.process else { return };
+        self.messages[message].is_suspect |= matches!(mark, Mark::Retried | Mark::Dead);
+        let text = format!("{} {verb} {} {rest}", self.name(process), self.messages[message].sent.quoted());
+        let (text, mark) = (text.trim_end().to_string(), Some((process, mark)));
+        self.lines.push(Line { at: origin.at, text, message: Some(message), mark });
+    }
+
+    /// The events of processes and faults, and of the messages that a failure with this text most likely involves.
+    pub(super) fn involved(&self, failure: &str) -> Vec<&Line> {
+        const MOST: usize = 3;
+        // Later lines of an assertion hold the compared values.
+        let numbers: Vec<&str> = numbers(failure.lines().next().unwrap_or_default()).collect();
+        let score = |Message { sent, is_suspect }: &Message| {
+            let text = sent.text();
+            let key = String::from_utf8_lossy(sent.key().unwrap_or_default());
+            let is_named = [&*text, sent.id(), &*key].iter().any(|name| names(failure, name));
+            let has_number = self::numbers(&text).any(|number| numbers.contains(&number));
+            (is_named, has_number, *is_suspect)
+        };
+        let scores: Vec<_> = self.messages.iter().map(score).collect();
+        let best = scores.iter().max().filter(|best| **best != (false, false, false));
+        let chosen: Vec<usize> = (0..scores.len()).filter(|at| Some(&scores[*at]) == best).take(MOST).collect();
+        let is_chosen = |message| chosen.is_empty() || chosen.contains(&message);
+        self.lines.iter().filter(|line| line.message.is_none_or(is_chosen)).collect()
+    }
+}
+
+/// The process of a consumer named `SERVICE.INCARNATION.SUBSCRIPTION`. The simulator's incarnations start with its index.
+fn process_of(consumer: &[u8]) -> Option<u32> {
+    let incarnation = std::str::from_utf8(consumer).ok()?.rsplit('.').nth(1)?;
+    u32::from_str_radix(incarnation.get(..8)?, 16).ok()
+}
+
+fn numbers(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_ascii_digit()).filter(|number| !number.is_empty())
+}
+
+/// Whether `text` contains `name` as whole words: `order 17` does not contain `order 1`.
+fn names(text: &str, name: &str) -> bool {
+    let is_whole = |(at, _): (usize, &str)| {
+        !text[..at].ends_with(char::is_alphanumeric) && !text[at + name.len()..].starts_with(char::is_alphanumeric)
+    };
+    !name.is_empty() && text.match_indices(name).any(is_whole)
+}

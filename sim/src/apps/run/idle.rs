@@ -1,0 +1,169 @@
+//! Notices when nothing is left to do, skips idle time, and ends a run that takes too long.
+//!
+//! An idle client still polls its brokers every second, which would make a long delay slow. A skip therefore suspends the
+//! drivers and the announcers, and with them all periodic events. The applications keep running. The skip ends when one of
+//! them uses its client, or shortly before a message is due.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use flota_core::driver::Client;
+use tokio::sync::oneshot;
+
+use super::super::backlog::Backlog;
+use super::super::failure::Cause;
+use super::super::lock;
+use super::{Action, End, Simulation};
+
+// All times in this file are in microseconds.
+const CHECK_US: u64 = 500_000;
+/// How long no message must move before `settle` returns. A broadcast or a handler's next send has no other trace.
+const SETTLE_US: u64 = 2_000_000;
+/// How long no application must use its client before a skip begins.
+const SKIP_AFTER_US: u64 = 10_000_000;
+/// How long before a due message a skip ends. After a week, exclusive consumers need 15 s to get new leases.
+const WAKE_EARLY_US: u64 = 20_000_000;
+/// The longest skip: two years, which is also tokio's longest timer.
+const LONGEST_SKIP_US: u64 = 2 * 365 * 86_400_000_000;
+/// What a turn during a skip counts towards the time limit, so that a periodic timer cannot keep a test running forever.
+const SKIPPED_TURN_US: u64 = 10_000;
+
+/// Resolves with whether a client is connected and has no open call.
+type Probe = Pin<Box<dyn Future<Output = bool>>>;
+
+pub(super) struct Idle {
+    /// When an application last used its client, or was woken by it.
+    active_at: u64,
+    /// When work was last found.
+    working_at: u64,
+    settling: Vec<oneshot::Sender<()>>,
+    /// The probes that the last check started.
+    probes: Option<Vec<Probe>>,
+    skipping_since: Option<u64>,
+    /// The time that does not count towards the limit.
+    skipped_us: u64,
+    limit: Duration,
+    turns_us: u64,
+}
+
+impl Idle {
+    pub(super) fn new(limit: Duration) -> Self {
+        let (settling, probes, skipping_since) = (Vec::new(), None, None);
+        Self { active_at: 0, working_at: 0, settling, probes, skipping_since, skipped_us: 0, limit, turns_us: 0 }
+    }
+
+    pub(super) fn on_activity(&mut self, at: u64) {
+        self.active_at = at;
+    }
+
+    pub(super) fn on_turn(&mut self) {
+        self.turns_us += if self.skipping_since.is_some() { SKIPPED_TURN_US } else { 0 };
+    }
+
+    pub(super) fn on_settle(&mut self, at: u64, settled: oneshot::Sender<()>) {
+        self.working_at = at;
+        self.settling.push(settled);
+    }
+
+    fn is_over_limit(&self, now: u64) -> bool {
+        u128::from(self.skipping_since.unwrap_or(now) - self.skipped_us + self.turns_us) > self.limit.as_micros()
+    }
+}
+
+impl Simulation<'_> {
+    pub(super) fn check_idle(&mut self) {
+        let (now, probes) = (self.world.now(), self.idle.probes.take());
+        self.agenda.insert((now + CHECK_US, Action::CheckIdle));
+        self.idle.settling.retain(|settled| !settled.is_closed());
+        let may_skip = now - self.idle.active_at >= SKIP_AFTER_US;
+        if self.idle.settling.is_empty() && !may_skip {
+            return;
+        }
+        let Backlog { ready, due } = Backlog::of(&self.world);
+        let is_idle = |mut probe: Probe| poll(&mut probe) == Poll::Ready(true);
+        let has_probes = probes.is_some();
+        if ready.is_some() || self.faults.are_changing() || !probes.into_iter().flatten().all(is_idle) {
+            self.idle.working_at = now;
+            return;
+        }
+        let quiet_us = now - self.idle.working_at.max(lock(&self.shared.history).last_at());
+        let wake_at = due.map(|due| due.saturating_sub(WAKE_EARLY_US));
+        if !has_probes || quiet_us < SETTLE_US {
+            self.probe();
+        } else if due.is_none() && !self.idle.settling.is_empty() {
+            self.idle.settling.clear();
+        } else if may_skip && wake_at.is_none_or(|at| at > now + SKIP_AFTER_US) {
+            self.begin_skip(wake_at);
+        }
+    }
+
+    /// Asks each client for its state. A client that has not reconnected may still hold sends.
+    fn probe(&mut self) {
+        let (brokers, mut probes) = (self.world.stores().count(), Vec::new());
+        for process in (0..=self.test()).filter(|process| !self.faults.cuts_off(*process)) {
+            let Some(client) = self.processes[process as usize].client() else { continue };
+            let mut probe: Probe = Box::pin(is_idle(client.clone(), brokers));
+            // A probe is ready at once only if its client is closed.
+            probes.extend(poll(&mut probe).is_pending().then_some(probe));
+            self.world.schedule_driver(process);
+        }
+        self.idle.probes = Some(probes);
+    }
+
+    fn begin_skip(&mut self, wake_at: Option<u64>) {
+        let now = self.world.now();
+        self.idle.skipping_since = Some(now);
+        self.agenda.retain(|(_, action)| *action != Action::CheckIdle);
+        self.agenda.insert((wake_at.unwrap_or(u64::MAX).min(now + LONGEST_SKIP_US + CHECK_US), Action::EndSkip));
+        self.world.stop_announcers();
+        self.suspend_drivers(true);
+    }
+
+    pub(super) fn end_skip(&mut self) {
+        let Some(since) = self.idle.skipping_since.take() else { return };
+        let now = self.world.now();
+        self.idle.skipped_us += now - since;
+        self.idle.active_at = now;
+        self.agenda.retain(|(_, action)| *action != Action::EndSkip);
+        self.agenda.insert((now + CHECK_US, Action::CheckIdle));
+        // The drivers must find an announcement before they notice how much time has passed.
+        self.world.start_announcers();
+        self.suspend_drivers(false);
+    }
+
+    fn suspend_drivers(&mut self, is_suspended: bool) {
+        for process in (0..=self.test()).filter(|process| self.processes[*process as usize].client().is_some()) {
+            self.world.suspend(process, is_suspended);
+        }
+    }
+
+    pub(super) fn check_time(&self) -> Result<(), End> {
+        let now = self.world.now();
+        if self.idle.skipping_since.is_some_and(|since| now - since >= LONGEST_SKIP_US) {
+            let text = "the test is still waiting, but no message moves and no timer is due for two years";
+            return Err(Some(Cause::new(text.to_string())));
+        }
+        if !self.idle.is_over_limit(now) {
+            return Ok(());
+        }
+        let why = match Backlog::of(&self.world) {
+            Backlog { ready: Some(ready), .. } => ready,
+            Backlog { due: Some(due), .. } if due < now => "no consumer takes a message that is due".to_string(),
+            _ if self.faults.are_changing() => "a fault has not ended".to_string(),
+            _ if self.idle.settling.is_empty() => "it waits for something other than `settle`".to_string(),
+            _ => "the services keep sending or calling".to_string(),
+        };
+        let title = format!("the test exceeded its time limit of {:?} (`Apps::time_limit`)", self.idle.limit);
+        Err(Some(Cause::with_message(title, why)))
+    }
+}
+
+fn poll(probe: &mut Probe) -> Poll<bool> {
+    probe.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+}
+
+async fn is_idle(client: Client, brokers: usize) -> bool {
+    let Ok(state) = client.inspect().await else { return true };
+    state.fleet.iter().filter(|broker| broker.ready).count() >= brokers && state.stats.calls == state.stats.calls_ended
+}

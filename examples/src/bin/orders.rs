@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use flota_tokio::{Job, Options, Reject, Request, Service, Worker};
+use flota_tokio::{Client, Job, Options, Reject, Request, Service, Worker};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tracing::{Instrument, info, info_span};
@@ -76,7 +76,11 @@ async fn main() -> anyhow::Result<()> {
     // in the background. The wait reports a wrong password or address at startup.
     let client = flota_tokio::connect_with(Options::from_env()?).await?;
     client.ready_within(Duration::from_secs(10)).await?;
+    run(client, shutdown).await
+}
 
+/// Runs the service until `shutdown` completes. The tests in `tests/run/apps.rs` call this function in the simulator.
+pub(crate) async fn run(client: Client, shutdown: impl Future) -> anyhow::Result<()> {
     let app = Arc::new(App {
         inventory: Mutex::new(Inventory::sample()),
         payments: client.service("payments").timeout(Duration::from_secs(15)),

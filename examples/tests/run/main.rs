@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod api;
+mod apps;
 #[cfg(unix)]
 mod orders;
 mod public_paths;

@@ -15,10 +15,12 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
+use flota_sim::apps::Apps;
 use flota_sim::plan::{BrokerPlan, Consume, Fidelity, Network, Plan, ServicePlan, Work};
 use flota_sim::scenario::Scenario;
 use flota_sim::seen::What;
 use flota_sim::{Report, World};
+use flota_tokio::{Client, Job};
 
 struct Case {
     name: &'static str,
@@ -38,11 +40,15 @@ fn main() -> ExitCode {
         cases.push(Case { name: "1,000 brokers, 2,000 services", plan: part_of_large(1_000, 2_000), floor: 0.004 });
     }
     let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    cases.retain(|case| wanted.is_empty() || wanted.iter().any(|word| case.name.contains(word.as_str())));
+    let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|word| name.contains(word.as_str()));
+    cases.retain(|case| is_wanted(case.name));
     println!("{:34} {:>10} {:>9} {:>12} {:>11} {:>9}", "", "simulated", "CPU time", "commands", "events/s", "ratio");
     let mut slow = false;
     for case in cases {
         slow |= !measure(case);
+    }
+    if is_wanted(APPS) {
+        slow |= !measure_apps();
     }
     if slow { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
@@ -80,9 +86,35 @@ fn run(plan: Plan) -> (Report, u64, f64) {
     (report, commands.get(), (processor_time() - began).as_secs_f64())
 }
 
-/// The CPU time that this thread has used.
+const APPS: &str = "async apps, 10 messages/s";
+
+/// Runs three brokers and three async services for ten minutes. Returns whether the run reached its floor.
+fn measure_apps() -> bool {
+    const SECONDS: u32 = 600;
+    const FLOOR: f64 = 50.0;
+    let handle = async |_: Job| tokio::time::sleep(Duration::from_millis(20)).await;
+    let billing = move |client: Client, _| client.topic("orders").group("billing").run(handle);
+    let apps = Apps::new(1).brokers(3).service("billing", 3, billing).test(async |client, env| {
+        let mut ticks = tokio::time::interval(Duration::from_millis(100));
+        for order in 0..SECONDS * 10 {
+            ticks.tick().await;
+            client.topic("orders").send(format!("order {order}")).await?;
+        }
+        env.settle().await;
+        Ok(())
+    });
+    let began = processor_time();
+    let failure = apps.run().err();
+    let took = (processor_time() - began).as_secs_f64();
+    let ratio = f64::from(SECONDS) / took;
+    let verdict = if ratio < FLOOR { format!("  too slow: the floor is {FLOOR} ×") } else { String::new() };
+    println!("{APPS:34} {SECONDS:8} s {took:7.2} s {:25} {ratio:7.1} ×{verdict}", "");
+    failure.inspect(|failure| println!("{failure}")).is_none() && ratio >= FLOOR
+}
+
+/// The CPU time that this process has used.
 fn processor_time() -> Duration {
-    let used = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(u64::try_from(used.tv_sec).unwrap_or(0), u32::try_from(used.tv_nsec).unwrap_or(0))
 }
 

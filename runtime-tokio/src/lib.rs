@@ -20,7 +20,7 @@
 //! - **Share a queue with `@imqueue/core`.** `Client::list` returns a `List` (feature `lists`).
 //! - **Monitor.** Install a `tracing` subscriber for warnings. [`Client::health`] answers liveness and readiness probes.
 //! - **Administer.** The [`admin`] module reads lag, replays dead letters, pauses groups and drains brokers.
-//! - **Test.** `embedded::Fleet` in the crate `flota-sim` runs brokers inside your test, without a Redis server.
+//! - **Test.** The crate `flota-sim` runs your code on virtual time and under faults, without a Redis server.
 //!
 //! # Example
 //!

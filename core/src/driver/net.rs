@@ -54,6 +54,12 @@ pub trait Net {
     fn let_others_run(&mut self, cx: &mut Context<'_>) {
         cx.waker().wake_by_ref();
     }
+
+    /// Whether the client may start threads, which is the default. Otherwise, as in a simulation, handlers such as those of
+    /// [`run_blocking`](super::Group::run_blocking) run one at a time in their runner's task.
+    fn has_threads(&self) -> bool {
+        true
+    }
 }
 
 /// A non-blocking byte stream to one broker.

@@ -389,7 +389,7 @@ impl Group {
     }
 
     pub(super) fn blocking_plan(&self) -> Plan {
-        self.plan(self.capacity.for_threads())
+        self.plan(self.capacity.for_threads(self.topic.client()))
     }
 
     /// The size of a full batch, given the application's maximum.

@@ -314,7 +314,9 @@ impl List {
         H: Fn(Mail) -> R + Send + Sync + 'static,
         R: IntoVerdict,
     {
-        on_threads(self.plan(self.capacity.for_threads()), move |job| handler(Mail::new(job)).into_verdict())
+        on_threads(self.plan(self.capacity.for_threads(&self.client)), move |job| {
+            handler(Mail::new(job)).into_verdict()
+        })
     }
 
     fn plan(&self, bounds: Bounds) -> Plan {

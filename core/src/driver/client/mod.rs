@@ -81,6 +81,8 @@ pub struct Client {
     fleet: Arc<FleetView>,
     admin: Arc<admin::Shared>,
     spans: Option<Arc<Spans>>,
+    /// See [`Net::has_threads`](super::net::Net::has_threads).
+    pub(super) has_threads: bool,
     #[cfg(feature = "lists")]
     sender: Arc<Sender>,
 }
@@ -98,6 +100,7 @@ impl Client {
             handle: Handle::new(&Inbox::new(credits)),
             admin: Arc::new(admin::Shared::new(options)),
             spans: Spans::of(options, &fleet).map(Arc::new),
+            has_threads: true,
             fleet,
             #[cfg(feature = "lists")]
             sender: Arc::new(Sender::new(config, seed)),

@@ -189,10 +189,12 @@ impl Service {
         H: Fn(Request) -> R + Send + Sync + 'static,
         R: IntoAnswer,
     {
-        on_threads(self.plan(Capacity::for_threads), move |job| handler(Request::new(job)).into_answer())
+        on_threads(self.plan(|capacity| capacity.for_threads(&self.client)), move |job| {
+            handler(Request::new(job)).into_answer()
+        })
     }
 
-    pub(super) fn plan(&self, bounds: fn(Capacity) -> Bounds) -> Plan {
+    pub(super) fn plan(&self, bounds: impl FnOnce(Capacity) -> Bounds) -> Plan {
         let bounds = bounds(self.capacity);
         let serve = |service| Serve { service, in_flight: bounds.in_flight, handler_timeout: self.handler_timeout };
         Plan {

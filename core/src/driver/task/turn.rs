@@ -130,7 +130,8 @@ impl<N: Net> Driver<N> {
         let mut options = options.into();
         let password = PasswordFile::open(&mut options)?;
         let key_file = KeyFile::open(&mut options)?;
-        let client = Client::new(&options, seed);
+        let mut client = Client::new(&options, seed);
+        client.has_threads = net.has_threads();
         let dialler = Dialler::new(net, &options, &client)?;
         let front = Front::new(&client, &options);
         let now = dialler.net.now();

@@ -81,6 +81,10 @@ impl net::Net for SimNet {
         state.clock.now(state.k.at)
     }
 
+    fn has_threads(&self) -> bool {
+        false
+    }
+
     fn dial(&mut self, to: &Endpoint) -> SimDial {
         // Record the events that the engine emitted before this dial first.
         self.0.tell_fleet();

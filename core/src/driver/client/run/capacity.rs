@@ -44,9 +44,10 @@ impl Capacity {
     }
 
     /// Bounds for one thread per message.
-    pub(in crate::driver) fn for_threads(self) -> Bounds {
+    pub(in crate::driver) fn for_threads(self, client: &Client) -> Bounds {
         let cores = || std::thread::available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(1));
-        self.bounds(self.concurrency.or(self.in_flight).unwrap_or_else(cores), 1, RUN_IN_FLIGHT)
+        let usual = || if client.has_threads { cores() } else { 1 };
+        self.bounds(self.concurrency.or(self.in_flight).unwrap_or_else(usual), 1, RUN_IN_FLIGHT)
     }
 
     /// Bounds for batches of `max` messages. A whole batch always fits.

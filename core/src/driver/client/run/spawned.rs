@@ -56,11 +56,11 @@ pub(in crate::driver) fn on_threads<H>(
 where
     H: Fn(Job) -> Verdict + Send + Sync + 'static,
 {
-    let handler = Arc::new(handler);
-    let spawn = |mut task: Task| {
+    let (handler, has_threads) = (Arc::new(handler), plan.client.has_threads);
+    let spawn = move |mut task: Task| {
         // The task never waits. If no thread can be started, dropping the task pauses the subscription.
-        let run = move || _ = task.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        drop(std::thread::Builder::new().name("flota-handler".into()).spawn(run));
+        let mut run = move || _ = task.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        if has_threads { drop(std::thread::Builder::new().name("flota-handler".into()).spawn(run)) } else { run() }
     };
     on_tasks(plan, spawn, move |job| {
         let handler = Arc::clone(&handler);

@@ -24,11 +24,15 @@
 //! Each process has a single-threaded tokio runtime with a paused clock and no I/O. Code takes no simulated time. The
 //! test's timers fire in the exact millisecond. A service's timers are never early, and at most 5% late.
 //!
-//! When no application has used its client for 10 s and no message is waiting, the simulator *skips*: it suspends the
+//! Blocking work takes no simulated time either. The tasks of `spawn_blocking` and the handlers of `run_blocking` run one at a
+//! time, while all other tasks wait, so they must not wait for another task.
+//!
+//! When no application has used its client for 10 s, no message is waiting and the last fault ended 35 s ago, the simulator *skips*: it suspends the
 //! clients until an application uses one, or until 20 s before a message is due. Tasks and their timers keep running.
 //! Leases expire during a skip, so exclusive partitions get new fencing tokens. After more than a week, that takes 15 s.
 
 mod backlog;
+mod blocking;
 mod chaos;
 mod env;
 mod failure;
@@ -43,7 +47,6 @@ mod trace;
 
 use std::error::Error;
 use std::fmt;
-use std::rc::Rc;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -57,7 +60,6 @@ pub use sent::Sent;
 
 use chaos::Selection;
 use failure::Ending;
-use process::Program;
 use runtime::Main;
 
 type Configure = Box<dyn Fn(Options) -> Options + Send>;
@@ -68,7 +70,7 @@ type Configure = Box<dyn Fn(Options) -> Options + Send>;
 ///
 /// With the report, if the test fails; see [`Apps::run`].
 #[track_caller]
-pub fn test(test: impl AsyncFnOnce(Client, Env) -> HandlerResult + Send + 'static) {
+pub fn test<F: Future<Output = HandlerResult> + 'static>(test: impl FnOnce(Client, Env) -> F + Send + 'static) {
     if let Err(failure) = Apps::new(0).test(test).run() {
         panic!("{failure}");
     }
@@ -80,8 +82,8 @@ pub struct Apps {
     seed: u64,
     fleet: Fleet,
     /// The program of each service in `fleet`.
-    programs: Vec<Box<dyn FnOnce() -> Program + Send>>,
-    test: Box<dyn FnOnce(Client, Env) -> Main + Send>,
+    programs: Vec<Box<dyn Fn(Client, Env) -> Main + Send>>,
+    test: Option<Box<dyn FnOnce(Client, Env) -> Main + Send>>,
     configure: Configure,
     has_chaos: bool,
     time_limit: Duration,
@@ -91,17 +93,11 @@ pub struct Apps {
 impl Apps {
     /// Creates a simulation with one broker, no services and no faults. Its test only waits for [`Env::settle`].
     pub fn new(seed: u64) -> Self {
-        let settle = |_, env: Env| -> Main {
-            Box::pin(async move {
-                env.settle().await;
-                Ok(())
-            })
-        };
         Self {
             seed,
             fleet: Fleet { brokers: 1, has_replicas: false, services: Vec::new() },
             programs: Vec::new(),
-            test: Box::new(settle),
+            test: None,
             configure: Box::new(|options| options),
             has_chaos: false,
             time_limit: Duration::from_secs(30 * 60),
@@ -133,36 +129,49 @@ impl Apps {
         self
     }
 
-    /// Adds a service with this many instances. Each is a process with its own client, and runs `main` at every start.
+    /// Adds a service with this many instances. Each is a process with its own client, and runs a clone of `main` at every
+    /// start. Captures that the clones share, such as an `Arc`, survive a crash, so keep a fake database there.
     ///
-    /// The process exits when `main` returns, which drops its tasks. An error fails the test if no fault has begun yet.
-    /// Otherwise the process restarts after 1 s. What `main` captures survives a crash, so keep a fake database there.
+    /// The process exits when `main` returns, which drops its tasks. An error fails the test, unless a fault may have caused
+    /// it: one that is active or ended in the last minute, other than the process's own stop. The process then restarts
+    /// after 1 s. If `main` is a closure that uses `?`, name its error type with `HandlerResult::Ok(())`.
     ///
     /// # Panics
     ///
     /// If another service has this name.
     #[track_caller]
-    pub fn service<E: Into<Box<dyn Error + Send + Sync>>>(
+    pub fn service<F, E>(
         mut self,
         name: &str,
         instances: u32,
-        main: impl AsyncFn(Client, Env) -> Result<(), E> + Send + 'static,
-    ) -> Self {
+        main: impl FnOnce(Client, Env) -> F + Clone + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<(), E>> + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
         assert!(self.fleet.services.iter().all(|(other, _)| other != name), "two services are named {name:?}");
         self.fleet.services.push((name.to_string(), instances));
-        self.programs.push(Box::new(move || {
-            let main = Rc::new(main);
-            Rc::new(move |client, env| {
-                let main = Rc::clone(&main);
-                Box::pin(async move { main(client, env).await.map_err(Into::into) })
-            })
+        self.programs.push(Box::new(move |client, env| {
+            let main = main.clone();
+            Box::pin(async move { main(client, env).await.map_err(Into::into) })
         }));
         self
     }
 
-    /// Sets the test, which starts after the services have had 1 s to subscribe. No fault hits its process, and the run ends when it returns.
-    pub fn test(mut self, test: impl AsyncFnOnce(Client, Env) -> HandlerResult + Send + 'static) -> Self {
-        self.test = Box::new(move |client, env| Box::pin(async move { test(client, env).await }));
+    /// Sets the test, which starts after the services have had 1 s to subscribe. No fault hits its process, and the run ends
+    /// when it returns.
+    ///
+    /// # Panics
+    ///
+    /// If the simulation has a test already.
+    #[track_caller]
+    pub fn test<F>(mut self, test: impl FnOnce(Client, Env) -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = HandlerResult> + 'static,
+    {
+        assert!(self.test.is_none(), "a simulation has only one test");
+        self.test = Some(Box::new(move |client, env| Box::pin(test(client, env))));
         self
     }
 
@@ -175,8 +184,9 @@ impl Apps {
         self
     }
 
-    /// Sets the simulated time after which the test fails. Skipped time does not count, except for 10 ms whenever a timer
-    /// fires in it. Default 30 minutes.
+    /// Sets the simulated time after which the test fails. Default 30 minutes.
+    ///
+    /// The duration of faults does not count. Nor does skipped time, except for up to 100 ms whenever a timer fires in it.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = limit;
         self
@@ -192,9 +202,9 @@ impl Apps {
     ///
     /// # Errors
     ///
-    /// If the test returns an error, any task or handler panics, a service fails without a fault, or a limit is exceeded.
+    /// If the test returns an error, any task or handler panics, a service fails on its own, or a limit is exceeded.
     pub fn run(self) -> Result<u64, Failure> {
-        let ending = self.simulate(Selection::MAX, true, "")?;
+        let ending = self.simulate(Selection::ALL, true, "")?;
         let hash = ending.hash;
         ending.failure("faults:", "").map_or(Ok(hash), Err)
     }

@@ -50,8 +50,8 @@ fn shop(seed: u64) -> Apps {
     Apps::new(seed)
         .brokers(3)
         .replicas()
-        .service("orders", 2, |client, env: apps::Env| orders::run(client, env.stopping()))
-        .service("payments", 2, move |client, _| payments(client, Arc::clone(&charges)))
+        .service("orders", 2, |client, env| orders::run(client, env.stopping()))
+        .service("payments", 2, |client, _| payments(client, charges))
         .chaos()
         .test(async move |client, env| {
             for id in 0..20 {

@@ -67,11 +67,20 @@ impl Fault {
     }
 }
 
-/// A set of a seed's random faults. Bit `n` stands for fault `n`.
-pub(super) type Selection = u32;
+/// A choice among a seed's random faults.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Selection {
+    /// Bit `n` stands for fault `n`.
+    pub(super) faults: u32,
+    /// The number of turns by which the faults are moved.
+    pub(super) shift: i8,
+}
+
+impl Selection {
+    pub(super) const ALL: Self = Self { faults: u32::MAX, shift: 0 };
+}
 
 /// The random faults of one run.
-#[derive(Default)]
 pub(super) struct Chaos {
     waiting: Vec<Random>,
     /// The turns of services so far, and those of all processes.
@@ -90,16 +99,18 @@ struct Random {
 impl Chaos {
     pub(super) fn new(seed: u64, brokers: u32, has_replicas: bool, selection: Selection) -> Self {
         let rng = &mut Rng::new(seed, "application faults");
-        // The length of the test is not known, so seeds spread their faults over different numbers of turns.
-        let turns = 1 << rng.between(3, 12);
+        // The length of the test is not known, so seeds spread their faults over different numbers of turns, mostly few.
+        let turns = 1 << rng.between(3, 12).min(rng.between(3, 12));
         // More faults of processes could use up the five default attempts of a message.
         let mut faults: Vec<Fault> = (0..3).map(|_| process_fault(rng, brokers)).collect();
         faults.extend((0..rng.below(3)).map(|_| broker_fault(rng, brokers, has_replicas)));
         let waiting = faults.into_iter().zip(0..).map(|(fault, number)| {
-            let most_us = *rng.pick(&[0, 0, 5_000, 100_000]);
-            Random { number, turn: rng.between(1, turns), delay_us: rng.below(most_us), fault }
+            let most_us = *rng.pick(&[0, 0, 5_000, 20_000, 100_000]);
+            let turn = rng.between(1, turns).saturating_add_signed(selection.shift.into());
+            Random { number, turn, delay_us: rng.below(most_us), fault }
         });
-        Self { waiting: waiting.filter(|random| selection >> random.number & 1 == 1).collect(), ..Self::default() }
+        let waiting = waiting.filter(|random| selection.faults >> random.number & 1 == 1).collect();
+        Self { waiting, turns: (0, 0), injected: Selection { faults: 0, ..selection } }
     }
 
     /// Counts a turn of a service's process, or of the test. Returns the faults that follow it, each after its delay.
@@ -109,7 +120,7 @@ impl Chaos {
         let is_due =
             |random: &mut Random| random.turn == if random.fault.kind.hits_process() { of_services } else { of_all };
         let due = self.waiting.extract_if(.., is_due).map(|Random { number, delay_us, fault, .. }| {
-            self.injected |= 1 << number;
+            self.injected.faults |= 1 << number;
             (delay_us, Fault { target: service.filter(|_| fault.kind.hits_process()).unwrap_or(fault.target), ..fault })
         });
         due.collect()

@@ -86,7 +86,8 @@ impl Env {
         self.instance
     }
 
-    /// The simulated wall clock, which the brokers share. Use it in place of `SystemTime::now`.
+    /// The simulated wall clock, which the brokers share. It starts in November 2023. Use it in place of
+    /// `SystemTime::now`.
     #[must_use]
     #[allow(clippy::disallowed_types, reason = "applications take this type, and the value is simulated")]
     pub fn now(&self) -> std::time::SystemTime {
@@ -107,7 +108,8 @@ impl Env {
     }
 
     /// Waits until nothing is left to do: all faults have ended, every consumer group has settled every message, including
-    /// retries and scheduled messages, and no message has moved for 2 s.
+    /// retries and scheduled messages, and no message has moved for 2 s. After a fault, broadcast listeners get 35 s to
+    /// reconnect.
     ///
     /// It does not wait for a fault that lasts for good, a paused group, a topic without a group, or a task that works
     /// without holding a message.
@@ -118,7 +120,7 @@ impl Env {
     }
 
     /// The messages that were sent to a topic so far, in the order in which brokers stored them. It includes scheduled
-    /// messages and those that have been handled, and lists a duplicate once.
+    /// messages and those that have been handled, and lists each message id once.
     #[must_use]
     pub fn sent(&self, topic: &str) -> Vec<Sent> {
         lock(&self.shared.history).stored(Store::Topic, topic)

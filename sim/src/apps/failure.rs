@@ -68,12 +68,19 @@ impl Ending {
         let cause = self.cause.as_ref()?;
         let mut text = format!("seed {} failed after {} s: {cause}\n", self.seed, seconds(self.at).trim_start());
         let faults = self.faults.iter().map(String::as_str);
-        section(&mut text, if self.faults.is_empty() { "no fault is needed" } else { faults_heading }, faults);
-        let lines = self.history.involved(&cause.message);
+        section(&mut text, if self.faults.is_empty() { "this run has no faults" } else { faults_heading }, faults);
+        let (lines, left_out) = self.history.involved(&cause.message);
         let omitted = lines.len().saturating_sub(LINES);
         let first = (omitted > 0).then(|| format!("{omitted} earlier lines are omitted"));
         let lines = first.into_iter().chain(lines[omitted..].iter().map(|line| shown(line)));
-        section(&mut text, if self.history.lines().is_empty() { "no message was sent" } else { "history:" }, lines);
+        section(
+            &mut text,
+            if self.history.lines().is_empty() { "no topic or channel has a message" } else { "history:" },
+            lines,
+        );
+        if left_out > 0 {
+            let _ = writeln!(text, "  {left_out} more may be involved; name a message in the assertion to select it");
+        }
         let _ = write!(text, "\nreplay: {}", command(replay));
         let (seed, reason) = (self.seed, cause.to_string());
         let _ = match self.draw(&text) {
@@ -125,7 +132,7 @@ impl Ending {
         let causes = [
             "the order of a `HashMap` or `HashSet`: use `BTreeMap` or `BTreeSet`",
             "`SystemTime`, `std::time::Instant` or random ids: use `Env::now`, `tokio::time::Instant` and `Env::random`",
-            "threads, `spawn_blocking` or `run_blocking`",
+            "threads, files and other outside state",
             "state that outlives a run, such as a static, or a fake that all seeds share",
         ];
         section(&mut text, "usual causes:", (!cfg!(tokio_unstable)).then_some(select).into_iter().chain(causes));

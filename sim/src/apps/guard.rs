@@ -1,6 +1,6 @@
 //! Runs a simulation on its own thread, to see panics that tokio or a runner catches, and tasks that never yield.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::panic::PanicHookInfo;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -16,10 +16,33 @@ pub(super) struct Panic {
     pub(super) message: String,
 }
 
+/// Collects the first panic on the threads of one simulation.
+#[derive(Clone)]
+pub(super) struct Panics {
+    first: Arc<Mutex<Option<Panic>>>,
+    /// Whether panics are also printed, with a backtrace if that is enabled.
+    are_printed: bool,
+}
+
 thread_local! {
-    /// On a simulation's thread: whether panics are also printed, with a backtrace if that is enabled.
-    static PRINTS: Cell<Option<bool>> = const { Cell::new(None) };
-    static FIRST_PANIC: RefCell<Option<Panic>> = const { RefCell::new(None) };
+    static PANICS: RefCell<Option<Panics>> = const { RefCell::new(None) };
+}
+
+impl Panics {
+    /// The collector of this thread, if it belongs to a simulation.
+    pub(super) fn current() -> Option<Self> {
+        PANICS.try_with(|panics| panics.borrow().clone()).ok().flatten()
+    }
+
+    pub(super) fn collect_here(&self) {
+        PANICS.set(Some(self.clone()));
+    }
+
+    fn record(&self, info: &PanicHookInfo<'_>) {
+        let location = info.location().map_or_else(String::new, |at| format!("{}:{}", at.file(), at.line()));
+        let message = crate::trial::message_of(info.payload()).to_string();
+        lock(&self.first).get_or_insert(Panic { location, message });
+    }
 }
 
 static IS_HOOKED: AtomicBool = AtomicBool::new(false);
@@ -46,23 +69,17 @@ fn hook() {
     let (previous, hooked) = (std::panic::take_hook(), Hooked);
     std::panic::set_hook(Box::new(move |info| {
         let _hooked = &hooked;
-        if PRINTS.get().inspect(|_| record(info)).unwrap_or(true) {
+        if Panics::current().inspect(|panics| panics.record(info)).is_none_or(|panics| panics.are_printed) {
             previous(info);
         }
     }));
     IS_HOOKED.store(true, Ordering::Release);
 }
 
-fn record(info: &PanicHookInfo<'_>) {
-    let location = info.location().map_or_else(String::new, |at| format!("{}:{}", at.file(), at.line()));
-    let message = crate::trial::message_of(info.payload()).to_string();
-    FIRST_PANIC.with_borrow_mut(|first| _ = first.get_or_insert(Panic { location, message }));
-}
-
-/// Takes the first panic on this thread since the last call.
+/// Takes the first panic of this thread's simulation since the last call.
 pub(super) fn take_panic() -> Option<Panic> {
     hook();
-    FIRST_PANIC.take()
+    PANICS.with_borrow(|panics| lock(&panics.as_ref()?.first).take())
 }
 
 /// The progress of a simulation, which the waiting thread watches.
@@ -97,7 +114,7 @@ pub(super) fn watch<T: Send + 'static>(
     let progress = Arc::new(Progress::default());
     let (shared, (sender, result)) = (Arc::clone(&progress), mpsc::channel());
     let thread = std::thread::Builder::new().name("flota-sim".to_string()).stack_size(STACK).spawn(move || {
-        PRINTS.set(Some(prints_panics));
+        Panics { first: Arc::default(), are_printed: prints_panics }.collect_here();
         let _ = sender.send(simulate(&shared));
     });
     let thread = thread.expect("cannot start the simulation's thread");

@@ -10,6 +10,8 @@ use super::Sent;
 use crate::broker::{Change, msgpack};
 use crate::draw::Mark;
 
+const CLAIMS: &str = "claims";
+
 /// The three kinds of place that a test can inspect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Store {
@@ -42,8 +44,21 @@ pub(super) struct Origin {
 
 struct Message {
     sent: Sent,
-    /// Whether the message has met a fault, or taken an unusual path.
-    is_suspect: bool,
+    /// The processes that have the message in flight.
+    holders: Vec<u32>,
+    /// How often the message was stored in a partition or a channel.
+    copies: u32,
+    suspicion: Suspicion,
+}
+
+/// How likely a message is to be involved in a failure.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Suspicion {
+    None,
+    /// It was retried or dead-lettered.
+    Failed,
+    /// It met a fault or a panic, was claimed, or was stored twice.
+    Disturbed,
 }
 
 #[derive(Default)]
@@ -91,11 +106,23 @@ impl History {
         self.lines.push(Line { at, text, message: None, mark: None });
     }
 
-    /// Marks the last message of a process that fails or meets a fault.
+    pub(super) fn has_broadcasts(&self) -> bool {
+        self.stores.keys().any(|(store, _)| *store == Store::Channel)
+    }
+
+    /// Marks the last message of a process that has panicked.
     pub(super) fn suspect_last_of(&mut self, process: u32) {
         let last = self.lines.iter().rfind(|line| line.mark.is_some_and(|(actor, _)| actor == process));
         if let Some(message) = last.and_then(|line| line.message) {
-            self.messages[message].is_suspect = true;
+            self.messages[message].suspicion = Suspicion::Disturbed;
+        }
+    }
+
+    /// Marks the messages that a process has in flight when a fault hits it, or else its last one.
+    pub(super) fn suspect_messages_of(&mut self, process: u32) {
+        let held = self.messages.iter_mut().filter(|message| message.holders.contains(&process));
+        if held.map(|message| message.suspicion = Suspicion::Disturbed).count() == 0 {
+            self.suspect_last_of(process);
         }
     }
 
@@ -118,7 +145,7 @@ impl History {
                     (process, None) => {
                         (Origin { process: origin.process.and(process), ..origin }, Mark::Given, "receives")
                     }
-                    (_, Some(_)) => (origin, Mark::Retried, "claims"),
+                    (_, Some(_)) => (origin, Mark::Retried, CLAIMS),
                 };
                 self.record(origin, message, mark, verb, &format!("in group {group}"));
             }
@@ -137,9 +164,9 @@ impl History {
     fn added(&mut self, origin: Origin, key: &str, sent: Sent) -> Option<usize> {
         let broker = origin.broker;
         if let Some(topic) = key::parse_dead_letters(key) {
-            let message = self.message(Store::Topic, topic, &sent).0;
+            let message = self.message(Store::Topic, topic, &sent);
             let letters = self.stores.entry((Store::DeadLetters, topic.to_string())).or_default();
-            let same = |other: &Sent| ["id", "dead-group"].iter().all(|of| other.field_str(of) == sent.field_str(of));
+            let same = |other: &Sent| (other.id(), other.group()) == (sent.id(), sent.group());
             let reason = format!("because of {:?}", sent.reason().unwrap_or_default());
             if !letters.iter().any(same) {
                 letters.push(sent);
@@ -148,12 +175,12 @@ impl History {
             return Some(message);
         }
         if let Some((topic, ..)) = key::parse_retry_stream(key) {
-            return Some(self.message(Store::Topic, topic, &sent).0);
+            return Some(self.message(Store::Topic, topic, &sent));
         }
         let topic = key::parse_partition(key).map(|(topic, _)| (Store::Topic, topic));
         let (store, name) = topic.or(key::parse_broadcast(key).map(|channel| (Store::Channel, channel)))?;
-        let (message, is_new) = self.message(store, name, &sent);
-        self.messages[message].is_suspect |= !is_new && origin.process.is_some();
+        let message = self.message(store, name, &sent);
+        self.messages[message].copies += u32::from(origin.process.is_some());
         self.record(origin, message, Mark::Sent, "stores", &format!("in {name} on broker {broker}"));
         Some(message)
     }
@@ -162,7 +189,7 @@ impl History {
     fn postponed(&mut self, origin: Origin, key: &str, packed: &Bytes) -> Option<()> {
         let mut parts = key.strip_prefix("streaming:mq:")?.split(':');
         let (kind, topic, sent) = (parts.next()?, parts.next()?, Sent::new(&msgpack::texts(packed)?));
-        let message = self.message(Store::Topic, topic, &sent).0;
+        let message = self.message(Store::Topic, topic, &sent);
         if kind == "delay" {
             self.record(origin, message, Mark::Sent, "schedules", &format!("for {topic} on broker {}", origin.broker));
         } else {
@@ -173,43 +200,56 @@ impl History {
         Some(())
     }
 
-    /// The index of a message, and whether it is new.
-    fn message(&mut self, store: Store, name: &str, sent: &Sent) -> (usize, bool) {
+    /// The index of a message, which is added if it is new.
+    fn message(&mut self, store: Store, name: &str, sent: &Sent) -> usize {
         let next = self.messages.len();
         let id = sent.field_str("id").map_or_else(|| next.to_string(), str::to_string);
         let message = *self.ids.entry((store, name.to_string(), id)).or_insert(next);
         if message == next {
-            self.messages.push(Message { sent: sent.clone(), is_suspect: false });
+            self.messages.push(Message {
+                sent: sent.clone(),
+                holders: Vec::new(),
+                copies: 0,
+                suspicion: Suspicion::None,
+            });
             self.stores.entry((store, name.to_string())).or_default().push(sent.clone());
         }
-        (message, message == next)
+        message
     }
 
     fn record(&mut self, origin: Origin, message: usize, mark: Mark, verb: &str, rest: &str) {
         let Some(process) = origin.process else { return };
-        self.messages[message].is_suspect |= matches!(mark, Mark::Retried | Mark::Dead);
+        let Message { holders, copies, suspicion, .. } = &mut self.messages[message];
+        holders.retain(|holder| *holder != process || mark == Mark::Sent);
+        holders.extend((mark == Mark::Given || verb == CLAIMS).then_some(process));
+        *suspicion = (*suspicion).max(match mark {
+            _ if verb == CLAIMS || *copies > 1 => Suspicion::Disturbed,
+            Mark::Retried | Mark::Dead => Suspicion::Failed,
+            _ => Suspicion::None,
+        });
         let text = format!("{} {verb} {} {rest}", self.name(process), self.messages[message].sent.quoted());
         let (text, mark) = (text.trim_end().to_string(), Some((process, mark)));
         self.lines.push(Line { at: origin.at, text, message: Some(message), mark });
     }
 
-    /// The events of processes and faults, and of the messages that a failure with this text most likely involves.
-    pub(super) fn involved(&self, failure: &str) -> Vec<&Line> {
-        const MOST: usize = 3;
+    /// The events of processes and faults, and of the messages that a failure with this text most likely involves. Also
+    /// returns how many equally likely messages are left out.
+    pub(super) fn involved(&self, failure: &str) -> (Vec<&Line>, usize) {
+        const MOST: usize = 5;
         // Later lines of an assertion hold the compared values.
         let numbers: Vec<&str> = numbers(failure.lines().next().unwrap_or_default()).collect();
-        let score = |Message { sent, is_suspect }: &Message| {
+        let score = |Message { sent, suspicion, .. }: &Message| {
             let text = sent.text();
             let key = String::from_utf8_lossy(sent.key().unwrap_or_default());
             let is_named = [&*text, sent.id(), &*key].iter().any(|name| names(failure, name));
-            let has_number = self::numbers(&text).any(|number| numbers.contains(&number));
-            (is_named, has_number, *is_suspect)
+            (is_named, *suspicion, self::numbers(&text).any(|number| numbers.contains(&number)))
         };
         let scores: Vec<_> = self.messages.iter().map(score).collect();
-        let best = scores.iter().max().filter(|best| **best != (false, false, false));
-        let chosen: Vec<usize> = (0..scores.len()).filter(|at| Some(&scores[*at]) == best).take(MOST).collect();
+        let best = scores.iter().max().filter(|best| **best != (false, Suspicion::None, false));
+        let mut chosen: Vec<usize> = (0..scores.len()).filter(|at| Some(&scores[*at]) == best).collect();
+        let left_out = chosen.split_off(chosen.len().min(MOST)).len();
         let is_chosen = |message| chosen.is_empty() || chosen.contains(&message);
-        self.lines.iter().filter(|line| line.message.is_none_or(is_chosen)).collect()
+        (self.lines.iter().filter(|line| line.message.is_none_or(is_chosen)).collect(), left_out)
     }
 }
 

@@ -92,6 +92,10 @@ impl Process {
         self.running.is_some()
     }
 
+    pub(super) fn has_tasks(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.runtime.tasks() > 0)
+    }
+
     pub(super) fn is_woken(&self) -> bool {
         self.active().is_some_and(|running| running.runtime.is_woken())
     }

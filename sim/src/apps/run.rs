@@ -88,17 +88,21 @@ impl<'a> Simulation<'a> {
         let Apps { seed, fleet, programs, test, configure, has_chaos, time_limit, .. } = apps;
         let (mut processes, names) = (Vec::new(), fleet.names());
         for ((service, instances), program) in fleet.services.iter().zip(programs) {
-            let program = program();
+            let program: Program = Rc::from(program as Box<dyn Fn(_, _) -> _>);
             for instance in 0..*instances {
                 processes.push(Process::new(processes.len() as u32, service, instance, Rc::clone(&program)));
             }
         }
-        let test = Cell::new(Some(test));
+        let test = Cell::new(test);
         let program: Program = Rc::new(move |client, env| {
-            let test = test.take().expect("no fault restarts the test");
+            let test = test.take();
             Box::pin(async move {
                 tokio::time::sleep(Duration::from_micros(TEST_US - START_US)).await;
-                test(client, env).await
+                match test {
+                    Some(test) => return test(client, env).await,
+                    None => env.settle().await,
+                }
+                Ok(())
             })
         });
         processes.push(Process::new(processes.len() as u32, "test", 0, program));
@@ -114,7 +118,7 @@ impl<'a> Simulation<'a> {
             processes,
             current: None,
             agenda: (0..hosts).map(Action::Start).chain([Action::CheckIdle]).map(|action| (START_US, action)).collect(),
-            chaos: Chaos::new(seed, brokers, has_replicas, if has_chaos { selection } else { 0 }),
+            chaos: Chaos::new(seed, brokers, has_replicas, if has_chaos { selection } else { Selection::default() }),
             faults: Faults::default(),
             idle: Idle::new(time_limit),
             progress,
@@ -224,7 +228,7 @@ impl<'a> Simulation<'a> {
             Turn::Ran | Turn::Busy => {}
         }
         self.trace.on_turn(now, process);
-        self.idle.on_turn();
+        self.idle.on_turn(now);
         let requests = self.shared.take_requests();
         if self.world.schedule_driver(process) != wakes || !requests.is_empty() {
             self.end_skip();
@@ -245,12 +249,16 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    /// Handles the return of a main future. A service that fails after a fault is restarted, as a supervisor would.
+    /// Handles the return of a main future. A service that fails because of a fault is restarted, as a supervisor would.
     fn exit(&mut self, process: u32, error: Option<Box<dyn Error + Send + Sync>>) -> Result<(), End> {
         let (name, is_test) = (self.name(process), process == self.test());
         let Some(error) = error else {
             if is_test {
                 return Err(None);
+            }
+            if self.world.now() < TEST_US && self.processes[process as usize].has_tasks() {
+                let remedy = "a process ends with its main function, so await the tasks that it spawns";
+                return Err(Some(Cause::with_message(format!("{name} returned before the test began"), remedy.into())));
             }
             self.note(format!("{name} exits"));
             self.kill(process, false);
@@ -258,7 +266,7 @@ impl<'a> Simulation<'a> {
         };
         let causes = std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
         let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-        if is_test || !self.faults.has_begun() {
+        if is_test || !self.faults.may_explain_error(process, self.world.now()) {
             return Err(Some(Cause::with_message(format!("{name} returned an error"), error)));
         }
         self.note(format!("{name} exits with the error {error:?}"));
@@ -275,7 +283,10 @@ impl<'a> Simulation<'a> {
         if let Some(process) = self.current.filter(|process| *process != self.test()) {
             lock(&self.shared.history).suspect_last_of(process);
         }
-        Err(Some(Cause::with_message(format!("{name} panicked at {}", panic.location), panic.message)))
+        let is_socket = panic.message.contains("`enable_io`");
+        let message =
+            if is_socket { "a simulated process has no sockets; use a fake".to_string() } else { panic.message };
+        Err(Some(Cause::with_message(format!("{name} panicked at {}", panic.location), message)))
     }
 
     /// Schedules the processes that another one has woken, for example through a shared channel.
@@ -318,7 +329,7 @@ impl<'a> Simulation<'a> {
         let plan = self.world.plan().clone();
         self.processes.iter_mut().for_each(|process| process.kill(&mut self.world, false));
         let (hash, checkpoints, mut film) = self.trace.into_parts();
-        film.finish(at, labels, history.marks());
+        film.finish(at, labels, self.idle.skips(at), history.marks());
         let (faults, injected) = (self.faults.lines(), self.chaos.injected());
         Ending { seed, cause, at, hash, checkpoints, history, faults, injected, film, plan }
     }

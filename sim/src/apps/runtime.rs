@@ -14,6 +14,7 @@ use flota_core::driver::HandlerResult;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
+use super::blocking::Blocking;
 use super::lock;
 
 /// The future that stands for a program's `main`.
@@ -39,8 +40,9 @@ pub(super) struct Runtime {
     main: Option<Main>,
     main_woken: Arc<Flag>,
     tokio: tokio::runtime::Runtime,
-    /// The waker to call when tokio has moved its clock or fired timers.
-    unparked: Arc<Mutex<Option<Waker>>>,
+    blocking: Arc<Blocking>,
+    /// The waker to call once tokio has moved its clock past this time.
+    waiting: Arc<Mutex<Option<(Instant, Waker)>>>,
     /// The time of tokio's clock on the simulation's scale.
     now_ms: u64,
 }
@@ -55,22 +57,32 @@ impl Wake for Flag {
 
 impl Runtime {
     pub(super) fn new(now_ms: u64, seed: u64, main: Main) -> Self {
-        let unparked: Arc<Mutex<Option<Waker>>> = Arc::default();
-        let waker = Arc::clone(&unparked);
+        let waiting: Arc<Mutex<Option<(Instant, Waker)>>> = Arc::default();
+        let waiter = Arc::clone(&waiting);
         let mut builder = Builder::new_current_thread();
         // With these intervals, `block_on` regains control after every task poll, and tasks woken from outside run first.
         builder.enable_time().start_paused(true).event_interval(1).global_queue_interval(1);
-        builder.on_thread_unpark(move || lock(&waker).take().into_iter().for_each(Waker::wake));
+        // A wake-up keeps tokio from moving its clock, so an unconditional one would stop time.
+        builder.on_thread_unpark(move || {
+            let moved = lock(&waiter).take_if(|(start, _)| Instant::now() > *start);
+            moved.into_iter().for_each(|(_, waker)| waker.wake());
+        });
+        let blocking = Blocking::install(&mut builder);
         #[cfg(tokio_unstable)]
         builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
         #[cfg(not(tokio_unstable))]
         let _ = seed;
         let tokio = builder.build().expect("a runtime without I/O needs no resources");
-        Self { main: Some(main), main_woken: Arc::new(Flag(AtomicBool::new(true))), tokio, unparked, now_ms }
+        Self { main: Some(main), main_woken: Arc::new(Flag(AtomicBool::new(true))), tokio, blocking, waiting, now_ms }
     }
 
     pub(super) fn now_ms(&self) -> u64 {
         self.now_ms
+    }
+
+    /// The number of spawned tasks that have not finished.
+    pub(super) fn tasks(&self) -> usize {
+        self.tokio.metrics().num_alive_tasks()
     }
 
     /// Whether a driver or another process has woken a task.
@@ -85,10 +97,11 @@ impl Runtime {
             let mut limit = pin!(tokio::time::sleep(Duration::from_millis(until_ms - self.now_ms)));
             // An idle runtime moves a paused clock to its next deadline.
             let moved = poll_fn(|cx| {
-                *lock(&self.unparked) = Some(cx.waker().clone());
+                *lock(&self.waiting) = Some((start, cx.waker().clone()));
                 if Instant::now() > start { Poll::Ready(()) } else { limit.as_mut().poll(cx) }
             });
             moved.await;
+            *lock(&self.waiting) = None;
             start.elapsed()
         });
         self.now_ms += waited.as_millis() as u64;
@@ -96,7 +109,7 @@ impl Runtime {
 
     /// Moves the clock to `now_ms`, and polls tasks until all of them wait.
     pub(super) fn run(&mut self, now_ms: u64) -> Turn {
-        let Self { main, main_woken, tokio, .. } = self;
+        let Self { main, main_woken, tokio, blocking, .. } = self;
         let gap = Duration::from_millis(now_ms - std::mem::replace(&mut self.now_ms, now_ms));
         let waker = Waker::from(Arc::clone(main_woken));
         let mut polls = u32::from(is_woken(tokio, main_woken));
@@ -113,7 +126,7 @@ impl Runtime {
                     }
                 }
                 polls += poll_ready_tasks().await;
-                if polls == before && !is_woken(tokio, main_woken) {
+                if polls == before && !is_woken(tokio, main_woken) && !blocking.run() {
                     return if polls == 0 { Turn::Idle } else { Turn::Ran };
                 }
             }
@@ -143,6 +156,7 @@ async fn poll_ready_tasks() -> u32 {
 
 impl Drop for Runtime {
     fn drop(&mut self) {
+        self.blocking.close();
         // Destructors may spawn tasks.
         let _context = self.tokio.enter();
         self.main = None;

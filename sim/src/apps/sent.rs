@@ -54,6 +54,12 @@ impl Sent {
         self.field_str("dead-reason")
     }
 
+    /// For a dead letter: the group that dead-lettered the message.
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
+        self.field_str("dead-group")
+    }
+
     /// For a dead letter: how often the message was delivered to its group.
     #[must_use]
     pub fn attempts(&self) -> Option<u32> {

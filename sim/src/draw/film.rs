@@ -20,6 +20,8 @@ pub(crate) struct Film {
     /// The time of the latest observation.
     pub(super) end: u64,
     pub(super) labels: Labels,
+    /// The start and the end of each period that the simulator skipped.
+    pub(super) skips: Vec<(u64, u64)>,
 }
 
 /// Names that replace the plan's numbers. Each list is indexed like the plan's, and may be shorter.
@@ -100,18 +102,25 @@ impl Film {
             services: plan.services.iter().map(|_| ServiceFilm::new(plan.brokers.len())).collect(),
             end: 0,
             labels: Labels::default(),
+            skips: Vec::new(),
         }
     }
 
     /// Completes the recording of applications, whose message events the simulator sees only on the brokers. `marks` has
     /// the time and service of each event. Services without a label are not drawn.
     #[cfg(feature = "apps")]
-    pub(crate) fn finish(&mut self, end: u64, labels: Labels, marks: impl Iterator<Item = (u64, u32, Mark)>) {
+    pub(crate) fn finish(
+        &mut self,
+        end: u64,
+        labels: Labels,
+        skips: Vec<(u64, u64)>,
+        marks: impl Iterator<Item = (u64, u32, Mark)>,
+    ) {
         self.services.truncate(labels.services.len());
         for (at, service, mark) in marks {
             self.services.get_mut(service as usize).into_iter().for_each(|film| film.moments.push((at, mark)));
         }
-        (self.end, self.labels) = (end, labels);
+        (self.end, self.labels, self.skips) = (end, labels, skips);
     }
 
     /// Returns the time at which all faults healed.

@@ -29,7 +29,7 @@ pub(super) struct Timeline {
 
 /// Draws the legend and the lanes of a run, `width` units wide and with `bins` bars in each histogram.
 pub(super) fn timeline(film: &Film, report: &Report, width: f64, bins: usize) -> Timeline {
-    let scale = Scale::to(film.end, film.healed_at().unwrap_or(0), width - 12.0, bins);
+    let scale = Scale::to(film.end, film.healed_at().unwrap_or(0), width - 12.0, bins).skipping(&film.skips);
     let canvas = |y| Canvas { svg: String::new(), y, scale, end: film.end, labels: &film.labels };
     let (mut back, mut over) = (canvas(0.0), canvas(0.0));
     let mut canvas = canvas(56.0);
@@ -59,6 +59,7 @@ pub(super) fn timeline(film: &Film, report: &Report, width: f64, bins: usize) ->
     let bottom = canvas.y;
     back.phases(&film.phases, bottom);
     back.axis(bottom);
+    over.skips(&film.skips, bottom);
     over.moments_of_failure(report, bottom);
     canvas.y += 10.0;
     let left_out = film.brokers.len().saturating_sub(HOSTS) + film.services.len().saturating_sub(HOSTS);
@@ -92,7 +93,7 @@ const LEGEND_COLUMN: f64 = 150.0;
 struct Canvas<'a> {
     svg: String,
     y: f64,
-    scale: Scale,
+    scale: Scale<'a>,
     end: u64,
     labels: &'a Labels,
 }
@@ -150,7 +151,22 @@ impl Canvas<'_> {
             let x = self.scale.x(at);
             let _ =
                 writeln!(self.svg, "<line class=\"grid\" x1=\"{x:.1}\" y1=\"46\" x2=\"{x:.1}\" y2=\"{bottom:.0}\"/>");
-            self.text(x + 3.0, 43.0, "dim", &format!("{} s", at / 1_000_000));
+            let label = format!("{} s", at / 1_000_000);
+            if x + label.len() as f64 * 6.0 < self.scale.right() + 12.0 {
+                self.text(x + 3.0, 43.0, "dim", &label);
+            }
+        }
+    }
+
+    fn skips(&mut self, skips: &[(u64, u64)], bottom: f64) {
+        let mut free_from = 0.0;
+        for (from, to) in skips {
+            let (label, x) = (format!("{} s skipped", (to - from) / 1_000_000), self.scale.x(*from));
+            self.rect((x, self.scale.x(*to)), (46.0, bottom - 46.0), "downtime", &label);
+            if x >= free_from {
+                self.text(x, 26.0, "dim", &label);
+                free_from = x + label.len() as f64 * 6.5;
+            }
         }
     }
 

@@ -3,9 +3,14 @@
 /// The x coordinate of time zero. Labels go to its left.
 pub(super) const LEFT: f64 = 92.0;
 
+/// The length of a skipped period on the axis, in microseconds.
+const SKIP_US: u64 = 3_000_000;
+
 /// The time axis. The recovery phase can be long and has few events, so it may be compressed.
 #[derive(Clone, Copy)]
-pub(super) struct Scale {
+pub(super) struct Scale<'a> {
+    /// Periods that are drawn as short as [`SKIP_US`]. All other times in this type count them as that long.
+    skips: &'a [(u64, u64)],
     end: u64,
     /// The x coordinate of the end of the run.
     right: f64,
@@ -17,15 +22,32 @@ pub(super) struct Scale {
     bend_x: f64,
 }
 
-impl Scale {
+impl<'a> Scale<'a> {
     /// Creates an axis from zero to `end`. The time after `healed` takes at most a quarter of it. Both are in
     /// microseconds.
     pub(super) fn to(end: u64, healed: u64, right: f64, bins: usize) -> Self {
         let end = end.max(1);
         if healed > 0 && end > healed + healed / 3 {
-            return Self { end, right, bins, bend: healed, bend_x: LEFT + (right - LEFT) * 0.75 };
+            return Self { skips: &[], end, right, bins, bend: healed, bend_x: LEFT + (right - LEFT) * 0.75 };
         }
-        Self { end, right, bins, bend: end, bend_x: right }
+        Self { skips: &[], end, right, bins, bend: end, bend_x: right }
+    }
+
+    /// Shortens these periods, which are in order of time. The axis must not be bent.
+    pub(super) fn skipping(self, skips: &'a [(u64, u64)]) -> Self {
+        let scale = Self { skips, ..self };
+        Self { end: scale.shortened(self.end), bend: scale.shortened(self.bend), ..scale }
+    }
+
+    fn shortened(&self, at: u64) -> u64 {
+        let cuts = self.skips.iter().map(|(from, to)| at.min(*to).saturating_sub(from + SKIP_US));
+        at - cuts.sum::<u64>()
+    }
+
+    /// The inverse of [`shortened`](Self::shortened).
+    fn lengthened(&self, at: u64) -> u64 {
+        let cut = |(from, to): &(u64, u64)| (to - from).saturating_sub(SKIP_US);
+        self.skips.iter().fold(at, |at, skip| if at >= skip.0 + SKIP_US { at + cut(skip) } else { at })
     }
 
     pub(super) fn right(&self) -> f64 {
@@ -37,7 +59,7 @@ impl Scale {
     }
 
     pub(super) fn x(&self, at: u64) -> f64 {
-        let at = at.min(self.end);
+        let at = self.shortened(at).min(self.end);
         if at <= self.bend {
             return LEFT + (self.bend_x - LEFT) * at as f64 / self.bend as f64;
         }
@@ -58,7 +80,7 @@ impl Scale {
         if self.is_bent() {
             ticks.extend(round(self.bend, self.end, 3));
         }
-        ticks
+        ticks.into_iter().map(|at| self.lengthened(at)).collect()
     }
 
     /// The part of the axis that a moment falls into, of [`Self::bins`].
@@ -70,7 +92,7 @@ impl Scale {
     /// Returns the x coordinate and the time at which a histogram bar begins.
     pub(super) fn bin_begins(&self, bin: usize) -> (f64, u64) {
         let x = LEFT + (self.right - LEFT) * bin as f64 / self.bins as f64;
-        (x, self.at(x))
+        (x, self.lengthened(self.at(x)))
     }
 
     pub(super) fn bins(&self) -> usize {
@@ -134,6 +156,15 @@ mod tests {
         assert_eq!((scale.x(0), scale.x(400), scale.x(999)), (LEFT, RIGHT, RIGHT));
         assert_eq!(scale.x(50), LEFT + (RIGHT - LEFT) * 0.75);
         assert!((1..=400).all(|at| scale.x(at) > scale.x(at - 1)));
+    }
+
+    #[test]
+    fn a_skipped_hour_is_as_wide_as_three_seconds() {
+        const S: u64 = 1_000_000;
+        let skips = [(10 * S, 3_610 * S), (3_620 * S, 3_621 * S)];
+        let (scale, plain) = (Scale::to(3_627 * S, 0, RIGHT, 300).skipping(&skips), Scale::to(30 * S, 0, RIGHT, 300));
+        assert_eq!([10, 3_610, 3_627].map(|at| scale.x(at * S)), [10, 13, 30].map(|at| plain.x(at * S)));
+        assert_eq!(scale.ticks(), [0, 5, 10, 3_612, 3_617, 3_622, 3_627].map(|at| at * S));
     }
 
     #[test]

@@ -14,6 +14,9 @@ const GRACE_US: u64 = 30_000_000;
 /// The interval at which a drain or failover that cannot begin yet is tried again, in microseconds.
 const POSTPONE_US: u64 = 500_000;
 
+/// For how long after its end a fault can still make a service fail, in microseconds.
+const AFTERMATH_US: u64 = 60_000_000;
+
 /// All faults of a run, in the order in which they were requested.
 #[derive(Default)]
 pub(super) struct Faults(Vec<Injected>);
@@ -41,12 +44,33 @@ enum State {
     Leaving,
     Timed,
     Permanent,
-    Ended,
+    /// The fault ended at this time, or was dropped.
+    Ended(u64),
+}
+
+impl Injected {
+    fn ended_at(&self) -> Option<u64> {
+        if let State::Ended(at) = self.state { Some(at) } else { None }
+    }
 }
 
 impl Faults {
-    pub(super) fn has_begun(&self) -> bool {
-        self.0.iter().any(|injected| injected.begun.is_some())
+    /// Whether a fault may have caused an error of a process. A stop signal is no reason to fail.
+    pub(super) fn may_explain_error(&self, process: u32, now: u64) -> bool {
+        let is_own_stop = |fault: Fault| fault.kind == Kind::Stop && fault.target == process;
+        let mut faults = self.0.iter().filter(|injected| injected.begun.is_some() && !is_own_stop(injected.fault));
+        faults.any(|injected| injected.ended_at().is_none_or(|at| now - at < AFTERMATH_US))
+    }
+
+    /// When the last fault ended.
+    pub(super) fn ended_at(&self) -> Option<u64> {
+        self.0.iter().filter_map(Injected::ended_at).max()
+    }
+
+    /// Whether a broker or a connection to it has failed for good.
+    pub(super) fn has_lasting_outage(&self) -> bool {
+        let is_outage = |kind| matches!(kind, Kind::Partition { .. } | Kind::CrashBroker { .. });
+        self.0.iter().any(|injected| injected.state == State::Permanent && is_outage(injected.fault.kind))
     }
 
     pub(super) fn has_drained(&self) -> bool {
@@ -55,7 +79,7 @@ impl Faults {
 
     /// Whether a fault is still to begin or to end.
     pub(super) fn are_changing(&self) -> bool {
-        self.0.iter().any(|injected| !matches!(injected.state, State::Permanent | State::Ended))
+        self.0.iter().any(|injected| !matches!(injected.state, State::Permanent | State::Ended(_)))
     }
 
     pub(super) fn keeps_down(&self, process: u32) -> bool {
@@ -68,7 +92,7 @@ impl Faults {
 
     fn is_active(&self, host: u32, is_kind: impl Fn(Kind) -> bool) -> bool {
         let hits = |injected: &Injected| injected.begun.as_ref().is_some_and(|begun| begun.host == host);
-        self.0.iter().any(|injected| injected.state != State::Ended && hits(injected) && is_kind(injected.fault.kind))
+        self.0.iter().any(|injected| injected.ended_at().is_none() && hits(injected) && is_kind(injected.fault.kind))
     }
 
     /// The faults that have begun, in order of time, which is also their order in the plan.
@@ -104,7 +128,7 @@ impl Simulation<'_> {
         let host = if kind.hits_process() { Some(target) } else { self.world.primary(target) };
         // A random drain leaves two brokers, so that the test can still drain or crash one.
         let Some(host) = host.filter(|_| !(kind == Kind::Drain && is_random && brokers < 3)) else {
-            self.faults.0[index].state = State::Ended;
+            self.faults.0[index].state = State::Ended(self.world.now());
             return Ok(());
         };
         let must_wait = match kind {
@@ -122,7 +146,7 @@ impl Simulation<'_> {
         let text = fault.describe(&if kind.hits_process() { self.name(target) } else { format!("broker {target}") });
         self.note(text.clone());
         if kind.hits_process() {
-            lock(&self.shared.history).suspect_last_of(target);
+            lock(&self.shared.history).suspect_messages_of(target);
         }
         let is_open = matches!(kind, Kind::Stop | Kind::Drain);
         let for_ms = if kind == Kind::FailOver { TWO_PRIMARIES_MS } else { for_ms };
@@ -167,6 +191,7 @@ impl Simulation<'_> {
     fn end_after(&mut self, index: usize, ms: u64) {
         self.faults.0[index].state = if ms == FOREVER_MS { State::Permanent } else { State::Timed };
         if ms != FOREVER_MS {
+            self.idle.excuse(self.world.now(), ms * 1_000);
             self.agenda.insert((self.world.now() + ms * 1_000, Action::EndFault(index)));
         }
     }
@@ -191,7 +216,7 @@ impl Simulation<'_> {
 
     pub(super) fn end_fault(&mut self, index: usize) -> Result<(), End> {
         let injected = &mut self.faults.0[index];
-        injected.state = State::Ended;
+        injected.state = State::Ended(self.world.now());
         let (Fault { kind, target, .. }, Some(&Begun { recorded, host, .. })) =
             (injected.fault, injected.begun.as_ref())
         else {

@@ -26,12 +26,15 @@ const SKIP_AFTER_US: u64 = 10_000_000;
 const WAKE_EARLY_US: u64 = 20_000_000;
 /// The longest skip: two years, which is also tokio's longest timer.
 const LONGEST_SKIP_US: u64 = 2 * 365 * 86_400_000_000;
-/// What a turn during a skip counts towards the time limit, so that a periodic timer cannot keep a test running forever.
-const SKIPPED_TURN_US: u64 = 10_000;
+/// The most that a turn during a skip counts towards the time limit. A periodic timer must not keep a test running forever.
+const SKIPPED_TURN_US: u64 = 100_000;
+/// How long after a fault a client may still be reconnecting, or hold a send that waits for a broker. No probe shows that.
+const RECOVERY_US: u64 = 35_000_000;
 
 /// Resolves with whether a client is connected and has no open call.
 type Probe = Pin<Box<dyn Future<Output = bool>>>;
 
+#[derive(Default)]
 pub(super) struct Idle {
     /// When an application last used its client, or was woken by it.
     active_at: u64,
@@ -41,24 +44,27 @@ pub(super) struct Idle {
     /// The probes that the last check started.
     probes: Option<Vec<Probe>>,
     skipping_since: Option<u64>,
-    /// The time that does not count towards the limit.
-    skipped_us: u64,
+    /// The start and the end of each finished skip.
+    skips: Vec<(u64, u64)>,
     limit: Duration,
-    turns_us: u64,
+    /// The time that counts towards the limit, up to `counted_to`.
+    used_us: u64,
+    counted_to: u64,
 }
 
 impl Idle {
     pub(super) fn new(limit: Duration) -> Self {
-        let (settling, probes, skipping_since) = (Vec::new(), None, None);
-        Self { active_at: 0, working_at: 0, settling, probes, skipping_since, skipped_us: 0, limit, turns_us: 0 }
+        Self { limit, ..Self::default() }
     }
 
     pub(super) fn on_activity(&mut self, at: u64) {
         self.active_at = at;
     }
 
-    pub(super) fn on_turn(&mut self) {
-        self.turns_us += if self.skipping_since.is_some() { SKIPPED_TURN_US } else { 0 };
+    pub(super) fn on_turn(&mut self, at: u64) {
+        if self.skipping_since.is_some() {
+            self.count(at, SKIPPED_TURN_US);
+        }
     }
 
     pub(super) fn on_settle(&mut self, at: u64, settled: oneshot::Sender<()>) {
@@ -66,8 +72,20 @@ impl Idle {
         self.settling.push(settled);
     }
 
-    fn is_over_limit(&self, now: u64) -> bool {
-        u128::from(self.skipping_since.unwrap_or(now) - self.skipped_us + self.turns_us) > self.limit.as_micros()
+    /// Exempts the duration of a fault from the time limit.
+    pub(super) fn excuse(&mut self, at: u64, for_us: u64) {
+        self.counted_to = self.counted_to.max(at + for_us);
+    }
+
+    /// All skips of a run that ends at `end`.
+    pub(super) fn skips(&self, end: u64) -> Vec<(u64, u64)> {
+        self.skips.iter().copied().chain(self.skipping_since.map(|since| (since, end))).collect()
+    }
+
+    /// Counts at most `most_us` of the time up to `at`.
+    fn count(&mut self, at: u64, most_us: u64) {
+        self.used_us += at.saturating_sub(self.counted_to).min(most_us);
+        self.counted_to = self.counted_to.max(at);
     }
 }
 
@@ -89,11 +107,15 @@ impl Simulation<'_> {
         }
         let quiet_us = now - self.idle.working_at.max(lock(&self.shared.history).last_at());
         let wake_at = due.map(|due| due.saturating_sub(WAKE_EARLY_US));
-        if !has_probes || quiet_us < SETTLE_US {
+        let has_outage = self.faults.has_lasting_outage();
+        let is_recovering = self.faults.ended_at().is_some_and(|at| now - at < RECOVERY_US);
+        // A broadcast that a listener has yet to read leaves no backlog.
+        let may_be_unread = is_recovering && lock(&self.shared.history).has_broadcasts();
+        if !has_probes || may_be_unread || quiet_us < if has_outage { RECOVERY_US } else { SETTLE_US } {
             self.probe();
         } else if due.is_none() && !self.idle.settling.is_empty() {
             self.idle.settling.clear();
-        } else if may_skip && wake_at.is_none_or(|at| at > now + SKIP_AFTER_US) {
+        } else if may_skip && !is_recovering && !has_outage && wake_at.is_none_or(|at| at > now + SKIP_AFTER_US) {
             self.begin_skip(wake_at);
         }
     }
@@ -123,7 +145,8 @@ impl Simulation<'_> {
     pub(super) fn end_skip(&mut self) {
         let Some(since) = self.idle.skipping_since.take() else { return };
         let now = self.world.now();
-        self.idle.skipped_us += now - since;
+        self.idle.skips.push((since, now));
+        self.idle.count(now, 0);
         self.idle.active_at = now;
         self.agenda.retain(|(_, action)| *action != Action::EndSkip);
         self.agenda.insert((now + CHECK_US, Action::CheckIdle));
@@ -138,21 +161,33 @@ impl Simulation<'_> {
         }
     }
 
-    pub(super) fn check_time(&self) -> Result<(), End> {
+    pub(super) fn check_time(&mut self) -> Result<(), End> {
         let now = self.world.now();
-        if self.idle.skipping_since.is_some_and(|since| now - since >= LONGEST_SKIP_US) {
-            let text = "the test is still waiting, but no message moves and no timer is due for two years";
-            return Err(Some(Cause::new(text.to_string())));
+        match self.idle.skipping_since {
+            Some(since) if now - since >= LONGEST_SKIP_US => {
+                let why = match Backlog::of(&self.world).due {
+                    Some(_) => {
+                        "a message is scheduled for even later; take times from `Env::now`, which starts in 2023"
+                    }
+                    None => "no message moves and no timer is due",
+                };
+                return Err(Some(Cause::with_message("the test is still waiting after two years".into(), why.into())));
+            }
+            Some(_) => {}
+            None => self.idle.count(now, u64::MAX),
         }
-        if !self.idle.is_over_limit(now) {
+        if u128::from(self.idle.used_us) <= self.idle.limit.as_micros() {
             return Ok(());
         }
         let why = match Backlog::of(&self.world) {
             Backlog { ready: Some(ready), .. } => ready,
-            Backlog { due: Some(due), .. } if due < now => "no consumer takes a message that is due".to_string(),
-            _ if self.faults.are_changing() => "a fault has not ended".to_string(),
-            _ if self.idle.settling.is_empty() => "it waits for something other than `settle`".to_string(),
-            _ => "the services keep sending or calling".to_string(),
+            Backlog { due: Some(due), .. } if due < now => "no consumer takes a message that is due".into(),
+            Backlog { due: Some(_), .. } => {
+                "a message is not due yet, and timers or clients are too busy for a skip".into()
+            }
+            _ if self.faults.are_changing() => "a fault has not ended".into(),
+            _ if self.idle.settling.is_empty() => "it waits for something other than `settle`".into(),
+            _ => "`settle` cannot return, because the services keep sending or calling".into(),
         };
         let title = format!("the test exceeded its time limit of {:?} (`Apps::time_limit`)", self.idle.limit);
         Err(Some(Cause::with_message(title, why)))

@@ -12,20 +12,18 @@ use super::{Log, SECOND, seeds, send_orders};
 const ORDERS: u32 = 20;
 
 /// Two instances of `service` must log each order exactly once, in a namespace, with drains and failovers.
-fn each_order_once(seed: u64, service: impl AsyncFn(Client, Log) -> HandlerResult + Send + 'static) -> Apps {
+fn each_order_once(seed: u64, service: impl AsyncFn(Client, Log) -> HandlerResult + Clone + Send + 'static) -> Apps {
     let log = Log::default();
     let effects = log.clone();
     let apps = Apps::new(seed).brokers(3).replicas().options(|options| options.namespace("shop")).chaos();
-    apps.service("billing", 2, async move |client, _| service(client, log.clone()).await).test(
-        async move |client, env| {
-            send_orders(&client, ORDERS).await?;
-            env.settle().await;
-            for order in (0..ORDERS).map(|order| format!("order {order}")) {
-                assert_eq!(effects.count(&order), 1, "effects of {order}");
-            }
-            Ok(())
-        },
-    )
+    apps.service("billing", 2, async move |client, _| service(client, log).await).test(async move |client, env| {
+        send_orders(&client, ORDERS).await?;
+        env.settle().await;
+        for order in (0..ORDERS).map(|order| format!("order {order}")) {
+            assert_eq!(effects.count(&order), 1, "effects of {order}");
+        }
+        Ok(())
+    })
 }
 
 fn add_once(log: &Log, order: &str) {

@@ -74,6 +74,35 @@ fn each_seed_has_its_own_hash_in_every_process() {
 }
 
 #[test]
+fn blocking_work_repeats_and_takes_no_simulated_time() {
+    let hashes = async |client: Client, env: Env| {
+        let start = env.now();
+        let tasks: Vec<_> =
+            (0..20).map(|_| env.clone()).map(|env| tokio::task::spawn_blocking(move || env.random())).collect();
+        let mut numbers = Vec::new();
+        for task in tasks {
+            numbers.push(task.await?);
+        }
+        assert_eq!(env.now(), start);
+        client.topic("orders").send(format!("{numbers:?}")).await?;
+        sleep(SECOND).await;
+        HandlerResult::Ok(())
+    };
+    let resizer =
+        |client: Client, env: Env| client.topic("orders").group("resize").run_blocking(move |_| _ = env.random());
+    let build = |seed| {
+        let apps = Apps::new(seed).service("hasher", 2, hashes).service("resizer", 1, resizer);
+        apps.test(async move |client, env| {
+            hashes(client, env.clone()).await?;
+            env.settle().await;
+            assert_eq!((env.sent("orders").len(), env.dead_letters("orders").len()), (3, 0));
+            Ok(())
+        })
+    };
+    (0..10).for_each(|seed| check([seed], build).unwrap());
+}
+
+#[test]
 fn a_body_that_differs_between_runs_is_reported_with_both_versions() {
     static RUNS: AtomicU64 = AtomicU64::new(0);
     let stamps = async |client: Client, _| {

@@ -133,6 +133,57 @@ fn a_crashed_broker_returns_with_its_data() {
 }
 
 #[test]
+fn a_send_fails_in_time_if_the_broker_is_gone_for_good() {
+    with_busy_worker(async |client, env, _| {
+        env.crash_broker(0, Duration::MAX);
+        sleep(SECOND * 100).await;
+        let start = Instant::now();
+        assert!(client.topic("orders").send("order 1").await.is_err());
+        assert_eq!(start.elapsed().as_secs(), 30);
+        Ok(())
+    });
+}
+
+#[test]
+fn settle_waits_for_a_listener_that_reconnects_after_a_partition() {
+    for seconds in [8, 14, 16, 25] {
+        let log = Log::default();
+        let heard = log.clone();
+        let listener = async |client: Client, _| {
+            let (log, mut news) = (log, client.broadcast("news").subscribe().await?);
+            while news.next().await.is_some() {
+                log.add("news");
+            }
+            HandlerResult::Ok(())
+        };
+        let apps = Apps::new(0).service("cache", 1, listener).test(async move |client, env| {
+            env.partition("cache", 0, SECOND * seconds);
+            sleep(SECOND * 7).await;
+            client.broadcast("news").publish("news").await?;
+            env.settle().await;
+            assert_eq!(heard.count("news"), 1, "after a partition of {seconds} s");
+            Ok(())
+        });
+        apps.run().unwrap();
+    }
+}
+
+#[test]
+fn the_duration_of_a_fault_does_not_count_towards_the_time_limit() {
+    let log = Log::default();
+    let seen = log.clone();
+    let apps = Apps::new(0).service("billing", 1, |client, env| worker(client, env, log, SECOND));
+    let apps = apps.time_limit(SECOND * 60).test(async move |client, env| {
+        env.kill("billing", 0, SECOND * 300);
+        send_orders(&client, 1).await?;
+        env.settle().await;
+        assert_eq!(seen.lines(), ["order 0"]);
+        Ok(())
+    });
+    apps.run().unwrap();
+}
+
+#[test]
 fn drains_move_a_backlog_to_the_last_broker() {
     let apps = Apps::new(0).brokers(3).options(|options| options.namespace("shop")).test(async |client, env| {
         send_orders(&client, 12).await?;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use flota_core::driver::app::{Client, HandlerResult, Job, Policy};
+use flota_core::driver::app::{Client, HandlerResult, Job, Message, Policy};
 use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
 
 use super::bugs::charging;
-use super::{Log, SECOND, in_new_process, send_orders, worker};
+use super::{HOUR, Log, SECOND, in_new_process, send_orders, worker};
 
 #[track_caller]
 fn assert_fails(apps: Apps, parts: &[&str]) -> String {
@@ -16,8 +16,8 @@ fn assert_fails(apps: Apps, parts: &[&str]) -> String {
     report
 }
 
-fn service(main: impl AsyncFn(Client, Env) -> HandlerResult + Send + 'static) -> Apps {
-    Apps::new(5).service("billing", 1, main)
+fn service(main: impl AsyncFnOnce(Client, Env) -> HandlerResult + Clone + Send + 'static) -> Apps {
+    Apps::new(5).service("billing", 1, async |client, env| main(client, env).await)
 }
 
 #[test]
@@ -97,11 +97,99 @@ fn an_error_without_a_fault_fails_the_test() {
 }
 
 #[test]
+fn an_error_fails_the_test_if_no_fault_explains_it() {
+    let on_stop = service(async |_, env| {
+        env.stopping().await;
+        Err("cannot flush".into())
+    });
+    let stops = async |_, env: Env| {
+        env.stop("billing", 0, SECOND);
+        env.settle().await;
+        Ok(())
+    };
+    assert_fails(on_stop.test(stops), &["billing 0 returned an error: cannot flush"]);
+    let later = service(async |_, _| {
+        sleep(SECOND * 100).await;
+        Err("expired".into())
+    });
+    let pauses = async |_, env: Env| {
+        env.pause("billing", 0, SECOND);
+        sleep(SECOND * 200).await;
+        Ok(())
+    };
+    assert_fails(later.test(pauses), &["billing 0 returned an error: expired"]);
+}
+
+#[test]
+fn a_service_that_only_spawns_its_runner_is_reported() {
+    let apps = service(async |client, env| {
+        tokio::spawn(worker(client, env, Log::default(), SECOND));
+        Ok(())
+    });
+    assert_fails(apps, &["billing 0 returned before the test began", "await the tasks"]);
+}
+
+#[test]
+fn a_panic_in_blocking_code_fails_the_test() {
+    let detached = service(async |_, _| {
+        drop(tokio::task::spawn_blocking(|| panic!("out of cheese")));
+        std::future::pending().await
+    });
+    assert_fails(detached, &["billing 0 panicked", "out of cheese"]);
+    let handler = |job: Job| assert!(job.body().is_empty(), "cannot resize");
+    let apps =
+        service(async move |client, _| Ok(client.topic("orders").group("billing").run_blocking(handler).await?));
+    assert_fails(
+        apps.test(async |client, _| Ok(send_orders(&client, 1).await?)),
+        &["billing 0 panicked", "cannot resize"],
+    );
+}
+
+#[test]
+fn a_socket_is_explained() {
+    let apps = service(async |_, _| Ok(tokio::net::UdpSocket::bind("127.0.0.1:0").await.map(drop)?));
+    assert_fails(apps, &["a simulated process has no sockets"]);
+}
+
+#[test]
+fn a_time_from_the_real_clock_is_explained() {
+    let apps = Apps::new(0).test(async |client, env| {
+        tokio::spawn(worker(client.clone(), env.clone(), Log::default(), SECOND));
+        client.topic("orders").send(Message::new("later").at(env.now() + HOUR * 24 * 1_000)).await?;
+        env.settle().await;
+        Ok(())
+    });
+    assert_fails(apps, &["a message is scheduled for even later; take times from `Env::now`"]);
+}
+
+#[test]
+fn the_history_shows_the_message_that_a_fault_has_hit() {
+    let apps = service(async |client, env| Ok(worker(client, env, Log::default(), SECOND).await?));
+    let apps = apps.test(async |client, env| {
+        for order in 0..9 {
+            client
+                .topic("orders")
+                .send(Message::new(format!("order {order}")).delay(HOUR + SECOND * 5 * order))
+                .await?;
+        }
+        sleep(HOUR + SECOND * 61 / 2).await;
+        env.kill("billing", 0, SECOND);
+        env.settle().await;
+        Err("2 are wrong".into())
+    });
+    let report = assert_fails(apps, &["billing 0 claims `order 6`"]);
+    assert!(report.lines().filter(|line| line.contains("`order")).all(|line| line.contains("order 6")), "{report}");
+    let page = std::fs::read_to_string(report.rsplit_once("timeline: ").unwrap().1).unwrap();
+    assert!(page.contains(" s skipped<"));
+}
+
+#[test]
 fn a_task_that_never_yields_is_reported() {
     let (_release, blocked) = std::sync::mpsc::channel::<()>();
+    let blocked = std::sync::Arc::new(std::sync::Mutex::new(blocked));
     let blocks = async move |_, _| -> HandlerResult {
         sleep(SECOND * 2).await;
-        Ok(blocked.recv()?)
+        Ok(blocked.lock().unwrap().recv()?)
     };
     let apps = service(blocks).yield_limit(SECOND * 5);
     assert_fails(apps, &["seed 5 failed after 2.5000 s", "a task of billing 0 has not yielded for 5s of real time"]);
@@ -120,7 +208,7 @@ fn a_task_that_never_waits_is_reported() {
 #[test]
 fn a_test_that_can_never_finish_is_reported() {
     let hangs = async |_, _| std::future::pending().await;
-    assert_fails(Apps::new(0).test(hangs), &["the test is still waiting, but no message moves and no timer is due"]);
+    assert_fails(Apps::new(0).test(hangs), &["still waiting after two years: no message moves and no timer is due"]);
     let ticks = async |_, _| -> HandlerResult {
         loop {
             sleep(SECOND / 100).await;

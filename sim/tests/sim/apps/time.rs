@@ -43,6 +43,7 @@ fn settle_waits_for_all_retries_and_the_dead_letter() {
         env.settle().await;
         let [dead] = &env.dead_letters("orders")[..] else { panic!("one dead letter") };
         assert_eq!((dead.body(), dead.reason(), dead.attempts()), (&b"order 1"[..], Some("declined"), Some(5)));
+        assert_eq!(dead.group(), Some("billing"));
         Ok(())
     });
 }

@@ -152,7 +152,7 @@ impl Canvas<'_> {
             let _ =
                 writeln!(self.svg, "<line class=\"grid\" x1=\"{x:.1}\" y1=\"46\" x2=\"{x:.1}\" y2=\"{bottom:.0}\"/>");
             let label = format!("{} s", at / 1_000_000);
-            if x + label.len() as f64 * 6.0 < self.scale.right() + 12.0 {
+            if x + 3.0 + label.len() as f64 * 7.0 < self.scale.right() + 12.0 {
                 self.text(x + 3.0, 43.0, "dim", &label);
             }
         }

@@ -243,7 +243,8 @@ fn sends_that_a_failover_has_lost_are_in_the_history() {
 
 #[test]
 fn a_mistake_in_the_script_is_explained() {
-    let mistakes: [(fn(&Env), &str); 5] = [
+    type Mistake = fn(&Env);
+    let mistakes: [(Mistake, &str); 5] = [
         (|env| env.kill("biling", 0, SECOND), "no service is named \"biling\"; the services are [\"billing\"]"),
         (|env| env.pause("billing", 1, SECOND), "billing has no instance 1"),
         (|env| env.crash_broker(1, SECOND), "there is no broker 1"),

@@ -95,7 +95,7 @@ impl Apps {
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
-            fleet: Fleet { brokers: 1, has_replicas: false, services: Vec::new() },
+            fleet: Fleet { brokers: 1, spares: 0, has_replicas: false, services: Vec::new() },
             programs: Vec::new(),
             test: None,
             configure: Box::new(|options| options),
@@ -114,6 +114,19 @@ impl Apps {
     pub fn brokers(mut self, brokers: u32) -> Self {
         assert!((1..=1_000).contains(&brokers), "a simulation needs 1 to 1,000 brokers, not {brokers}");
         self.fleet.brokers = brokers;
+        self
+    }
+
+    /// Adds brokers that join the fleet only when the test [starts](Env::start_broker) them. They are numbered after the
+    /// others.
+    ///
+    /// # Panics
+    ///
+    /// Above 1,000.
+    #[track_caller]
+    pub fn spare_brokers(mut self, brokers: u32) -> Self {
+        assert!(brokers <= 1_000, "a simulation has at most 1,000 spare brokers, not {brokers}");
+        self.fleet.spares = brokers;
         self
     }
 
@@ -226,7 +239,9 @@ impl fmt::Debug for Apps {
 /// The brokers and services that a test has declared.
 #[derive(Debug)]
 struct Fleet {
+    /// The brokers that run from the start. The spare ones are numbered after them.
     brokers: u32,
+    spares: u32,
     has_replicas: bool,
     /// The name of each service, and its number of instances.
     services: Vec<(String, u32)>,
@@ -253,7 +268,8 @@ impl Fleet {
 
     #[track_caller]
     fn broker(&self, broker: u32) -> u32 {
-        assert!(broker < self.brokers, "there is no broker {broker}; the fleet has {}, numbered from 0", self.brokers);
+        let all = self.brokers + self.spares;
+        assert!(broker < all, "there is no broker {broker}; the fleet has {all}, numbered from 0");
         broker
     }
 }

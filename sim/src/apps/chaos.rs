@@ -36,6 +36,7 @@ pub(super) enum Kind {
     PauseBroker,
     Drain,
     FailOver,
+    Join,
 }
 
 impl Kind {
@@ -62,6 +63,7 @@ impl Fault {
             Kind::Partition { broker: Some(broker) } => format!("{name} cannot reach broker {broker} {duration}"),
             Kind::Partition { broker: None } => format!("{name} cannot reach any broker {duration}"),
             Kind::Drain => format!("{name} is drained"),
+            Kind::Join => format!("{name} joins the fleet"),
             Kind::FailOver => format!("{name} fails over to its replica"),
         }
     }

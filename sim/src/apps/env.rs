@@ -179,6 +179,22 @@ impl Env {
         self.inject(Kind::Drain, self.shared.fleet.broker(broker), Duration::MAX);
     }
 
+    /// Starts one of the [spare brokers](super::Apps::spare_brokers), which joins the fleet without data. Faults of a spare
+    /// broker have no effect before that.
+    ///
+    /// # Panics
+    ///
+    /// If `broker` is not a spare one.
+    #[track_caller]
+    pub fn start_broker(&self, broker: u32) {
+        let first = self.shared.fleet.brokers;
+        assert!(
+            broker >= first,
+            "broker {broker} runs from the start; `Apps::spare_brokers` adds brokers from {first} on"
+        );
+        self.inject(Kind::Join, self.shared.fleet.broker(broker), Duration::MAX);
+    }
+
     /// Promotes a broker's replica, like `SENTINEL FAILOVER`. The old primary accepts writes for 10 s more, and then
     /// discards them.
     ///

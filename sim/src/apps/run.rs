@@ -107,8 +107,8 @@ impl<'a> Simulation<'a> {
         });
         processes.push(Process::new(processes.len() as u32, "test", 0, program));
         let (brokers, has_replicas, hosts) = (fleet.brokers, fleet.has_replicas, processes.len() as u32);
-        let world =
-            Hosting::new(Layout { seed, network: chaos::network(seed, has_chaos), brokers, has_replicas, hosts });
+        let network = chaos::network(seed, has_chaos);
+        let world = Hosting::new(Layout { seed, network, brokers, spares: fleet.spares, has_replicas, hosts });
         Self {
             trace: Trace::new(&world),
             world,

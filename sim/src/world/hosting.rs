@@ -29,7 +29,9 @@ pub(crate) struct Layout {
     pub(crate) seed: u64,
     pub(crate) network: Network,
     pub(crate) brokers: u32,
-    /// Whether each broker has a replica. The replica of broker `n` is the server `brokers + n`.
+    /// Further brokers, which wait for [`Hosting::start_spare`].
+    pub(crate) spares: u32,
+    /// Whether each broker has a replica. The replica of broker `n` is the server `brokers + spares + n`.
     pub(crate) has_replicas: bool,
     /// The number of service hosts. One more follows them, for the operator.
     pub(crate) hosts: u32,
@@ -38,19 +40,26 @@ pub(crate) struct Layout {
 /// A [`World`] under the caller's control.
 pub(crate) struct Hosting {
     world: World,
+    /// The brokers that have not been started.
+    spares: Vec<u32>,
 }
 
 impl Hosting {
     pub(crate) fn new(layout: Layout) -> Self {
-        let Layout { seed, network, brokers, has_replicas, hosts } = layout;
+        let Layout { seed, network, brokers, spares, has_replicas, hosts } = layout;
+        let (spares, brokers) = (Vec::from_iter(brokers..brokers + spares), brokers + spares);
         let replicated = if has_replicas { brokers } else { 0 };
         // Replicas follow the write log, which only this setting keeps.
         let persistence = if has_replicas { Persistence::EverySecond } else { Persistence::Always };
+        let server = |server: u32| {
+            let from_ms = if spares.contains(&(server % brokers)) { NEVER_MS } else { 0 };
+            BrokerPlan { from_ms, persistence, ..BrokerPlan::default() }
+        };
         let mut world = World::new(Plan {
             scenario: "apps".to_string(),
             seed,
             network,
-            brokers: vec![BrokerPlan { persistence, ..BrokerPlan::default() }; (brokers + replicated) as usize],
+            brokers: (0..brokers + replicated).map(server).collect(),
             services: vec![ServicePlan { from_ms: NEVER_MS, ..ServicePlan::default() }; hosts as usize + 1],
             warm_up_ms: NEVER_MS,
             heal_at_ms: NEVER_MS,
@@ -65,7 +74,7 @@ impl Hosting {
         world.k.plan.warm_up_ms = 0;
         world.k.written = Some(TraceHash::default());
         world.k.seen.clear();
-        Self { world }
+        Self { world, spares }
     }
 
     /// The plan, with the faults that have been recorded.
@@ -166,9 +175,21 @@ impl Hosting {
 
     // ---- brokers ----
 
-    /// The server that is a broker's primary, or `None` if the broker has been drained.
+    /// The server that is a broker's primary, or `None` if the broker has been drained or not been started.
     pub(crate) fn primary(&self, broker: u32) -> Option<u32> {
-        self.world.k.roles.get(&broker).filter(|roles| !roles.is_drained).map(|roles| roles.primary)
+        let roles = self.world.k.roles.get(&broker).filter(|_| !self.spares.contains(&broker));
+        roles.filter(|roles| !roles.is_drained).map(|roles| roles.primary)
+    }
+
+    /// Starts the servers of a spare broker. Returns `false` if they have been started before.
+    pub(crate) fn start_spare(&mut self, broker: u32) -> bool {
+        let is_spare = self.spares.extract_if(.., |spare| *spare == broker).count() > 0;
+        for server in 0..self.world.brokers.len() as u32 {
+            if is_spare && self.broker_of(server) == broker {
+                self.world.k.after(0, Event::BrokerStart(server));
+            }
+        }
+        is_spare
     }
 
     /// The broker that a server belongs to.

@@ -124,7 +124,16 @@ impl Simulation<'_> {
         self.end_skip();
         let Injected { fault, is_random, .. } = self.faults.0[index];
         let Fault { kind, target, for_ms } = fault;
-        let brokers = (0..self.shared.fleet.brokers).filter(|broker| self.world.primary(*broker).is_some()).count();
+        if kind == Kind::Join {
+            if self.world.start_spare(target) {
+                self.note(fault.describe(&format!("broker {target}")));
+            }
+            self.faults.0[index].state = State::Ended(self.world.now());
+            return Ok(());
+        }
+        let brokers = (0..self.shared.fleet.brokers + self.shared.fleet.spares)
+            .filter(|broker| self.world.primary(*broker).is_some())
+            .count();
         let host = if kind.hits_process() { Some(target) } else { self.world.primary(target) };
         // A random drain leaves two brokers, so that the test can still drain or crash one.
         let Some(host) = host.filter(|_| !(kind == Kind::Drain && is_random && brokers < 3)) else {
@@ -165,7 +174,7 @@ impl Simulation<'_> {
             Kind::Pause => self.processes[host as usize].set_paused(&mut self.world, true),
             Kind::Partition { .. } | Kind::CrashBroker { .. } | Kind::PauseBroker => self.world.apply(recorded),
             Kind::Drain => self.world.drain(target),
-            Kind::FailOver => {}
+            Kind::FailOver | Kind::Join => {}
         }
         Ok(())
     }
@@ -184,7 +193,7 @@ impl Simulation<'_> {
             Kind::CrashBroker { machine } => Trouble::BrokerCrash { broker: host, machine },
             Kind::PauseBroker => Trouble::BrokerPause { broker: host },
             Kind::Drain => Trouble::BrokerDrain { broker: host },
-            Kind::FailOver => Trouble::BrokerReplica { broker: host },
+            Kind::FailOver | Kind::Join => Trouble::BrokerReplica { broker: host },
         }
     }
 

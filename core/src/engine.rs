@@ -9,6 +9,8 @@ mod access;
 mod announcing;
 #[cfg(any(test, feature = "mutants"))]
 mod audit;
+#[cfg(feature = "std")]
+mod controls;
 #[cfg(test)]
 mod conversation;
 mod failover;

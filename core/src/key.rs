@@ -201,22 +201,80 @@ pub fn delay_index(topic: &str) -> Key {
     format!("streaming:mq:delay:{topic}").into()
 }
 
+/// The string that names the waiting message of one debounced key, given the key's [digest](MessageId::of).
+pub(crate) fn debounced(topic: &str, key: MessageId) -> Key {
+    format!("streaming:mq:delay:{topic}:key:{key}").into()
+}
+
+#[cfg(feature = "std")]
+pub(crate) use controls::*;
+
+/// The keys of the job controls.
+#[cfg(feature = "std")]
+mod controls {
+    use super::{Key, MessageId, format};
+
+    /// The sorted set of the limits and the tracking of running consumers, scored by expiry.
+    pub(crate) const CONTROLS: &str = "streaming:mq:controls";
+    /// The sorted set of schedules as `TOPIC:NAME`, scored by the last time that a scheduler ran.
+    pub(crate) const SCHEDULES: &str = "streaming:mq:schedules";
+    /// A `SCAN` pattern for all [`job`] keys and [`cancel_marks`].
+    pub(crate) const JOBS: &str = "streaming:mq:job:*";
+
+    /// The hash of a concurrency limit's permits, by consumer.
+    pub(crate) fn permits(limit: &str) -> Key {
+        format!("streaming:mq:limit:{limit}:permits").into()
+    }
+
+    /// The hash of a rate limit's tokens, for all messages or for those whose key or header has this digest.
+    pub(crate) fn tokens(limit: &str, digest: Option<MessageId>) -> Key {
+        match digest {
+            Some(digest) => format!("streaming:mq:limit:{limit}:tokens:{digest}").into(),
+            None => format!("streaming:mq:limit:{limit}:tokens").into(),
+        }
+    }
+
+    /// The hash with the last tick of a member of [`SCHEDULES`].
+    pub(crate) fn schedule(member: &str) -> Key {
+        format!("streaming:mq:recur:{member}").into()
+    }
+
+    /// The hash of a tracked job's records, by group.
+    pub(crate) fn job(topic: &str, id: MessageId) -> Key {
+        format!("streaming:mq:job:{topic}:{id}").into()
+    }
+
+    /// The sorted set of a topic's cancelled jobs, scored by expiry.
+    pub(crate) fn cancel_marks(topic: &str) -> Key {
+        format!("streaming:mq:job:{topic}:cancelled").into()
+    }
+
+    pub(crate) fn is_cancel_marks(key: &str) -> bool {
+        key.strip_prefix("streaming:mq:job:")
+            .and_then(|rest| rest.strip_suffix(":cancelled"))
+            .is_some_and(crate::name::is_name)
+    }
+}
+
 /// A `SCAN` pattern for all keys of a topic. It also matches other keys, so filter the result with [`is_of_topic`].
 #[must_use]
 pub fn topic_pattern(topic: &str) -> alloc::string::String {
     format!("stream*:{topic}*")
 }
 
-/// Whether a key belongs to a topic: its streams, buckets, metadata, registry, leases or deduplication state.
+/// Whether a key belongs to a topic: its streams, buckets, metadata, registry, leases, deduplication state, job records
+/// or schedules.
 #[must_use]
 pub fn is_of_topic(key: &str, topic: &str) -> bool {
-    const KINDS: [&str; 6] = [
+    const KINDS: [&str; 8] = [
         "stream:topic:",
         "streaming:mq:topic:",
         "streaming:mq:lease:",
         "streaming:mq:once:",
         "streaming:mq:retry:",
         "streaming:mq:delay:",
+        "streaming:mq:job:",
+        "streaming:mq:recur:",
     ];
     let rest = KINDS.iter().find_map(|kind| key.strip_prefix(kind)).and_then(|rest| rest.strip_prefix(topic));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))

@@ -249,7 +249,7 @@ impl Script {
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
             Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
             Self::Retry => "215c067bfc7ae84ca941d901ec477659da5927fa",
-            Self::Schedule => "56672be246a1692428ccee97a42e7697dd1ac93e",
+            Self::Schedule => "2b7e6c9bf7ffa04f17eba21b082c77b5c1c437dc",
             Self::Skip => "8a92c6831541c77ca0abecd81beb3b03a1f6d0b9",
             Self::Start => "cca03fc1cc58a1ad7e3c52f744251384615ef97c",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",

@@ -20,6 +20,7 @@ mod parse;
 mod pipeline;
 mod preview;
 mod queues;
+mod recurring;
 mod remove;
 mod reports;
 mod retain;
@@ -33,15 +34,17 @@ mod tail;
 #[cfg(all(test, not(loom)))]
 mod tests;
 mod times;
+mod tracked;
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use self::scope::{Access, Scope};
 use super::client::{BrokerInfo, Client, Error};
+use super::controls::word;
 use crate::command::{Arg, By, Command, Eval};
 use crate::key::{self, Key};
 use crate::name::is_name;
@@ -62,6 +65,7 @@ pub use key_spaces::KeySpace;
 pub use letters::Letters;
 pub use newest::NewestDeadLetters;
 pub use preview::Discarded;
+pub(super) use recurring::read_schedule;
 pub use reports::{GroupReport, PartitionReport, TopicOnBroker, TopicReport};
 pub use retain::Retained;
 pub use roster::{RosterEntry, RosterState};
@@ -72,6 +76,7 @@ pub use snapshot::{
     ShardSnapshot, Snapshot, TopicKind, TopicSnapshot,
 };
 pub use tail::{Seen, Tail};
+pub use tracked::{JobStatus, TrackedState};
 
 /// Entries read at a time.
 const PAGE: usize = 100;
@@ -204,10 +209,6 @@ fn lua(text: &'static str, keys: &[Key], args: impl IntoIterator<Item = Bytes>) 
 /// A command on one key, with binary arguments.
 fn on(command: &str, key: &Key, args: impl IntoIterator<Item = Bytes>) -> Command {
     Command::Raw([command, key.as_str()].map(word).into_iter().chain(args).collect())
-}
-
-fn word(value: impl ToString) -> Bytes {
-    value.to_string().into()
 }
 
 fn words<'a>(words: impl IntoIterator<Item = &'a str>) -> Command {

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use super::client::broadcast::ListenerQueue;
 use super::client::{BrokerInfo, CloseReport, Inspection};
+use super::controls::{self, Controlled, Fault, Pair};
 use super::health::Health;
 use super::inbox::{Inbox, Ticket, refresh, wake};
 use super::telemetry::Meter;
@@ -48,9 +49,11 @@ pub(crate) enum Message {
     /// Handlers of these deliveries are running.
     Started(Vec<DeliveryId>),
     /// Answered with `Subscribed` or `Rejected`. Deliveries go to the queue.
-    Subscribe { sub: Box<Source>, prefetch: Prefetch, queue: Arc<Queue>, ticket: Ticket },
+    Subscribe { sub: Box<(Source, Option<Controlled>)>, prefetch: Prefetch, queue: Arc<Queue>, ticket: Ticket },
     /// Changes a subscription's prefetch settings.
     Prefetch { sub: SubId, prefetch: Prefetch },
+    /// Concerns the job controls.
+    Control(Box<controls::Request>),
     /// Answered with `Unconfirmed`.
     Unconfirmed(Ticket),
     /// Answered with `Verified`. `begin` starts a check of the sends that are confirmed so far.
@@ -177,6 +180,9 @@ pub(crate) enum Completion {
     /// A snapshot of the fleet and the counters.
     Inspected(Box<Inspection>),
     Now(crate::time::Now),
+    /// The record pair of a name, and a random number.
+    Pair(Box<(Pair, u64)>),
+    Script(Box<Result<crate::reply::Reply, Fault>>),
     /// The client's health.
     Health(Health),
     /// The current stalls.
@@ -208,6 +214,10 @@ struct QueueState {
     /// How often the application has polled the queue. It wraps around.
     polls: u32,
     has_runner: bool,
+    /// How many more deliveries the application would have taken in its last poll.
+    wanted: usize,
+    /// The demand that the gate knows of.
+    known_demand: usize,
 }
 
 /// A [`Queue`] that the application should poll, and is not waiting on.
@@ -237,6 +247,7 @@ impl Queue {
         state.polls = state.polls.wrapping_add(1);
         // Deliveries taken this way have already started, so fence notices do not apply.
         state.fenced.clear();
+        state.wanted = state.deliveries.is_empty().into();
         if let Some(delivery) = state.deliveries.pop_front() {
             return Poll::Ready(Some(delivery));
         }
@@ -264,6 +275,7 @@ impl Queue {
         let mut state = self.state.lock();
         (state.polls, state.has_runner) = (state.polls.wrapping_add(1), true);
         let take = most.min(state.deliveries.len());
+        state.wanted = most - take;
         if take == state.deliveries.len() && into.is_empty() {
             mem::swap(into, &mut state.deliveries);
         } else {
@@ -294,7 +306,30 @@ impl Queue {
         Poll::Pending
     }
 
+    /// Whether the application wants more than the subscription's gate has seen, so that the driver must be woken.
+    pub(crate) fn has_new_demand(&self) -> bool {
+        let mut state = self.state.lock();
+        let demand = state.wanted.saturating_sub(state.deliveries.len());
+        demand > mem::replace(&mut state.known_demand, demand)
+    }
+
     // The driver's side.
+
+    /// How many more deliveries the application would take at once. A loop over a pool's member takes all that have a slot.
+    pub(super) fn demand(&self, has_pool: bool) -> usize {
+        let mut state = self.state.lock();
+        state.known_demand = state.wanted.saturating_sub(state.deliveries.len());
+        if has_pool && !state.has_runner { usize::MAX } else { state.known_demand }
+    }
+
+    /// Removes a delivery if it is still queued, and returns whether it was. Otherwise tells a runner to cancel its handler.
+    pub(super) fn interrupt(&self, delivery: DeliveryId) -> bool {
+        let was_queued = self.retract(delivery);
+        if !was_queued && self.state.lock().has_runner {
+            self.push(&mut Vec::new(), &mut alloc::vec![delivery]);
+        }
+        was_queued
+    }
 
     /// The subscription's id, once it has started.
     pub(crate) fn sub(&self) -> Option<SubId> {

@@ -1,12 +1,25 @@
+-- Stores a message in a delay bucket.
+-- KEYS: the bucket's items, bodies and index; for a debounced message, the string that names the item of its key.
+-- ARGV: the partition, the item, the delay in ms or '@' and the due time, then the fields.
+-- Reply: {'ok', due time}, {'known', due time} if the item exists and is kept, or {'oom'}.
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
 local due = string.sub(ARGV[3], 1, 1) == '@' and string.sub(ARGV[3], 2) or string.format('%.0f', now + ARGV[3])
 local fields = {}
 for k = 4, #ARGV do fields[k - 3] = ARGV[k] end
-local r = redis.pcall('HSETNX', KEYS[2], ARGV[2], cmsgpack.pack(fold(fields)))  -- takes memory, and comes first: refused, nothing has happened
+local r = redis.pcall(KEYS[4] and 'HSET' or 'HSETNX', KEYS[2], ARGV[2], cmsgpack.pack(fold(fields)))  -- takes memory, and comes first: refused, nothing has happened
 if type(r) == 'table' then return string.find(r.err, 'OOM ') and { 'oom' } or r end
-local known = r == 0 and redis.call('ZSCORE', KEYS[1], ARGV[2])       -- not if a key of another type refused that
+local known = r == 0 and not KEYS[4] and redis.call('ZSCORE', KEYS[1], ARGV[2])       -- not if a key of another type refused that
 if known then return { 'known', string.format('%.0f', math.floor(known)) } end
 redis.call('ZADD', KEYS[1], next_score(KEYS[1], tonumber(due)), ARGV[2])
 redis.call('ZADD', KEYS[3], 'LT', due, ARGV[1])
+if KEYS[4] then
+  local replaced = redis.call('GET', KEYS[4])
+  redis.call('SET', KEYS[4], ARGV[2], 'PX', string.format('%.0f', due - now + 60000))
+  if replaced and replaced ~= ARGV[2] then
+    redis.call('ZREM', KEYS[1], replaced)
+    redis.call('HDEL', KEYS[2], replaced)
+  end
+  redis.call('ZADD', KEYS[3], redis.call('ZRANGE', KEYS[1], 0, 0, 'WITHSCORES')[2], ARGV[1])
+end
 return { 'ok', due }

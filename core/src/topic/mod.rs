@@ -59,6 +59,7 @@ pub struct TopicSpec {
     /// For a channel, the number of messages that each broker keeps.
     keeps: Option<u32>,
     replicas: u32,
+    debounce: Option<Duration>,
 }
 
 impl TopicSpec {
@@ -88,7 +89,15 @@ impl TopicSpec {
             return Err(BadName(name.into()));
         }
         let partitions = (0..partitions.clamp(1, MAX_PARTITIONS)).map(|i| key::partition(name, i)).collect();
-        Ok(Arc::new(Self { name: name.into(), partitions, stated, retention: None, keeps: None, replicas: 0 }))
+        Ok(Arc::new(Self {
+            name: name.into(),
+            partitions,
+            stated,
+            retention: None,
+            keeps: None,
+            replicas: 0,
+            debounce: None,
+        }))
     }
 
     /// Describes a broadcast channel, which has [subscribers](crate::Engine::listen) instead of consumer groups.
@@ -105,7 +114,15 @@ impl TopicSpec {
         }
         let partitions = alloc::vec![key::broadcast(name)];
         let keeps = Some(keeps.max(LEAST_KEPT));
-        Ok(Arc::new(Self { name: name.into(), partitions, stated: false, retention: None, keeps, replicas: 0 }))
+        Ok(Arc::new(Self {
+            name: name.into(),
+            partitions,
+            stated: false,
+            retention: None,
+            keeps,
+            replicas: 0,
+            debounce: None,
+        }))
     }
 
     /// Returns how many messages each broker keeps of a channel, or `None` for a topic.
@@ -144,6 +161,23 @@ impl TopicSpec {
     #[must_use]
     pub fn replicas(&self) -> u32 {
         self.replicas
+    }
+
+    /// Returns a copy with which a keyed message waits for `quiet`, and replaces the waiting message of its key.
+    #[must_use]
+    pub fn debounced(&self, quiet: Duration) -> Arc<Self> {
+        Arc::new(Self { debounce: Some(quiet), ..self.clone() })
+    }
+
+    /// Returns a copy that states a partition count.
+    #[cfg(feature = "std")]
+    pub(crate) fn with_partitions(&self, partitions: u32) -> Result<Arc<Self>, BadName> {
+        let partitions = Self::new(&self.name, partitions)?.partitions.clone();
+        Ok(Arc::new(Self { partitions, stated: true, ..self.clone() }))
+    }
+
+    pub(crate) fn debounce(&self) -> Option<Duration> {
+        self.debounce
     }
 
     /// Returns the topic's name.

@@ -1,5 +1,6 @@
 //! The ACL permissions that `docs/managed-servers.md` lists for each pattern are sufficient: no command is refused.
 
+mod controls;
 mod namespace;
 
 use std::sync::Arc;

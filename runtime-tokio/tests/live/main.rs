@@ -16,6 +16,7 @@ mod broadcast;
 mod calls;
 mod clock;
 mod connect;
+mod controls;
 mod crowd;
 mod cuts;
 mod departed;

@@ -4,6 +4,7 @@
 
 mod brokers;
 mod certificates;
+mod controls;
 mod dead_letters;
 mod entry_ids;
 mod failures;
@@ -157,6 +158,7 @@ impl Doctor {
             findings.extend(Subject { snapshot, topic, trends, failures, commands }.check());
         }
         findings.extend(snapshot.services.iter().filter_map(|(name, requests)| progress::service(name, requests)));
+        findings.extend(controls::check(&self.admin, snapshot, commands).await);
         (findings, self.unlisted) = finding::rank(findings);
         findings
     }

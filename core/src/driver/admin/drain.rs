@@ -23,6 +23,7 @@ mod replicas;
 mod settings;
 mod shutdown;
 mod targets;
+mod tracked;
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -343,13 +344,15 @@ impl Drain {
         Targets::check_source_is_alone(self, source).await?;
         let targets = &Targets::find_writable(self, source, true).await?.ok_or_else(|| source.unexpected())?;
         self.restore_order(targets, None).await?;
-        let (_, settings) = &self.merged_inventory(source, source.now_ms().await?).await?;
+        let (inventory, settings) = &self.merged_inventory(source, source.now_ms().await?).await?;
         let copied = join_all(targets.iter().map(|target| settings.copy_to(&target.broker)).collect()).await;
         // Services spread the settings from any one broker.
         if !copied.iter().any(Result::is_ok) {
             copied.into_iter().collect::<Result<(), Error>>()?;
         }
         records::copy_records(source, targets).await?;
+        tracked::copy_marks(source, targets, &inventory.marks).await?;
+        tracked::copy_records(source, targets).await?;
         join_all(targets.iter().map(|target| target.confirm(self)).collect()).await.into_iter().collect()
     }
 

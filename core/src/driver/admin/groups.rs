@@ -312,7 +312,7 @@ impl Position {
 
 impl Scope {
     /// Merges the brokers' registries of a topic's groups.
-    async fn registry(&mut self, topic: &str) -> Result<Registry, Error> {
+    pub(super) async fn registry(&mut self, topic: &str) -> Result<Registry, Error> {
         let read = |broker: Broker| async move {
             broker.read(words(["HGETALL", key::groups(topic).as_str()]), |reply| Some(reply.clone())).await
         };
@@ -356,7 +356,7 @@ impl Broker {
     }
 
     /// The group and name of each consumer connected to a topic. `None` if `CLIENT LIST` is denied.
-    async fn readers(&self, topic: &str) -> Result<Option<Vec<(String, String)>>, Error> {
+    pub(super) async fn readers(&self, topic: &str) -> Result<Option<Vec<(String, String)>>, Error> {
         let reader = |(name, _): (String, u32)| {
             let (consumer, of, group) = parse_reader_name(&name)?;
             (of == topic).then(|| (group.into(), consumer.into()))

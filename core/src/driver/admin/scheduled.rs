@@ -33,7 +33,7 @@ impl Admin {
 }
 
 impl Broker {
-    async fn cancel(self, topic: &str, messages: &[MessageId]) -> Result<u64, Error> {
+    pub(super) async fn cancel(self, topic: &str, messages: &[MessageId]) -> Result<u64, Error> {
         let mut cancelled = 0u64;
         for partition in self.partitions_with_scheduled(topic).await? {
             let bucket = key::delay_bucket(topic, partition);

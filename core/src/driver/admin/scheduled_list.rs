@@ -73,7 +73,7 @@ struct Item {
 /// A due time in milliseconds, whose fraction keeps the order of arrival. Holds the bits of a double that is not
 /// negative, which sort like the number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Score(u64);
+pub(super) struct Score(u64);
 
 impl Admin {
     /// Returns the topic's `limit` earliest scheduled messages over all brokers, sorted by due time. Retries are not
@@ -250,7 +250,12 @@ impl Broker {
 
     /// The first `limit` members of a sorted set with a score up to `until`. Pages continue at a score rather than a rank,
     /// because consumers remove the first members meanwhile.
-    async fn members(&self, set: &Key, until: Option<Score>, limit: usize) -> Result<Vec<(String, Score)>, Error> {
+    pub(super) async fn members(
+        &self,
+        set: &Key,
+        until: Option<Score>,
+        limit: usize,
+    ) -> Result<Vec<(String, Score)>, Error> {
         let until = until.map_or_else(|| "+inf".into(), Score::to_text);
         let mut members: Vec<(String, Score)> = Vec::new();
         while members.len() < limit {
@@ -334,7 +339,7 @@ impl Score {
         Some(Self(if score > 0.0 { score.to_bits() } else { 0 }))
     }
 
-    fn ms(self) -> u64 {
+    pub(super) fn ms(self) -> u64 {
         f64::from_bits(self.0) as u64
     }
 

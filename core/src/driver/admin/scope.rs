@@ -16,6 +16,7 @@ use crate::config::Endpoint;
 use crate::diagnostic::Diagnostic;
 use crate::driver::certificates::Certificates;
 use crate::driver::client::{BrokerInfo, Error};
+use crate::driver::controls::DISCOVERY;
 use crate::driver::message::Message;
 use crate::id::BrokerId;
 use crate::mutant::Mutant;
@@ -24,9 +25,6 @@ use crate::options::Options;
 use crate::reply::ErrorClass;
 use crate::send::NotSent;
 use crate::sync::{Arc, Mutex};
-
-/// How long a new client needs to hear every broker, at the default announcement interval of one second.
-const DISCOVERY: Duration = Duration::from_millis(1_200);
 
 /// Settings and state common to all admin handles of a client.
 #[derive(Debug)]

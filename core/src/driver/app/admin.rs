@@ -25,6 +25,7 @@
 //! | Read messages without consuming them | [`Admin::peek`], [`Admin::tail`] | [`Seen`], [`Tail`] |
 //! | List and replay dead letters | [`Admin::dead_letters`], [`Admin::replay`] | [`Letters`], [`DeadLetter`] |
 //! | List and cancel scheduled messages | [`Admin::scheduled`], [`Admin::cancel`] | [`ScheduledMessage`] |
+//! | Look up or cancel a tracked job | [`Admin::job`], [`Admin::cancel_job`] | [`JobStatus`](crate::driver::JobStatus) |
 //! | Pause or rewind a group | [`Admin::pause_group`], [`Admin::reset_group`] | [`Position`], [`GroupChange`] |
 //! | Change retention or partitions | [`Admin::retain`], [`Admin::grow`] | [`Retained`], [`Grown`] |
 //! | Empty a broker before you stop it | [`Admin::drain`] | [`Drain`], [`Drained`] |

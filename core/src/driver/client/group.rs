@@ -1,5 +1,7 @@
 //! Consumer groups: the builder, and the stream of jobs.
 
+mod controls;
+
 use core::fmt;
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -13,6 +15,7 @@ use super::run::capacity::{Bounds, Capacity, Jobs};
 use super::run::rate::{InvalidRate, Rate};
 use super::topic::Topic;
 use super::{Error, Stopped};
+use crate::driver::controls::Settings;
 use crate::driver::message::Source;
 use crate::op::{Mode, Order, Retry, Start, Sub};
 use crate::sync::Arc;
@@ -91,6 +94,7 @@ pub struct Group {
     on_retry: Retry,
     per_key: Option<u32>,
     grace: Duration,
+    controls: Settings,
 }
 
 impl Group {
@@ -111,6 +115,7 @@ impl Group {
             on_retry: Retry::default(),
             per_key: None,
             grace: Duration::from_secs(10),
+            controls: Settings::default(),
         }
     }
 
@@ -178,7 +183,8 @@ impl Group {
     /// Limits this consumer to `per_second` messages a second, evenly spaced. Fractions work: 0.5 is one message every
     /// two seconds. Default: no limit.
     ///
-    /// The limit applies to each runner or subscription separately, and retries count towards it. Idle time is not saved
+    /// The limit applies to each runner or subscription separately; [`limit`](Self::limit) shares one among all workers.
+    /// Retries count towards it. Idle time is not saved
     /// up for a burst. The consumer fetches a message about 100 ms before it may start, and leaves the rest of the backlog
     /// to other consumers, whatever its [`in_flight`](Self::in_flight) is.
     ///
@@ -363,7 +369,7 @@ impl Group {
     ///
     /// If the topic or group name is invalid, the client has too many subscriptions, or the client is closed.
     pub async fn subscribe(&self) -> Result<Subscription, Error> {
-        let bounds = self.capacity.for_stream();
+        let bounds = self.pooled_capacity().for_stream();
         let source = self.sub(bounds.in_flight)?.into();
         Ok(Subscription { jobs: Jobs::open(self.topic.client(), source, bounds, self.origin()).await? })
     }
@@ -385,11 +391,11 @@ impl Group {
     }
 
     pub(super) fn run_plan(&self) -> Plan {
-        self.plan(self.capacity.for_run())
+        self.plan(self.pooled_capacity().for_run())
     }
 
     pub(super) fn blocking_plan(&self) -> Plan {
-        self.plan(self.capacity.for_threads(self.topic.client()))
+        self.plan(self.pooled_capacity().for_threads(self.topic.client()))
     }
 
     /// The size of a full batch, given the application's maximum.
@@ -413,7 +419,8 @@ impl Group {
     }
 
     fn origin(&self) -> Arc<Origin> {
-        Origin::new(self.topic.client().inbox(), self.topic.shared_name(), Arc::clone(&self.name))
+        let (inbox, topic) = (self.topic.client().inbox(), self.topic.shared_name());
+        Origin::controlled(inbox, topic, Arc::clone(&self.name), self.controls.open())
     }
 }
 
@@ -447,6 +454,13 @@ impl Subscription {
     pub async fn ready(&mut self) {
         self.jobs.resumed().await;
         poll_fn(|cx| self.jobs.poll_ready(cx)).await;
+    }
+
+    /// Returns whether fetched messages are waiting for a [limit](Group::limit) or a [pool](Group::pool). If so, a timeout on
+    /// [`next`](Self::next) does not mean that the topic is empty.
+    #[must_use]
+    pub fn has_waiting(&self) -> bool {
+        self.jobs.origin.controls.as_ref().is_some_and(|controls| controls.signals().is_holding())
     }
 
     /// Leaves the group. Prefetched messages are released immediately, and you have `grace` to settle the jobs that you

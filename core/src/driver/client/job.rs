@@ -1,5 +1,7 @@
 //! A delivered message, and the methods that settle it.
 
+mod tracked;
+
 use alloc::format;
 use core::fmt;
 use core::future::Future;
@@ -14,10 +16,11 @@ use tracing::Span;
 
 use super::Stopped;
 use super::verdict::{Reject, retry};
+use crate::driver::controls::Controlled;
 use crate::driver::inbox;
 use crate::driver::message::{Completion, Decision, Mailbox, Message};
 use crate::driver::telemetry::Handling;
-use crate::id::BrokerId;
+use crate::id::{BrokerId, DeliveryId};
 use crate::name::MessageId;
 use crate::op::{Settled, Verdict};
 use crate::output::Delivery;
@@ -31,13 +34,34 @@ pub(crate) struct Origin {
     pub(crate) inbox: Arc<Mailbox>,
     pub(crate) topic: Arc<str>,
     pub(crate) group: Arc<str>,
+    pub(in crate::driver) controls: Option<Controlled>,
     /// Counts the decisions that can pause the subscription. It wraps around.
     failures: AtomicU32,
 }
 
 impl Origin {
     pub(super) fn new(inbox: &Arc<Mailbox>, topic: &Arc<str>, group: Arc<str>) -> Arc<Self> {
-        Arc::new(Self { inbox: Arc::clone(inbox), topic: Arc::clone(topic), group, failures: AtomicU32::new(0) })
+        Self::controlled(inbox, topic, group, None)
+    }
+
+    pub(super) fn controlled(
+        inbox: &Arc<Mailbox>,
+        topic: &Arc<str>,
+        group: Arc<str>,
+        controls: Option<Controlled>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            inbox: Arc::clone(inbox),
+            topic: Arc::clone(topic),
+            group,
+            controls,
+            failures: AtomicU32::new(0),
+        })
+    }
+
+    /// Whether the subscription's gate has asked the handler of `delivery` to stop.
+    pub(super) fn is_interrupted(&self, delivery: DeliveryId) -> bool {
+        self.controls.as_ref().is_some_and(|controls| controls.signals().is_interrupted(delivery))
     }
 
     pub(in crate::driver) fn failures(&self) -> u32 {

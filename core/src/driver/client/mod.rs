@@ -31,6 +31,7 @@ use futures_core::Stream;
 use super::admin;
 #[cfg(feature = "lists")]
 use super::client::list::Sender;
+use super::controls::{self, Controlled};
 use super::inbox::{Credits, Handle, Inbox, Receipt, Submit, Ticket};
 use super::message::{Completion, Events, FleetEvent, FleetView, Mailbox, Message, Queue, Source, Watcher};
 use super::telemetry::{HandlerSpans, Handling, OperationSpan, Spans};
@@ -274,9 +275,22 @@ impl Client {
         (self.submit(op), span)
     }
 
+    /// Waits on the driver's clock.
+    pub(super) async fn sleep(&self, after: Duration) -> Result<(), Stopped> {
+        match self.handle.push_with_ticket(|ticket| Message::WakeAt { after, ticket }).await {
+            Ok(Completion::Timer(_)) => Ok(()),
+            _ => Err(Stopped),
+        }
+    }
+
     /// Subscribes and returns the feed that receives the deliveries.
-    pub(crate) async fn feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> Result<Feed, Error> {
-        let (feed, receipt) = self.open_feed(sub, prefetch);
+    pub(crate) async fn feed(
+        &self,
+        sub: impl Into<Source>,
+        prefetch: Prefetch,
+        controls: Option<Controlled>,
+    ) -> Result<Feed, Error> {
+        let (feed, receipt) = self.open_feed(sub, prefetch, controls);
         match receipt.await {
             Ok(Completion::Subscribed) => Ok(feed),
             Ok(Completion::Rejected(why)) => Err(Error::Rejected(why)),
@@ -285,9 +299,14 @@ impl Client {
     }
 
     /// Starts a subscription without waiting. The receipt tells whether the driver accepted it.
-    pub(crate) fn open_feed(&self, sub: impl Into<Source>, prefetch: Prefetch) -> (Feed, Receipt<Message, Completion>) {
-        let sub = Box::new(sub.into());
-        let spans = self.spans.as_ref().map(|spans| HandlerSpans::new(spans, &sub));
+    pub(crate) fn open_feed(
+        &self,
+        sub: impl Into<Source>,
+        prefetch: Prefetch,
+        controls: Option<Controlled>,
+    ) -> (Feed, Receipt<Message, Completion>) {
+        let sub = Box::new((sub.into(), controls));
+        let spans = self.spans.as_ref().map(|spans| HandlerSpans::new(spans, &sub.0));
         // The feed exists before the driver replies, so that a cancelled caller drops it and unsubscribes.
         let feed = Feed { queue: Queue::new(), client: self.clone(), spans, stopped: false };
         let queue = Arc::clone(&feed.queue);
@@ -314,6 +333,14 @@ pub(crate) struct Feed {
 impl Feed {
     pub(crate) fn queue(&self) -> &Arc<Queue> {
         &self.queue
+    }
+
+    /// Wakes the subscription's gate if the last poll of the queue asked for more than the gate knows.
+    pub(in crate::driver) fn announce_demand(&self) {
+        if self.queue.has_new_demand() {
+            // If the driver has stopped, the queue ends.
+            let _ = self.client.handle.push(Message::Control(controls::Request::Demand.into()));
+        }
     }
 
     /// Records that the application starts to handle `deliveries`, for metrics and spans.

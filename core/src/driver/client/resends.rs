@@ -51,7 +51,7 @@ impl Client {
                 Ok(Completion::Verified(None)) => begin = false,
                 _ => return Err(Stopped),
             }
-            let _ = self.inbox().push_with_ticket(|ticket| Message::WakeAt { after: POLL, ticket }).await;
+            let _ = self.sleep(POLL).await;
         }
     }
 

@@ -352,7 +352,11 @@ impl<W, F> Run<W, F> {
 
     fn drop_overdue(&mut self) {
         for delivery in self.overdue.drain(..) {
-            self.handlers.abort(delivery, &overdue(self.handler_timeout), &mut self.verdicts);
+            // The gate replaces the verdict of its own message, and the rest of a batch is not at fault.
+            let is_interrupted = self.origin.is_interrupted(delivery);
+            let verdict =
+                if is_interrupted { Verdict::Release { started: false } } else { overdue(self.handler_timeout) };
+            self.handlers.abort(delivery, &verdict, &mut self.verdicts);
         }
     }
 
@@ -394,7 +398,8 @@ impl<W, F> Run<W, F> {
             match &mut self.phase {
                 Phase::New => match self.source.take() {
                     Some(Ok(source)) => {
-                        let (feed, receipt) = self.client.open_feed(source, self.prefetch);
+                        let (feed, receipt) =
+                            self.client.open_feed(source, self.prefetch, self.origin.controls.clone());
                         self.feed = Some(feed);
                         self.phase = Phase::Joining(receipt);
                     }
@@ -447,7 +452,12 @@ impl<W, F> Run<W, F> {
         let mut queue = Queue::Open;
         loop {
             let free = self.concurrency.saturating_sub(self.handlers.running());
-            let moved = self.poll_queue(cx, self.dispatch.wanted(free, self.waiting.len()));
+            let mut wanted = self.dispatch.wanted(free, self.waiting.len());
+            if let (Some(pacer), Some(_)) = (&mut self.pacer, &self.origin.controls) {
+                // A message that has passed its gate must not wait again.
+                wanted = wanted.min(pacer.poll_room(cx).saturating_sub(self.waiting.len()));
+            }
+            let moved = self.poll_queue(cx, wanted);
             self.drop_overdue();
             let started = self.start(cx, &mut budget);
             match moved {
@@ -463,6 +473,9 @@ impl<W, F> Run<W, F> {
         }
         self.pace_prefetch(cx);
         self.flush();
+        if let (Some(_), Some(feed)) = (&self.origin.controls, &self.feed) {
+            feed.announce_demand();
+        }
         queue
     }
 

@@ -66,10 +66,7 @@ impl Topic {
     /// brokers that were unavailable.
     #[must_use]
     pub fn partitions(mut self, partitions: u32) -> Self {
-        let retention = self.spec.as_ref().ok().and_then(|spec| spec.retention());
-        let replicas = self.spec.as_ref().map_or(0, |spec| spec.replicas());
-        let spec = TopicSpec::new(&self.name, partitions).map(|spec| spec.replicated(replicas));
-        self.spec = spec.map(|spec| retention.map_or(Arc::clone(&spec), |retention| spec.retaining(retention)));
+        self.spec = self.spec.and_then(|spec| spec.with_partitions(partitions));
         self
     }
 
@@ -132,6 +129,31 @@ impl Topic {
     #[must_use]
     pub fn replicas(mut self, replicas: u32) -> Self {
         self.spec = self.spec.map(|spec| spec.replicated(replicas));
+        self
+    }
+
+    /// Makes each message with a key wait for `quiet`, and replace the waiting message of that key. A burst of sends thus
+    /// yields its last message, `quiet` after the burst ends.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use flota_core::driver::{Client, Error};
+    /// # use flota_core::topic::Message;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let reindex = client.topic("reindex").debounce(Duration::from_secs(5));
+    /// reindex.send(Message::new("doc-7").key("doc-7")).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The waiting message is a scheduled one, which its id can cancel. The last send is always delivered. An earlier one is
+    /// delivered too if the key has moved to another broker, a send was repeated after a lost reply, or the message has been
+    /// due for a minute without a consumer. Sends that never pause postpone the delivery for ever.
+    ///
+    /// A message without a key, or with its own delay or time, is sent as usual.
+    #[must_use]
+    pub fn debounce(mut self, quiet: Duration) -> Self {
+        self.spec = self.spec.map(|spec| spec.debounced(quiet));
         self
     }
 

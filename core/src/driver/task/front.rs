@@ -3,6 +3,7 @@
 mod brake;
 mod closing;
 mod failures;
+mod gated;
 mod lingering;
 mod receipts;
 mod subscribers;
@@ -29,6 +30,7 @@ use crate::call::Ask;
 use crate::diagnostic::Diagnostic;
 use crate::driver::client::broadcast::ListenerQueue;
 use crate::driver::client::{BrokerInfo, Client, Inspection};
+use crate::driver::controls::Gates;
 use crate::driver::diagnostics::Reporter;
 use crate::driver::health::{HandlerWatch, Health, HealthStatus};
 use crate::driver::inbox::{Completions, Taken, Ticket};
@@ -55,6 +57,7 @@ pub(super) struct Front {
     handlers: HandlerWatch,
     lingering: Lingering,
     troubles: Troubles,
+    gates: Option<Box<Gates>>,
     subscribers: Routes<SubId, Subscriber>,
     /// The subscriptions that the engine has ended while handlers linger, with the end of their grace period.
     ending: Vec<(Mono, SubId)>,
@@ -100,6 +103,7 @@ impl Front {
             handlers: HandlerWatch::new(options),
             lingering: Lingering::default(),
             troubles: Troubles::new(options.settings().slow_when_failing),
+            gates: None,
             ending: Vec::new(),
             subscribers: Routes::new(),
             listeners: Routes::new(),
@@ -139,6 +143,8 @@ impl Front {
             self.message(engine, now, socket, message);
         }
         self.taken = taken;
+        // Before the engine's flush, so that a job's record precedes its settlement.
+        self.advance_gates(engine, now);
     }
 
     /// Starts closing, because the last client handle was dropped.
@@ -164,8 +170,12 @@ impl Front {
             Message::Subscribe { sub, prefetch, queue, ticket } => {
                 self.subscribe(engine, now, *sub, prefetch, queue, ticket)
             }
-            // Stale means that the subscription has ended.
-            Message::Prefetch { sub, prefetch } => _ = engine.set_prefetch(now, sub, prefetch),
+            Message::Prefetch { sub, prefetch } => match self.gates.as_mut().filter(|gates| gates.has_gate(sub)) {
+                Some(gates) => gates.set_prefetch(sub, prefetch),
+                // Stale means that the subscription has ended.
+                None => _ = engine.set_prefetch(now, sub, prefetch),
+            },
+            Message::Control(request) => self.on_control(engine, now, *request),
             Message::Unconfirmed(ticket) => {
                 self.completions.push(ticket, Completion::Unconfirmed(engine.unconfirmed()))
             }
@@ -263,6 +273,9 @@ impl Front {
     fn health(&mut self, engine: &Engine, now: Mono) -> Health {
         let mut reasons = self.handlers.reasons(now, |sub| self.lingering.earliest_of(sub));
         reasons.extend(self.troubles.reasons(now));
+        reasons.extend(
+            self.gates.iter().flat_map(|gates| gates.faults()).map(|why| (HealthStatus::NotReady, why.clone())),
+        );
         if self.closing.is_some() {
             reasons.insert(0, (HealthStatus::NotReady, Diagnostic::info("shutting_down", "the client is closing")));
         }
@@ -289,7 +302,8 @@ impl Front {
             (self.timers.first().map(|(at, _)| *at), self.closing.as_ref().and_then(Closing::deadline));
         let ending = self.ending.iter().map(|(grace_end, _)| *grace_end).min();
         let handlers = [self.failures.deadline(), self.troubles.deadline(), self.lingering.deadline(), ending];
-        [timer, grace, self.receipts.deadline()].into_iter().chain(handlers).flatten().min()
+        let next = [timer, grace, self.receipts.deadline()].into_iter().chain(handlers).flatten().min();
+        self.gates.as_ref().map_or(next, |gates| next.into_iter().chain(gates.deadline()).min())
     }
 
     /// Completes the timers that are due. Their results are sent by the next [`publish`](Self::publish).
@@ -319,6 +333,9 @@ impl Front {
     pub(crate) fn event(&mut self, engine: &mut Engine, now: Now, event: Event) {
         match event {
             Event::Done { op, result } => {
+                if let Some(gates) = self.gates.as_mut().filter(|gates| gates.awaits(op)) {
+                    return gates.on_done(engine, now, op, result);
+                }
                 if result.is_err() {
                     self.count_failed(1);
                 }
@@ -348,6 +365,7 @@ impl Front {
             Event::Unsubscribed { sub } => self.unsubscribed(sub, now.mono),
             Event::Broker(change) => {
                 self.fleet_changed = true;
+                self.gates.iter_mut().for_each(|gates| gates.on_fleet_changed(engine, now.mono));
                 self.emit(engine, now, &FleetEvent::Broker((*change).into()));
             }
             Event::Listening { listener } => {
@@ -398,7 +416,8 @@ impl Front {
     /// Whether a single delivery waits for the next [`publish`](Self::publish).
     pub(super) fn has_single_delivery(&mut self) -> bool {
         let [sub] = *self.touched else { return false };
-        self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.has_single_delivery())
+        // Gates act only at the end of a round.
+        self.gates.is_none() && self.subscribers.get_mut(sub).is_some_and(|subscriber| subscriber.has_single_delivery())
     }
 
     /// Publishes the collected results and deliveries, with one lock for all results and one per queue. Returns the

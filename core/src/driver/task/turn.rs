@@ -317,7 +317,10 @@ impl<N: Net> Driver<N> {
     fn drain(&mut self, now: Now) {
         loop {
             let output = self.engine.poll_output();
-            if !self.execute(now, output) && !self.udp.as_mut().is_some_and(|udp| udp.flush(&mut self.engine, now)) {
+            if !self.execute(now, output)
+                && !self.front.advance_gates(&mut self.engine, now)
+                && !self.udp.as_mut().is_some_and(|udp| udp.flush(&mut self.engine, now))
+            {
                 break;
             }
         }

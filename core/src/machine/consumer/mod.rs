@@ -26,6 +26,8 @@ mod crowd;
 mod dedupe;
 mod deliver;
 mod exclusive;
+#[cfg(feature = "std")]
+mod facts;
 mod fetch;
 mod flush;
 mod group_state;

@@ -114,6 +114,11 @@ impl Placement {
         self.schedule_memory_probe(broker, cx);
     }
 
+    #[cfg(feature = "std")]
+    pub(crate) fn store_id(&self, broker: BrokerId) -> Option<&str> {
+        self.brokers.get(broker).map(|state| &*state.store)
+    }
+
     pub(crate) fn on_unready(&mut self, broker: BrokerId, cx: &mut Cx<'_>) {
         self.change(broker, cx, |state| state.ready = false);
         self.homes.on_failed(broker, cx);

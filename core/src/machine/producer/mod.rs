@@ -175,6 +175,8 @@ enum Due {
     /// This many milliseconds after the broker stores the message. Keyed and list messages use this, because deducting
     /// each message's own wait for the broker would reorder messages that have the same delay.
     AfterStoring(i64),
+    /// Like `AfterStoring`, for a message that replaces the waiting one of its key.
+    Debounced(i64),
     /// A time on the broker's clock.
     At(Wall),
 }
@@ -227,6 +229,9 @@ impl Producer {
                 deadline = deadline.min(expires);
             }
             (id, due) = (attributes.id, Due::of(attributes.when, attributes.key.is_some(), cx.now.mono));
+            if let (Some(quiet), None, Some(_)) = (topic.debounce(), due, &attributes.key) {
+                due = Some(Due::Debounced(delay_ms(quiet)));
+            }
             key_hash = attributes.key.as_deref().map(fnv1a);
             extra = extra_fields(*attributes);
         }
@@ -552,7 +557,7 @@ impl Due {
         match self {
             Self::At(wall) => Arg::Text(format!("@{}", wall.0.clamp(0, LATEST_MS)).into()),
             Self::After(at) => Arg::Int(delay_ms(at.since(now))),
-            Self::AfterStoring(ms) => Arg::Int(ms),
+            Self::AfterStoring(ms) | Self::Debounced(ms) => Arg::Int(ms),
         }
     }
 }
@@ -582,7 +587,13 @@ fn schedule(topic: &str, sending: &Sending, due: Due, now: Mono) -> Eval {
         let headers = extra.headers.iter();
         args.extend(headers.flat_map(|(name, value)| [Arg::Bytes(name.clone()), Arg::Bytes(value.clone())]));
     }
-    Eval { script: Script::Schedule, keys: alloc::vec![bucket.items, bucket.bodies, bucket.index], args }
+    let mut keys = alloc::vec![bucket.items, bucket.bodies, bucket.index];
+    // A repeated send may be older than the waiting message.
+    if matches!(due, Due::Debounced(_)) && sending.ambiguous.is_none() && sending.resent_from.is_none() {
+        let key = sending.extra.as_ref().and_then(|extra| extra.key.as_deref());
+        keys.extend(key.map(|key| key::debounced(topic, MessageId::of(key))));
+    }
+    Eval { script: Script::Schedule, keys, args }
 }
 
 /// The latest time for which a message can be scheduled. The limit keeps Lua's floating-point arithmetic exact.

@@ -2,6 +2,7 @@
 //! with `--cfg tokio_unstable`.
 
 mod bugs;
+mod controls;
 mod determinism;
 mod faults;
 mod reports;

@@ -41,6 +41,14 @@ impl Commands {
         Self { flags, ..self.clone() }.flota("doctor", &[], &[&format!("--broker={address}")])
     }
 
+    /// `flota recur --forget` in backticks. That command has another flag for the fleet's name.
+    pub(super) fn forget_schedule(&self, topic: &str, name: &str) -> String {
+        let rename =
+            |flag: &String| flag.strip_prefix("--name=").map_or(flag.clone(), |of| format!("--fleet-name={of}"));
+        let commands = Self { flags: self.flags.iter().map(rename).collect(), ..self.clone() };
+        commands.flota("recur", &[topic], &[&format!("--name={name}"), "--forget"])
+    }
+
     /// `flota SUBCOMMAND NAMES FLAGS` in backticks.
     pub(super) fn flota(&self, subcommand: &str, names: &[&str], flags: &[&str]) -> String {
         let namespace = self.namespace.as_ref().map(|name| format!("--namespace={name}"));

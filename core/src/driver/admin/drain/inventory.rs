@@ -18,6 +18,8 @@ use crate::topic::retention::VersionedRetention;
 pub(super) struct Inventory {
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) queues: Queues,
+    /// The sets of cancelled jobs.
+    pub(super) marks: Vec<Key>,
     /// Other namespaces, whose keys are left out.
     pub(super) namespaces: Namespaces,
     /// The number of keys examined plus the number of `SCAN` calls: a measure of the cost of taking the inventory.
@@ -71,7 +73,8 @@ impl Inventory {
         }
         let mut queues = Queues::find(broker, &lists, &sets, prefixes).await?;
         queues.find_consumers(connections.as_deref(), now_ms);
-        Ok(Self { topics, queues, namespaces, cost: scans + (streams.len() + sets.len() + lists.len()) as u64 })
+        let marks = sets.iter().filter(|set| key::is_cancel_marks(set)).map(|set| set.as_str().into()).collect();
+        Ok(Self { topics, queues, marks, namespaces, cost: scans + (streams.len() + sets.len() + lists.len()) as u64 })
     }
 }
 

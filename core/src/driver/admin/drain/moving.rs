@@ -88,6 +88,7 @@ impl Drain {
         }
         let (store, now_ms) = (&source.store().await?, source.now_ms().await?);
         let (inventory, settings) = &self.merged_inventory(source, now_ms).await?;
+        super::tracked::copy_marks(source, &targets, &inventory.marks).await?;
         let courier = Courier::new(self, source, settings, targets);
         let budget = BUDGET.saturating_add(inventory.cost.saturating_mul(BUDGET_PER_KEY));
         let mut mover = Mover { drain: self, selection, source, store, settings, courier, budget };

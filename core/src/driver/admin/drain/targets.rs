@@ -186,7 +186,7 @@ impl Targets {
         self.patience_ms = 0;
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Target> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Target> + Clone {
         self.all.iter()
     }
 

@@ -98,7 +98,7 @@ impl Jobs {
     ) -> Result<Self, Error> {
         let pacer = bounds.pace.map(|pace| Pacer::new(pace, &origin.inbox));
         Ok(Self {
-            feed: client.feed(source, bounds.prefetch).await?,
+            feed: client.feed(source, bounds.prefetch, origin.controls.clone()).await?,
             origin,
             prefetch: bounds.prefetch,
             pacer,
@@ -112,6 +112,9 @@ impl Jobs {
         }
         let Poll::Ready(next) = self.feed.queue().poll_next(cx) else {
             self.observe_concurrency();
+            if self.origin.controls.is_some() {
+                self.feed.announce_demand();
+            }
             return Poll::Pending;
         };
         let job = next.map(|delivery| {

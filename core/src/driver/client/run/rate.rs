@@ -132,6 +132,11 @@ impl Pacer {
         Poll::Ready(())
     }
 
+    /// The messages that may start now. If there are none, the task is woken when there are.
+    pub(in crate::driver) fn poll_room(&mut self, cx: &mut Context<'_>) -> usize {
+        if self.poll_permit(cx).is_ready() { self.permits.saturating_mul(self.pace.batch) as usize } else { 0 }
+    }
+
     /// Whether the last poll or start left no permit.
     pub(in crate::driver) fn is_waiting(&self) -> bool {
         self.timer.is_some()

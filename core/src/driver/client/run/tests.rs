@@ -80,7 +80,7 @@ impl Script {
         for message in messages {
             match message {
                 Message::Subscribe { sub, queue, ticket, .. } => {
-                    let Source::Topic(sub) = *sub else { panic!("{sub:?} is of no topic") };
+                    let (Source::Topic(sub), _) = *sub else { panic!("{sub:?} is of no topic") };
                     self.in_flight = sub.in_flight;
                     self.queue = Some(queue);
                     self.complete(ticket, Completion::Subscribed);

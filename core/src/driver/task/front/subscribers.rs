@@ -6,8 +6,9 @@ use core::time::Duration;
 
 use super::Front;
 use super::closing::Closing;
+use crate::driver::controls::Controlled;
 use crate::driver::inbox::Ticket;
-use crate::driver::message::{Completion, Queue, Source};
+use crate::driver::message::{Completion, Decision, Queue, Source};
 use crate::engine::Engine;
 use crate::id::{DeliveryId, SubId};
 use crate::mutant::Mutant;
@@ -75,7 +76,7 @@ impl Front {
         &mut self,
         engine: &mut Engine,
         now: Now,
-        source: Source,
+        (source, controls): (Source, Option<Controlled>),
         prefetch: Prefetch,
         queue: Arc<Queue>,
         ticket: Ticket,
@@ -99,6 +100,9 @@ impl Front {
         queue.opened(id);
         let (name, handler_timeout) = (source.describe(), source.handler_timeout());
         self.handlers.add(id, &name, &queue, handler_timeout);
+        if let (Some(controls), Source::Topic(sub)) = (controls, &source) {
+            self.gates(engine, now.mono).add(engine, (id, sub.clone()), controls, (Arc::clone(&queue), prefetch));
+        }
         let kind = match source {
             Source::Topic(sub) if sub.order == Order::None => Kind::Topic,
             Source::Topic(_) => Kind::OrderedTopic,
@@ -148,7 +152,10 @@ impl Front {
         self.forget_trouble(sub);
         if let Some(subscriber) = self.subscribers.get_mut(sub) {
             subscriber.grace_end.get_or_insert(grace_end);
-            release(engine, now, subscriber);
+            self.gates.iter_mut().for_each(|gates| gates.leave(sub));
+            self.release_untaken(engine, now, sub);
+            // A closing client may stop the engine next.
+            self.advance_gates(engine, now);
         }
     }
 
@@ -161,6 +168,9 @@ impl Front {
             let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
             return;
         };
+        if let Some(gates) = self.gates.as_mut().filter(|gates| gates.has_gate(delivery.sub)) {
+            return gates.on_delivery(engine, delivery);
+        }
         if subscriber.deliveries.is_empty() {
             self.touched.push(delivery.sub);
         }
@@ -188,8 +198,9 @@ impl Front {
             subscriber.deliveries.remove(at);
         }
         if unpublished.is_some() || subscriber.queue.retract(delivery) {
-            let _ = engine.settle(now, delivery, UNSTARTED, false);
+            self.release(engine, now, delivery);
         }
+        self.gates.iter_mut().for_each(|gates| gates.release(engine, now, sub, Some(delivery)));
     }
 
     pub(super) fn unsubscribed(&mut self, sub: SubId, now: Mono) {
@@ -210,6 +221,7 @@ impl Front {
         }
         self.ending.swap_remove(at);
         self.lingering.remove_all_of(sub);
+        self.gates.iter_mut().for_each(|gates| gates.remove(sub));
         if let Some(subscriber) = self.subscribers.remove(sub) {
             subscriber.queue.end();
             for ticket in subscriber.tickets {
@@ -217,12 +229,18 @@ impl Front {
             }
         }
     }
-}
 
-/// Releases the deliveries that the application has not yet taken.
-pub(super) fn release(engine: &mut Engine, now: Now, subscriber: &mut Subscriber) {
-    let unpublished = mem::take(&mut subscriber.deliveries);
-    for delivery in subscriber.queue.reclaim().into_iter().chain(unpublished) {
-        let _ = engine.settle(now, delivery.delivery, UNSTARTED, false);
+    /// Releases the deliveries that the application has not yet taken.
+    pub(super) fn release_untaken(&mut self, engine: &mut Engine, now: Now, sub: SubId) {
+        let Some(subscriber) = self.subscribers.get_mut(sub) else { return };
+        let unpublished = mem::take(&mut subscriber.deliveries);
+        for delivery in subscriber.queue.reclaim().into_iter().chain(unpublished) {
+            self.release(engine, now, delivery.delivery);
+        }
+        self.gates.iter_mut().for_each(|gates| gates.release(engine, now, sub, None));
+    }
+
+    fn release(&mut self, engine: &mut Engine, now: Now, delivery: DeliveryId) {
+        let _ = self.settle(engine, now, (delivery, Decision::Verdict(UNSTARTED)), true, false);
     }
 }

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::Front;
 use super::brake::{Brake, Pauses};
-use super::subscribers::{Kind, release};
+use super::subscribers::Kind;
 use crate::diagnostic::Diagnostic;
 use crate::driver::health::HealthStatus;
 use crate::driver::inbox::Ticket;
@@ -173,8 +173,8 @@ impl Front {
         engine.throttle(now, sub, throttle);
         if throttle.most > 0 {
             trouble.waiting.drain(..).for_each(|ticket| self.completions.push(ticket, Completion::Resumed));
-        } else if let Some(subscriber) = self.subscribers.get_mut(sub).filter(|of| of.kind() != Kind::OrderedTopic) {
-            release(engine, now, subscriber);
+        } else if self.subscribers.get_mut(sub).is_some_and(|of| of.kind() != Kind::OrderedTopic) {
+            self.release_untaken(engine, now, sub);
         }
     }
 

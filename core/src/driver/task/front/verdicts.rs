@@ -27,17 +27,18 @@ impl Front {
     ) {
         // Most receipts are dropped immediately. Without a receipt, the settlement can be batched with others.
         let ticket = ticket.filter(|ticket| !self.inbox.free_abandoned(*ticket));
+        let has_returned = in_runner.is_none();
         if let Some(source) = in_runner {
             self.on_handler_decided(engine, now.mono, delivery, &source);
         }
         let decision = self.review(engine, now, delivery, decision);
         let Some(ticket) = ticket else {
-            let _ = self.settle(engine, now, delivery, decision, false);
+            let _ = self.settle(engine, now, (delivery, decision), has_returned, false);
             return;
         };
         let target = Target::new(engine.origin(delivery).and_then(|(_, broker)| broker), &decision);
         let (waits, completion) = (!self.receipts.is_stalled(target), decision.completion());
-        match self.settle(engine, now, delivery, decision, waits) {
+        match self.settle(engine, now, (delivery, decision), has_returned, waits) {
             Ok(()) if waits => {
                 self.receipts.insert(delivery, target, (ticket, completion), now.mono + engine.response_timeout())
             }
@@ -77,22 +78,26 @@ impl Front {
             }
             let decision = self.review(engine, now, delivery, Decision::Verdict(verdict));
             // Stale means that the handler has settled the message, or that the grace period has ended.
-            let _ = self.settle(engine, now, delivery, decision, false);
+            let _ = self.settle(engine, now, (delivery, decision), true, false);
             if let Some((sub, _)) = lingered {
                 self.end_if_finished(sub, now.mono);
             }
         }
     }
 
+    /// Passes a decision to the engine. `has_returned` says that no handler has the delivery any more.
     #[inline]
-    fn settle(
+    pub(super) fn settle(
         &mut self,
         engine: &mut Engine,
         now: Now,
-        delivery: DeliveryId,
-        decision: Decision,
+        (delivery, mut decision): (DeliveryId, Decision),
+        has_returned: bool,
         tell: bool,
     ) -> Result<(), Stale> {
+        if let Some(gates) = &mut self.gates {
+            decision = gates.settle(delivery, decision, has_returned);
+        }
         match decision {
             Decision::Verdict(verdict) => {
                 self.handlers.on_verdict(engine, delivery, &verdict);

@@ -336,7 +336,8 @@ fn a_partial_reply_does_not_keep_a_dead_connection_open() {
 /// One subscription whose read is out, and a message for it that arrives alone.
 fn delivered_alone(meanwhile: impl FnOnce(&Client)) -> (Bench, Client) {
     let (mut bench, client) = ready();
-    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64)));
+    let mut fed =
+        Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64), None));
     assert!(poll(&mut fed).is_pending());
     bench.settle();
     let Poll::Ready(Ok(feed)) = poll(&mut fed) else { panic!("not subscribed") };
@@ -385,7 +386,8 @@ fn a_dropped_driver_resolves_every_waiter() {
     let (mut bench, client) = bench(Config::brokers(["10.0.0.1:6379"]).unwrap());
     let mut events = client.events();
     let mut taken = sending(&client, Policy::AtLeastOnce);
-    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64)));
+    let mut fed =
+        Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64), None));
     assert!(poll(&mut fed).is_pending());
     // The first one yields.
     assert!(bench.turn().is_pending() && bench.turn().is_pending());
@@ -464,7 +466,8 @@ fn undelivered_messages_are_released_when_a_subscription_ends() {
     let (mut bench, client) = ready();
     let command_wire = bench.wire();
     bench.entries = ["1-1", "1-2", "1-3"].into();
-    let mut fed = Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64)));
+    let mut fed =
+        Box::pin(client.feed(Sub::new(TopicSpec::new("t", 1).unwrap(), "g"), crate::op::Prefetch::eager(64), None));
     assert!(poll(&mut fed).is_pending());
     bench.settle();
     let Poll::Ready(Ok(feed)) = poll(&mut fed) else { panic!("not subscribed") };

@@ -1,0 +1,61 @@
+//! Copying the cancel marks and the records of tracked jobs.
+//!
+//! A consumer looks for a mark on the broker of its message, so every target gets the marks before it gets messages. Lookups
+//! read every broker, so one target is enough for a record.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::slice::from_ref;
+
+use bytes::Bytes;
+
+use super::Broker;
+use super::targets::Targets;
+use crate::driver::admin::{PAGE, PAGE_BYTES, lua, parse, word, words};
+use crate::driver::client::Error;
+use crate::driver::controls::EXPIRING;
+use crate::key::{self, Key};
+use crate::reply::{Reply, View};
+
+pub(super) async fn copy_marks(source: &Broker, targets: &Targets, sets: &[Key]) -> Result<(), Error> {
+    for set in sets {
+        let (marks, now_ms) = (source.expiring(set).await?, source.now_ms().await?);
+        for page in marks.chunks(PAGE) {
+            let args = page.iter().flat_map(|(mark, expiry)| [word(mark), word(expiry.saturating_sub(now_ms).max(1))]);
+            let call = EXPIRING.call(from_ref(set), args);
+            for target in targets.iter() {
+                target.broker.read(call.command(false), parse::any).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn copy_records(source: &Broker, targets: &Targets) -> Result<(), Error> {
+    let (mut cursor, mut turns) = (String::from("0"), targets.iter().cycle());
+    // The cursor visits every key once.
+    loop {
+        let keys;
+        let scan = words(["SCAN", &cursor, "MATCH", key::JOBS, "COUNT", "1000", "TYPE", "hash"]);
+        (cursor, keys) = source.read(scan, parse::scan).await?;
+        let mut keys: Vec<Key> = keys.into_iter().map(Key::from).collect();
+        while let Some(target) = turns.next().filter(|_| !keys.is_empty()) {
+            let get = lua(include_str!("../scripts/records_get.lua"), &keys, [word(PAGE_BYTES)]);
+            let hashes = source.read(get, hashes).await?;
+            let (mut names, mut args) = (Vec::new(), alloc::vec![word(target.offset_ms)]);
+            for (key, values) in keys.drain(..hashes.len().min(keys.len())).zip(hashes) {
+                names.extend(core::iter::repeat_n(key, values.len() / 2));
+                args.extend(values);
+            }
+            target.broker.read(lua(include_str!("../scripts/records_put.lua"), &names, args), parse::any).await?;
+        }
+        if cursor == "0" {
+            return Ok(());
+        }
+    }
+}
+
+fn hashes(reply: &Reply) -> Option<Vec<Vec<Bytes>>> {
+    let values = |hash: View<'_>| hash.items()?.map(View::slice).collect();
+    reply.view().items()?.map(values).collect::<Option<Vec<_>>>().filter(|hashes| !hashes.is_empty())
+}

@@ -1,0 +1,68 @@
+//! The settings of a group that hold messages back or follow them: limits, pools and tracking.
+
+use core::time::Duration;
+
+use super::{Capacity, Group, Topic};
+use crate::driver::controls::{InvalidSetting, Limit, Pool};
+
+impl Group {
+    /// Applies a [`Limit`] that all workers share. With several, a message starts when all of them allow it.
+    ///
+    /// Waiting for a limit does not count towards `handler_timeout`, and uses no attempt even if the process crashes. A consumer
+    /// fetches little more than it may start, and leaves the backlog to others. Consumers of releases without limits ignore it.
+    ///
+    /// # Errors
+    ///
+    /// If the limit's name or numbers are invalid, or the group already has a limit of that name.
+    pub fn limit(mut self, limit: Limit) -> Result<Self, InvalidSetting> {
+        self.controls.add_limit(limit)?;
+        Ok(self)
+    }
+
+    /// Takes the handler slots of this consumer from a [`Pool`]. A higher `weight` gives it a higher priority there.
+    ///
+    /// The default [`concurrency`](Self::concurrency) becomes the size of the pool. Waiting for a slot does not count towards
+    /// `handler_timeout`, and uses no attempt even if the process crashes.
+    ///
+    /// # Errors
+    ///
+    /// If `weight` is 0, or a group of another client uses the pool.
+    pub fn pool(mut self, pool: &Pool, weight: u32) -> Result<Self, InvalidSetting> {
+        self.controls.join(pool, weight, self.topic.client().inbox())?;
+        Ok(self)
+    }
+
+    /// Records the [status](Self::status) of each job for `keep` after its last change, and obeys [`Topic::cancel`]. `keep` is
+    /// at least 5 s and at most a year. Default: off.
+    ///
+    /// The consumer writes a record to the message's broker before the handler starts, every second while it runs, and before
+    /// the settlement. A record is as durable as a plain message, and a drain moves it. A full broker drops records with the
+    /// warning `job_not_recorded`, once they exceed `maxmemory` by the larger of 4 MiB and 5%. Entries of other programs are
+    /// tracked only if their field `id` is a UUID.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use flota_core::driver::{Client, HandlerResult, Job};
+    /// async fn render(job: Job) -> HandlerResult {
+    ///     job.progress(40);
+    ///     Ok(job.set_result("https://example.com/7.pdf")?)
+    /// }
+    ///
+    /// # async fn example(client: Client) -> HandlerResult {
+    /// client.topic("exports").group("render").track(Duration::from_secs(3600)).run(render).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn track(mut self, keep: Duration) -> Self {
+        self.controls.track(keep);
+        self
+    }
+
+    pub(super) fn pooled_capacity(&self) -> Capacity {
+        Capacity { concurrency: self.capacity.concurrency.or(self.controls.pool().map(Pool::size)), ..self.capacity }
+    }
+
+    pub(in crate::driver) fn names(&self) -> (&Topic, &str) {
+        (&self.topic, &self.name)
+    }
+}

@@ -1,0 +1,210 @@
+//! The messages that a gate has passed to the application, until their handlers return.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::Source;
+use super::io::{GateTag, Io, Tag};
+use super::tracking::{self, BATCH, FinalRecords, MAX_TEXT, REFRESH, Record};
+use crate::diagnostic::Diagnostic;
+use crate::driver::message::{Decision, Queue};
+use crate::id::{BrokerId, DeliveryId};
+use crate::name::MessageId;
+use crate::op::Verdict;
+use crate::output::Delivery;
+use crate::sync::Arc;
+use crate::time::Mono;
+
+pub(super) const UNSTARTED: Verdict = Verdict::Release { started: false };
+
+/// What a handler reports about its job.
+#[derive(Debug)]
+pub(crate) enum Note {
+    Progress(u8),
+    Result(Bytes),
+}
+
+/// Why a handler is asked to stop. A cancellation takes precedence.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Interruption {
+    PermitLost,
+    Cancelled,
+}
+
+struct Job {
+    /// `None` unless the job is tracked.
+    id: Option<MessageId>,
+    broker: BrokerId,
+    attempt: u32,
+    progress: Option<u8>,
+    result: Bytes,
+    interruption: Option<Interruption>,
+    /// The handler has settled the message and is still running.
+    is_settled: bool,
+}
+
+pub(super) struct Admitted {
+    source: Arc<Source>,
+    queue: Arc<Queue>,
+    jobs: BTreeMap<DeliveryId, Job>,
+    refresh_at: Option<Mono>,
+}
+
+impl Job {
+    fn record(&self, source: &Arc<Source>, state: &'static str, text: Bytes) -> Option<Record> {
+        let (id, source) = (self.id.filter(|_| !self.is_settled)?, Arc::clone(source));
+        Some(Record { source, broker: self.broker, id, state, attempt: self.attempt, progress: self.progress, text })
+    }
+
+    /// The state and the text that a decision leaves in the record.
+    fn outcome(&self, decision: &Decision, max_deliveries: u32) -> (&'static str, Bytes) {
+        let text = |reason: &str| Bytes::copy_from_slice(&reason.as_bytes()[..reason.len().min(MAX_TEXT)]);
+        match decision {
+            Decision::Verdict(Verdict::Done | Verdict::Answer(_)) => ("done", self.result.clone()),
+            Decision::Verdict(Verdict::Reject { reason }) => ("dead", text(reason)),
+            Decision::Verdict(Verdict::Retry { reason, .. }) if self.attempt >= max_deliveries => {
+                ("dead", text(reason))
+            }
+            Decision::Verdict(Verdict::Retry { reason, .. })
+            | Decision::Waive(Verdict::Retry { reason, .. })
+            | Decision::Pause(reason) => ("retrying", text(reason)),
+            _ => ("retrying", Bytes::new()),
+        }
+    }
+}
+
+impl Admitted {
+    pub(super) fn new(source: &Arc<Source>, queue: &Arc<Queue>) -> Self {
+        Self { source: Arc::clone(source), queue: Arc::clone(queue), jobs: BTreeMap::new(), refresh_at: None }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.jobs.len()
+    }
+
+    pub(super) fn contains(&self, delivery: DeliveryId) -> bool {
+        self.jobs.contains_key(&delivery)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.refresh_at
+    }
+
+    /// Passes messages to the application.
+    pub(super) fn admit(&mut self, mut deliveries: Vec<Delivery>, now: Mono) {
+        for delivery in &deliveries {
+            let id = self.source.tracked_id(delivery);
+            if id.is_some() {
+                self.refresh_at.get_or_insert(now + REFRESH);
+            }
+            let (broker, attempt, result) = (delivery.broker, delivery.attempt, Bytes::new());
+            let job = Job { id, broker, attempt, progress: None, result, interruption: None, is_settled: false };
+            self.jobs.insert(delivery.delivery, job);
+        }
+        self.queue.push(&mut deliveries, &mut Vec::new());
+    }
+
+    pub(super) fn note(&mut self, delivery: DeliveryId, note: Note) {
+        let Some(job) = self.jobs.get_mut(&delivery) else { return };
+        match note {
+            Note::Progress(percent) => job.progress = Some(percent),
+            Note::Result(result) => job.result = result,
+        }
+    }
+
+    /// Records a decision, and returns the one to give to the engine. The job keeps its place until it `has_returned`.
+    pub(super) fn settle(
+        &mut self,
+        delivery: DeliveryId,
+        decision: Decision,
+        has_returned: bool,
+        records: &mut FinalRecords,
+    ) -> Decision {
+        let Some(job) = self.jobs.get_mut(&delivery) else { return decision };
+        let interruption = job.interruption.filter(|_| !matches!(decision, Decision::Verdict(Verdict::Done)));
+        let (decision, (state, text)) = match interruption {
+            Some(Interruption::Cancelled) => (Decision::Verdict(Verdict::Done), ("cancelled", Bytes::new())),
+            Some(Interruption::PermitLost) => (Decision::Verdict(UNSTARTED), ("retrying", Bytes::new())),
+            None => {
+                let outcome = job.id.map(|_| job.outcome(&decision, self.source.spec.max_deliveries));
+                (decision, outcome.unwrap_or_default())
+            }
+        };
+        job.record(&self.source, state, text).into_iter().for_each(|record| records.push(record));
+        job.is_settled = true;
+        if has_returned {
+            self.jobs.remove(&delivery);
+            self.source.signals.forget(delivery);
+        }
+        decision
+    }
+
+    /// Asks a handler to stop. Returns `false` if it has been asked before, or has returned.
+    fn interrupt(
+        &mut self,
+        delivery: DeliveryId,
+        why: Interruption,
+        records: &mut FinalRecords,
+        io: &mut Io<'_>,
+    ) -> bool {
+        let Some(job) = self.jobs.get_mut(&delivery).filter(|job| job.interruption < Some(why)) else { return false };
+        job.interruption = Some(why);
+        self.source.signals.interrupt(delivery);
+        if self.queue.interrupt(delivery)
+            && let Decision::Verdict(verdict) = self.settle(delivery, Decision::Verdict(UNSTARTED), true, records)
+        {
+            let _ = io.engine.settle(io.now, delivery, verdict, false);
+        }
+        true
+    }
+
+    /// Stops all handlers, because their permits of the limit `name` have expired.
+    pub(super) fn on_permits_lost(&mut self, name: &str, records: &mut FinalRecords, io: &mut Io<'_>) {
+        let all: Vec<DeliveryId> = self.jobs.keys().copied().collect();
+        let count = all.into_iter().filter(|job| self.interrupt(*job, Interruption::PermitLost, records, io)).count();
+        if count > 0 {
+            let message = format!("no broker has renewed the permits of the limit {name}; handlers cancelled: {count}");
+            io.report(Diagnostic::warning("permit_lost", message).with_remedy("their messages are delivered again"));
+        }
+    }
+
+    pub(super) fn on_cancelled(&mut self, delivery: DeliveryId, records: &mut FinalRecords, io: &mut Io<'_>) {
+        let id = self.jobs.get(&delivery).filter(|job| !job.is_settled).and_then(|job| job.id);
+        if let Some(id) = id.filter(|_| self.interrupt(delivery, Interruption::Cancelled, records, io)) {
+            io.report(self.source.cancelled(id, "its handler is stopped"));
+        }
+    }
+
+    /// Writes the records of the running jobs again, once a second.
+    pub(super) fn refresh(&mut self, io: &mut Io<'_>) {
+        if self.refresh_at.take_if(|at| *at <= io.now.mono).is_none() {
+            return;
+        }
+        let mut by_broker: BTreeMap<BrokerId, Vec<(DeliveryId, Record)>> = BTreeMap::new();
+        for (delivery, job) in &self.jobs {
+            if let Some(record) = job.record(&self.source, "running", Bytes::new()) {
+                by_broker.entry(job.broker).or_default().push((*delivery, record));
+                self.refresh_at = Some(io.now.mono + REFRESH);
+            }
+        }
+        for mut jobs in by_broker.into_values() {
+            while !jobs.is_empty() {
+                let (deliveries, records): (Vec<_>, Vec<_>) = jobs.drain(..jobs.len().min(BATCH)).unzip();
+                let tag = || Tag::Gate(self.source.sub, GateTag::Refresh(deliveries.clone()));
+                tracking::ask_for_marks(&records, tag, io);
+                // Without a broker, the next refresh tries again.
+                let _ = tracking::write(records, |_| tag(), io);
+            }
+        }
+    }
+
+    /// Forgets the jobs whose grace period has ended. The engine has released their messages.
+    pub(super) fn abandon(&mut self, records: &mut FinalRecords) {
+        for job in core::mem::take(&mut self.jobs).into_values() {
+            job.record(&self.source, "retrying", Bytes::new()).into_iter().for_each(|record| records.push(record));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! What the parts of the job controls use to reach the engine, the brokers and the operator.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::pair::RecordBrokers;
+use super::script::{Calls, ScriptCall};
+use super::tracking::Record;
+use crate::diagnostic::Diagnostic;
+use crate::driver::inbox::Ticket;
+use crate::engine::Engine;
+use crate::id::{BrokerId, DeliveryId, SubId};
+use crate::rng::Rng;
+use crate::time::{Mono, Now};
+
+/// The shortest time between two warnings with one code.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
+
+/// The sender of a script.
+pub(super) enum Tag {
+    /// The reply is not needed.
+    None,
+    /// A handle, which awaits the reply.
+    Handle(Ticket),
+    Gate(SubId, GateTag),
+    /// The final records of jobs, which outlive their subscription.
+    Records(Vec<Record>),
+}
+
+pub(super) enum GateTag {
+    /// One request of a round, by the round's number and the request's position.
+    Round(u64, usize),
+    /// A renewal of the permits of the limit at this position.
+    Renewal(usize),
+    /// The delivery counts of a start check, by its number.
+    Counts(u64),
+    /// The records of a start check.
+    Start(u64),
+    /// The cancel marks of a start check, on a second broker.
+    Marks(u64),
+    /// The records or the cancel marks of these running jobs.
+    Refresh(Vec<DeliveryId>),
+}
+
+/// Diagnostics on their way to the reporter.
+#[derive(Default)]
+pub(super) struct Reports {
+    queued: Vec<Diagnostic>,
+    quiet_until: BTreeMap<&'static str, Mono>,
+}
+
+impl Reports {
+    pub(super) fn take(&mut self) -> Vec<Diagnostic> {
+        core::mem::take(&mut self.queued)
+    }
+}
+
+pub(super) struct Io<'a> {
+    pub(super) engine: &'a mut Engine,
+    pub(super) now: Now,
+    pub(super) brokers: &'a RecordBrokers,
+    /// Whether record pairs may have changed since the last pass.
+    pub(super) has_fleet_changed: bool,
+    pub(super) calls: &'a mut Calls<Tag>,
+    pub(super) rng: &'a mut Rng,
+    pub(super) reports: &'a mut Reports,
+}
+
+impl Io<'_> {
+    pub(super) fn send(&mut self, broker: BrokerId, call: ScriptCall, tag: Tag) {
+        self.calls.send(self.engine, self.now, broker, call, tag);
+    }
+
+    pub(super) fn jitter(&mut self, [least, most]: [Duration; 2]) -> Duration {
+        self.rng.duration(least, most)
+    }
+
+    pub(super) fn report(&mut self, diagnostic: Diagnostic) {
+        self.reports.queued.push(diagnostic);
+    }
+
+    /// Reports a warning, unless one with its code was reported lately.
+    pub(super) fn warn(&mut self, warning: Diagnostic) {
+        let quiet_until = self.reports.quiet_until.entry(warning.code()).or_insert(Mono(0));
+        if *quiet_until <= self.now.mono {
+            *quiet_until = self.now.mono + WARNING_PAUSE;
+            self.report(warning);
+        }
+    }
+}

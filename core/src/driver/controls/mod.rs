@@ -1,0 +1,162 @@
+//! Job controls: shared limits, pools, tracking and recurring jobs. They need no coordinator and no part of the engine.
+//!
+//! A subscription that uses a limit, a pool or tracking gets a [gate](gate) in the driver, between the engine's deliveries
+//! and the application's queue. Others bypass this module. [`recur`] runs in the application's task.
+
+mod admitted;
+mod checks;
+mod gate;
+mod gates;
+mod io;
+mod limit;
+mod limiter;
+mod pair;
+mod permits;
+mod pool;
+mod presence;
+mod recur;
+mod schedule;
+mod script;
+mod signals;
+mod tokens;
+mod tracking;
+mod waiting;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+pub(crate) use admitted::Note;
+pub(in crate::driver) use gates::Gates;
+pub(crate) use gates::Request;
+pub use limit::Limit;
+pub(in crate::driver) use pair::DISCOVERY;
+pub(crate) use pair::Pair;
+pub use pool::Pool;
+pub(in crate::driver) use presence::Registration;
+pub use recur::Recurring;
+pub use schedule::Schedule;
+pub(crate) use script::Fault;
+pub(in crate::driver) use script::{EXPIRING, word};
+use signals::Signals;
+pub(in crate::driver) use tracking::MAX_TEXT;
+
+use super::message::Mailbox;
+use crate::diagnostic::Diagnostic;
+use crate::id::SubId;
+use crate::name::MessageId;
+use crate::op::Sub;
+use crate::output::Delivery;
+use crate::sync::Arc;
+
+/// The range of the time for which records are kept.
+const TRACKING: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(366 * 86_400)];
+
+/// The error of an invalid [`Limit`], [`Pool`] or [`Schedule`]. Its text names the value and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InvalidSetting(String);
+
+impl fmt::Display for InvalidSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl core::error::Error for InvalidSetting {}
+
+/// The controls that a [`Group`](super::Group) asks for.
+#[derive(Clone, Debug, Default)]
+pub(in crate::driver) struct Settings {
+    limits: Vec<Limit>,
+    pool: Option<(Pool, u32)>,
+    track: Option<Duration>,
+}
+
+impl Settings {
+    pub(in crate::driver) fn add_limit(&mut self, limit: Limit) -> Result<(), InvalidSetting> {
+        limit.check()?;
+        if self.limits.iter().any(|other| other.name() == limit.name()) {
+            return Err(InvalidSetting(format!("the group already has the limit {}; use another name", limit.name())));
+        }
+        self.limits.push(limit);
+        // Consumers that take permits in different orders could block one another.
+        self.limits.sort_by(|a, b| a.name().cmp(b.name()));
+        Ok(())
+    }
+
+    pub(in crate::driver) fn join(
+        &mut self,
+        pool: &Pool,
+        weight: u32,
+        inbox: &Arc<Mailbox>,
+    ) -> Result<(), InvalidSetting> {
+        if weight == 0 {
+            return Err(InvalidSetting("invalid weight 0: use at least 1".into()));
+        }
+        pool.bind(inbox)?;
+        self.pool = Some((pool.clone(), weight));
+        Ok(())
+    }
+
+    pub(in crate::driver) fn track(&mut self, keep: Duration) {
+        self.track = Some(keep.clamp(TRACKING[0], TRACKING[1]));
+    }
+
+    pub(in crate::driver) fn pool(&self) -> Option<&Pool> {
+        self.pool.as_ref().map(|(pool, _)| pool)
+    }
+
+    /// The controls of a new subscription, if it has any.
+    pub(in crate::driver) fn open(&self) -> Option<Controlled> {
+        let is_used = !self.limits.is_empty() || self.pool.is_some() || self.track.is_some();
+        is_used.then(|| Controlled { settings: Arc::new(self.clone()), signals: Arc::new(Signals::new()) })
+    }
+}
+
+/// The controls of one subscription, which its handles share with its gate.
+#[derive(Clone, Debug)]
+pub(crate) struct Controlled {
+    settings: Arc<Settings>,
+    signals: Arc<Signals>,
+}
+
+impl Controlled {
+    pub(in crate::driver) fn signals(&self) -> &Signals {
+        &self.signals
+    }
+
+    pub(in crate::driver) fn is_tracked(&self) -> bool {
+        self.settings.track.is_some()
+    }
+}
+
+/// The fixed facts of a subscription that has a gate.
+struct Source {
+    sub: SubId,
+    spec: Sub,
+    consumer: Arc<str>,
+    settings: Arc<Settings>,
+    signals: Arc<Signals>,
+}
+
+impl Source {
+    fn topic(&self) -> &str {
+        self.spec.topic.name()
+    }
+
+    fn group(&self) -> &str {
+        &self.spec.group
+    }
+
+    /// The id of a message's record. Another program's entry may have none.
+    fn tracked_id(&self, delivery: &Delivery) -> Option<MessageId> {
+        self.settings.track.and_then(|_| MessageId::parse(delivery.id()))
+    }
+
+    fn cancelled(&self, id: MessageId, effect: &str) -> Diagnostic {
+        let (topic, group) = (self.topic(), self.group());
+        Diagnostic::info("job_cancelled", format!("job {id} of {topic} was cancelled: in group {group}, {effect}"))
+    }
+}

@@ -1,0 +1,95 @@
+//! The *record pair* of a name: the two brokers that hold its state, such as a limit's permits.
+//!
+//! They are the ready brokers with the highest rendezvous weights for the name. A grant needs both, and they are asked in
+//! order. Two views of the fleet that differ by one broker share a record broker, which therefore sees every grant.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use smallvec::SmallVec;
+
+use crate::engine::Engine;
+use crate::id::BrokerId;
+use crate::name::{fnv1a, weigh};
+use crate::time::Mono;
+
+/// How long a new client needs to hear every broker, at the default announcement interval of one second.
+pub(in crate::driver) const DISCOVERY: Duration = Duration::from_millis(1_200);
+
+/// How long a store that has become unavailable still counts as a record broker, while others are ready.
+const MISSED: Duration = Duration::from_secs(15);
+
+/// Up to two brokers, first choice first.
+pub(crate) type Pair = SmallVec<[BrokerId; 2]>;
+
+/// The brokers that can hold records.
+#[derive(Default)]
+pub(super) struct RecordBrokers {
+    /// The hash of each store id, and its broker.
+    stores: Vec<(u64, BrokerId)>,
+    /// The stores that were ready earlier, and until when they count.
+    missing: BTreeMap<u64, Mono>,
+    /// From when the client's view of the fleet is complete enough to choose a pair. `None` while brokers are connecting.
+    known_at: Option<Mono>,
+}
+
+impl RecordBrokers {
+    pub(super) fn update(&mut self, engine: &Engine, now: Mono) {
+        let ready = |leaving| engine.fleet().filter(move |broker| broker.ready && broker.leaving == leaving);
+        // Processes stop reading a departed broker at different times, and new ones never learn of it.
+        let brokers = ready(ready(false).next().is_none());
+        self.missing.extend(self.stores.iter().map(|(store, _)| (*store, Mono::NEVER)));
+        self.stores = brokers.map(|broker| (engine.store_hash(&broker), broker.id)).collect();
+        // Two primaries of one store are one broker.
+        self.stores.sort_unstable();
+        self.stores.dedup_by_key(|(store, _)| *store);
+        self.missing.retain(|store, until| now < *until && self.stores.iter().all(|(ready, _)| ready != store));
+        for until in self.missing.values_mut() {
+            *until = if self.stores.is_empty() { Mono::NEVER } else { (now + MISSED).min(*until) };
+        }
+        if !self.is_known(now) {
+            let is_connecting = engine.fleet().any(|of| !of.ready && !of.leaving && of.unready.is_none());
+            let first_announced = engine.fleet().filter(|of| !of.is_static).map(|of| of.joined).min();
+            self.known_at = (!is_connecting && !self.stores.is_empty())
+                .then(|| first_announced.map_or(now, |joined| joined + DISCOVERY));
+        }
+    }
+
+    /// Whether a new client has heard and tried every broker. It stays true.
+    pub(super) fn is_known(&self, now: Mono) -> bool {
+        self.known_at.is_some_and(|at| at <= now)
+    }
+
+    pub(super) fn known_at(&self) -> Option<Mono> {
+        self.known_at
+    }
+
+    pub(super) fn pair(&self, name: &str) -> Pair {
+        let name = fnv1a(name.as_bytes());
+        let weighted = || self.stores.iter().map(|(store, broker)| (weigh(*store, name), *broker));
+        let first = weighted().max();
+        let second = weighted().filter(|other| Some(*other) != first).max();
+        first.into_iter().chain(second).map(|(_, broker)| broker).collect()
+    }
+
+    /// The pair that may grant something. It is empty if both of the name's usual brokers have just gone missing: after an
+    /// outage, brokers reconnect one by one, and the first may have no record.
+    pub(super) fn granting_pair(&self, name: &str, now: Mono) -> Pair {
+        let hash = fnv1a(name.as_bytes());
+        let best = self.stores.iter().map(|(store, _)| weigh(*store, hash)).max();
+        let better = self.missing.iter().filter(|(store, until)| now < **until && Some(weigh(**store, hash)) > best);
+        if better.count() < 2 { self.pair(name) } else { Pair::new() }
+    }
+
+    /// The broker that follows `broker` in a ring of all ready ones.
+    pub(super) fn next_to(&self, broker: BrokerId) -> Option<BrokerId> {
+        let at = self.stores.iter().position(|(_, of)| *of == broker)?;
+        self.stores.get((at + 1) % self.stores.len()).map(|(_, next)| *next).filter(|next| *next != broker)
+    }
+
+    /// `broker` if it is ready, and otherwise any other.
+    pub(super) fn or_other(&self, engine: &Engine, broker: BrokerId) -> Option<BrokerId> {
+        if engine.is_ready(broker) { Some(broker) } else { self.stores.first().map(|(_, broker)| *broker) }
+    }
+}

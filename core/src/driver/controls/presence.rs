@@ -1,0 +1,88 @@
+//! Registers the limits and the tracking of each consumer, so that an operator can learn of consumers that disagree.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::Source;
+use super::io::{Io, Tag};
+use super::script::{EXPIRING, ScriptCall, word};
+use crate::id::BrokerId;
+use crate::key;
+use crate::time::Mono;
+
+const LIFETIME: Duration = Duration::from_secs(30);
+const RENEWAL: Duration = Duration::from_secs(10);
+
+/// One member of [`key::CONTROLS`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::driver) struct Registration {
+    pub(in crate::driver) topic: String,
+    pub(in crate::driver) group: String,
+    pub(in crate::driver) consumer: String,
+    /// The name and the numbers of a limit, or `None` for tracking.
+    pub(in crate::driver) limit: Option<(String, String)>,
+}
+
+impl Registration {
+    pub(in crate::driver) fn parse(member: &str) -> Option<Self> {
+        let mut words = member.splitn(6, ' ').map(String::from);
+        let (topic, group, consumer) = (words.next()?, words.next()?, words.next()?);
+        let limit = match words.next()?.as_str() {
+            "track" => None,
+            "limit" => Some((words.next()?, words.next()?)),
+            _ => return None,
+        };
+        Some(Self { topic, group, consumer, limit })
+    }
+}
+
+/// The registrations of one consumer.
+pub(super) struct Presence {
+    members: Vec<String>,
+    brokers: BTreeSet<BrokerId>,
+    renew_at: Mono,
+}
+
+impl Presence {
+    pub(super) fn new(source: &Source) -> Self {
+        let limits = source.settings.limits.iter().map(|limit| format!("limit {} {}", limit.name(), limit.describe()));
+        let settings = limits.chain(source.settings.track.map(|_| "track".into()));
+        let members =
+            settings.map(|setting| format!("{} {} {} {setting}", source.topic(), source.group(), source.consumer));
+        Self { members: members.collect(), brokers: BTreeSet::new(), renew_at: Mono(0) }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        (!self.members.is_empty()).then_some(self.renew_at)
+    }
+
+    pub(super) fn renew(&mut self, io: &mut Io<'_>) {
+        if self.deadline().is_some_and(|at| at <= io.now.mono || io.has_fleet_changed) {
+            self.renew_at = io.now.mono + RENEWAL;
+            let pair = io.brokers.pair(key::CONTROLS);
+            self.brokers.retain(|broker| io.engine.is_ready(*broker));
+            for broker in &self.brokers {
+                if !pair.contains(broker) {
+                    io.send(*broker, self.call(Duration::ZERO), Tag::None);
+                }
+            }
+            pair.iter().for_each(|broker| io.send(*broker, self.call(LIFETIME), Tag::None));
+            self.brokers = pair.into_iter().collect();
+        }
+    }
+
+    pub(super) fn remove(&mut self, io: &mut Io<'_>) {
+        for broker in core::mem::take(&mut self.brokers) {
+            io.send(broker, self.call(Duration::ZERO), Tag::None);
+        }
+        self.members.clear();
+    }
+
+    fn call(&self, lifetime: Duration) -> ScriptCall {
+        let args = self.members.iter().flat_map(|member| [word(member), word(lifetime.as_millis())]);
+        EXPIRING.call(&[key::CONTROLS.into()], args)
+    }
+}

@@ -1,0 +1,152 @@
+//! Lua scripts outside the closed [`Script`](crate::script::Script) enum, which the driver sends with `EVALSHA`.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::fmt;
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+
+use crate::command::Command;
+use crate::engine::Engine;
+use crate::id::{BrokerId, OpId};
+use crate::key::Key;
+use crate::op::{Call, OpError, Outcome};
+use crate::reply::{ErrorClass, Reply};
+use crate::send::Refused;
+use crate::time::{Mono, Now};
+
+/// A script. Declare it as a `static`, so that its digest is computed once.
+pub(in crate::driver) struct Lua {
+    text: &'static str,
+    sha1: OnceLock<alloc::string::String>,
+}
+
+/// Maintains a sorted set whose scores are expiry times.
+pub(in crate::driver) static EXPIRING: Lua = Lua::new(include_str!("scripts/expiring.lua"));
+
+impl Lua {
+    pub(super) const fn new(text: &'static str) -> Self {
+        Self { text, sha1: OnceLock::new() }
+    }
+
+    pub(in crate::driver) fn call(&'static self, keys: &[Key], args: impl IntoIterator<Item = Bytes>) -> ScriptCall {
+        let keys_words = keys.iter().map(|key| Bytes::copy_from_slice(key.as_str().as_bytes()));
+        ScriptCall { script: self, words: [word(keys.len())].into_iter().chain(keys_words).chain(args).collect() }
+    }
+
+    fn sha1(&'static self) -> &'static str {
+        self.sha1.get_or_init(|| sha1_smol::Sha1::from(self.text).digest().to_string())
+    }
+}
+
+/// A script with its keys and arguments.
+pub(crate) struct ScriptCall {
+    script: &'static Lua,
+    words: Vec<Bytes>,
+}
+
+impl ScriptCall {
+    /// `EVALSHA` if the broker has the script, and otherwise `EVAL`.
+    pub(in crate::driver) fn command(&self, is_loaded: bool) -> Command {
+        let head = if is_loaded { ["EVALSHA", self.script.sha1()] } else { ["EVAL", self.script.text] };
+        Command::Raw(head.map(Bytes::from).into_iter().chain(self.words.iter().cloned()).collect())
+    }
+}
+
+impl fmt::Debug for ScriptCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.script.sha1())
+    }
+}
+
+pub(in crate::driver) fn word(value: impl ToString) -> Bytes {
+    value.to_string().into()
+}
+
+/// The integers of a script's reply, up to its first other item.
+pub(super) fn numbers(reply: &Reply) -> Vec<u64> {
+    let items = reply.view().items().into_iter().flatten();
+    items.map_while(|item| u64::try_from(item.as_int()?).ok()).collect()
+}
+
+/// Why a script has no reply.
+#[derive(Debug)]
+pub(crate) enum Fault {
+    /// The broker is not ready, or the connection was lost. The script may have run.
+    Unavailable,
+    Refused(alloc::boxed::Box<Refused>),
+}
+
+/// The outcome of a script.
+pub(super) struct Response {
+    pub(super) broker: BrokerId,
+    pub(super) sent: Mono,
+    pub(super) result: Result<Reply, Fault>,
+}
+
+/// The scripts that await a reply, each with a tag that identifies its sender. They bypass the client's send backlog.
+pub(super) struct Calls<T> {
+    pending: BTreeMap<OpId, Pending<T>>,
+    finished: VecDeque<(T, Response)>,
+    /// The scripts that each broker has run. Others are sent as text, because a repeat after `NOSCRIPT` changes the order.
+    loaded: BTreeSet<(BrokerId, &'static str)>,
+}
+
+struct Pending<T> {
+    tag: T,
+    broker: BrokerId,
+    sent: Mono,
+    call: ScriptCall,
+}
+
+impl<T> Calls<T> {
+    pub(super) fn new() -> Self {
+        Self { pending: BTreeMap::new(), finished: VecDeque::new(), loaded: BTreeSet::new() }
+    }
+
+    pub(super) fn send(&mut self, engine: &mut Engine, now: Now, broker: BrokerId, call: ScriptCall, tag: T) {
+        let command = call.command(self.loaded.contains(&(broker, call.script.sha1())));
+        match engine.submit(now, Call { broker, command }) {
+            Ok(op) => drop(self.pending.insert(op, Pending { tag, broker, sent: now.mono, call })),
+            Err(_) => {
+                self.finished.push_back((tag, Response { broker, sent: now.mono, result: Err(Fault::Unavailable) }))
+            }
+        }
+    }
+
+    pub(super) fn awaits(&self, op: OpId) -> bool {
+        self.pending.contains_key(&op)
+    }
+
+    pub(super) fn on_done(&mut self, engine: &mut Engine, now: Now, op: OpId, result: Result<Outcome, OpError>) {
+        let Some(Pending { tag, broker, sent, call }) = self.pending.remove(&op) else { return };
+        let result = match result {
+            Ok(Outcome::Reply(reply)) => {
+                self.loaded.insert((broker, call.script.sha1()));
+                Ok(reply)
+            }
+            Err(OpError::Refused(refused)) if refused.error.class() == ErrorClass::NoScript => {
+                self.loaded.retain(|(of, _)| *of != broker);
+                return self.send(engine, now, broker, call, tag);
+            }
+            Err(OpError::Refused(refused)) => Err(Fault::Refused(refused)),
+            _ => Err(Fault::Unavailable),
+        };
+        self.finished.push_back((tag, Response { broker, sent, result }));
+    }
+
+    /// Forgets the loaded scripts, because a server may have restarted or been replaced.
+    pub(super) fn on_fleet_changed(&mut self) {
+        self.loaded.clear();
+    }
+
+    pub(super) fn next_finished(&mut self) -> Option<(T, Response)> {
+        self.finished.pop_front()
+    }
+
+    pub(super) fn has_finished(&self) -> bool {
+        !self.finished.is_empty()
+    }
+}

@@ -1,0 +1,65 @@
+//! A message that a gate holds back, and its delivery count on the broker.
+//!
+//! A broker counts a delivery when a consumer fetches the message. While the message waits, the consumer lowers that count
+//! by one, so that a crash uses no attempt. It restores the count before a handler starts.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::Source;
+use super::io::{Io, Tag};
+use super::script::{Lua, word};
+use crate::key;
+use crate::output::Delivery;
+
+static COUNT: Lua = Lua::new(include_str!("scripts/count.lua"));
+
+/// The most entries in one script, which looks up each id separately.
+const BATCH: usize = 100;
+
+pub(super) struct Waiting {
+    pub(super) delivery: Delivery,
+    is_counted: bool,
+}
+
+impl Waiting {
+    pub(super) fn new(delivery: Delivery) -> Self {
+        Self { delivery, is_counted: true }
+    }
+
+    pub(super) fn is_counted(&self) -> bool {
+        self.is_counted
+    }
+}
+
+/// Tells the brokers whether the deliveries of `messages` count. Returns the number of calls, each of which has a `tag`.
+///
+/// A call that fails is not repeated. The message then has one attempt more or less after a crash.
+pub(super) fn set_counted<'a>(
+    messages: impl Iterator<Item = &'a mut Waiting>,
+    is_counted: bool,
+    source: &Source,
+    tag: impl Fn() -> Tag,
+    io: &mut Io<'_>,
+) -> usize {
+    let mut by_stream: BTreeMap<_, Vec<Bytes>> = BTreeMap::new();
+    for message in messages {
+        message.is_counted = is_counted;
+        let Delivery { broker, partition, retry, deliveries, .. } = message.delivery;
+        let count = deliveries.saturating_sub((!is_counted).into());
+        by_stream.entry((broker, partition, retry)).or_default().extend([word(message.delivery.entry()), word(count)]);
+    }
+    let (topic, group, mut calls) = (source.topic(), source.group(), 0);
+    for ((broker, partition, is_retry), counts) in by_stream {
+        let stream =
+            [if is_retry { key::retry_stream(topic, partition, group) } else { key::partition(topic, partition) }];
+        for counts in counts.chunks(2 * BATCH) {
+            let args = [word(group), word(&source.consumer)].into_iter().chain(counts.iter().cloned());
+            io.send(broker, COUNT.call(&stream, args), tag());
+            calls += 1;
+        }
+    }
+    calls
+}

@@ -1,0 +1,120 @@
+//! Recurring jobs, and debounced sends.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
+
+use flota_core::driver::app::{Client, HandlerResult, Job, Message, Schedule};
+use flota_sim::apps::{Apps, Env, check};
+use tokio::time::sleep;
+
+use super::super::{SECOND, seeds};
+use super::{Change, Shared, assert_found, fleet, now_ms};
+
+/// Sends each tick's Unix second.
+async fn scheduler(client: Client, env: Env, period: Duration, catch_up: Duration) -> HandlerResult {
+    let job = client.topic("ticks").recur("each", Schedule::every(period)?)?.catch_up(catch_up);
+    Ok(job.run_until(env.stopping(), |tick| tick.duration_since(UNIX_EPOCH).unwrap().as_secs().to_string()).await?)
+}
+
+/// The ticks that brokers have stored, in order.
+fn ticks(env: &Env) -> Vec<u64> {
+    let mut ticks: Vec<u64> = env.sent("ticks").iter().map(|sent| sent.text().parse().unwrap()).collect();
+    ticks.sort_unstable();
+    ticks
+}
+
+/// Three schedulers, of which one is redeployed and one killed. With the bug, all are down for a while.
+fn recurring(seed: u64, has_bug: bool) -> Apps {
+    let built = Shared::<Vec<std::time::SystemTime>>::new();
+    let seen = built.clone();
+    let scheduler = async move |client: Client, env: Env| -> HandlerResult {
+        let job = client.topic("ticks").recur(&format!("each-{seed}"), Schedule::every(SECOND)?)?;
+        let message = |tick: std::time::SystemTime| {
+            built.with(|built| built.push(tick));
+            tick.duration_since(UNIX_EPOCH).unwrap().as_secs().to_string()
+        };
+        Ok(job.run_until(env.stopping(), message).await?)
+    };
+    fleet(seed).service("scheduler", 3, scheduler).test(async move |_, env| {
+        let first = now_ms(&env) / 1_000 + 2;
+        sleep(2 * SECOND).await;
+        Change::make(seed, &env).await;
+        env.stop("scheduler", 0, SECOND);
+        sleep(25 * SECOND).await;
+        let built = seen.with(|built| built.clone());
+        assert_eq!(built.iter().collect::<BTreeSet<_>>().len(), built.len(), "a tick was sent twice");
+        // Ticks are sent within a few milliseconds of a whole second.
+        sleep(Duration::from_millis(1_000 - now_ms(&env) % 1_000 + env.random() % 4)).await;
+        (if has_bug { 0..3 } else { 1..3 }).for_each(|instance| env.kill("scheduler", instance, 3 * SECOND));
+        sleep(15 * SECOND).await;
+        let sent = ticks(&env);
+        let missed: Vec<u64> = (first..now_ms(&env) / 1_000).filter(|tick| !sent.contains(tick)).collect();
+        assert!(missed.is_empty(), "ticks were missed: {missed:?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn no_tick_is_missed_or_doubled_while_the_fleet_changes() {
+    check(seeds(), |seed| recurring(seed, false)).unwrap();
+}
+
+#[test]
+fn a_schedule_that_no_process_runs_is_found() {
+    assert_found(|seed| recurring(seed, true), "ticks were missed");
+}
+
+#[test]
+fn after_an_outage_only_the_latest_missed_tick_is_sent_and_only_if_it_is_recent() {
+    for (catch_up, expected) in [(60 * SECOND, [0, 10, 40, 50]), (2 * SECOND, [0, 10, 50, 60])] {
+        let service = move |client, env| scheduler(client, env, 10 * SECOND, catch_up);
+        let apps =
+            Apps::new(1).brokers(2).spare_brokers(6).service("scheduler", 1, service).test(async move |_, env| {
+                while ticks(&env).len() < 2 {
+                    sleep(SECOND / 10).await;
+                }
+                sleep(SECOND).await;
+                env.kill("scheduler", 0, 33 * SECOND);
+                // The record pair changes meanwhile.
+                (2..8).for_each(|broker| env.start_broker(broker));
+                sleep(55 * SECOND).await;
+                let sent = ticks(&env);
+                assert_eq!(sent.iter().map(|tick| tick - sent[0]).take(4).collect::<Vec<_>>(), expected);
+                Ok(())
+            });
+        apps.run().unwrap();
+    }
+}
+
+#[test]
+fn the_last_message_of_each_burst_is_delivered_while_the_fleet_changes() {
+    let debounced = |seed| {
+        let bodies = Shared::<Vec<String>>::new();
+        let seen = bodies.clone();
+        let worker = move |client: Client, _| {
+            let handle = move |job: Job| std::future::ready(bodies.with(|all| all.push(job.text().unwrap().into())));
+            client.topic("reindex").group("g").dedupe(600 * SECOND).run(handle)
+        };
+        fleet(seed).service("worker", 1, worker).test(async move |client, env| {
+            let bursts = async {
+                for version in 0..40 {
+                    for key in ["a", "b", "c"] {
+                        let topic = client.topic("reindex").debounce(10 * SECOND).partitions(2);
+                        topic.send(Message::new(format!("{key} {version}")).key_str(key)).await?;
+                    }
+                    sleep(if version == 19 { 15 * SECOND } else { SECOND / 4 }).await;
+                }
+                HandlerResult::Ok(())
+            };
+            tokio::join!(biased; bursts, Change::make(seed, &env)).0?;
+            env.settle().await;
+            let bodies = seen.with(|all| all.clone());
+            let has_last = |key| [19, 39].iter().all(|version| bodies.contains(&format!("{key} {version}")));
+            assert!(Change::loses_messages(seed) || ["a", "b", "c"].into_iter().all(has_last), "{bodies:?}");
+            // A failover repeats the sends of up to 10 s.
+            assert!(Change::of(seed) == Change::Failover || bodies.len() <= 12, "{bodies:?}");
+            Ok(())
+        })
+    };
+    check(seeds(), debounced).unwrap();
+}

@@ -5,6 +5,7 @@
 
 mod broadcast;
 mod brokers;
+mod controls;
 mod dash;
 mod dlq;
 mod doctor;
@@ -33,6 +34,7 @@ use clap_complete::Shell;
 
 pub(crate) use self::broadcast::{PublishArgs, SubscribeArgs};
 pub(crate) use self::brokers::{AnnounceArgs, DecodeArgs, Destination, DevArgs, DrainArgs, WatchArgs};
+pub(crate) use self::controls::{JobArgs, JobCommand, JobIdArgs, LimitArgs, Per, RecurArgs};
 pub(crate) use self::dash::DashArgs;
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
 pub(crate) use self::doctor::DoctorArgs;
@@ -92,12 +94,14 @@ pub(crate) enum Command {
     Demo(demo::DemoArgs),
     Dev(DevArgs),
     Send(SendArgs),
-    Consume(ConsumeArgs),
+    Recur(Box<RecurArgs>),
+    Consume(Box<ConsumeArgs>),
     Tail(TailArgs),
     Topics(TopicsArgs),
     Topic(TopicArgs),
     Groups(Box<GroupsArgs>),
     Jobs(Box<JobsArgs>),
+    Job(Box<JobArgs>),
     Dlq(DlqArgs),
     Scheduled(ScheduledArgs),
     Doctor(DoctorArgs),
@@ -135,13 +139,14 @@ pub(crate) enum Command {
 impl Command {
     /// Whether the command starts a process for each message or request.
     pub(crate) fn has_exec(&self) -> bool {
-        matches!(self, Self::Serve(_) | Self::Consume(ConsumeArgs { exec: Some(_), .. }))
+        matches!(self, Self::Serve(_)) || matches!(self, Self::Consume(args) if args.exec.is_some())
     }
 
     /// The address of `--metrics`.
     pub(crate) fn metrics(&self) -> Option<SocketAddr> {
         match self {
             Self::Send(args) => args.monitoring.metrics,
+            Self::Recur(args) => args.monitoring.metrics,
             Self::Consume(args) => args.monitoring.metrics,
             Self::Tail(args) => args.monitoring.metrics,
             Self::Serve(args) => args.monitoring.metrics,
@@ -183,6 +188,8 @@ impl Command {
             },
             Self::Scheduled(args) => args.command.common().json,
             Self::Jobs(args) => args.common().json,
+            Self::Job(args) => args.command.common().json,
+            Self::Recur(args) => args.json,
             Self::Doctor(args) => args.json,
             Self::Drain(args) => args.json,
             Self::Roster(args) => args.common().json,

@@ -41,6 +41,7 @@ use self::history::History;
 use self::relay::{OnStall, Relay};
 use crate::error::Failure;
 use crate::input::body_limit;
+use crate::output::one_line;
 use crate::secrets;
 use crate::signal::StopRequest;
 use crate::sink::STDOUT;
@@ -57,6 +58,8 @@ const GATE: &str = "read -r _ || exit; ";
 const SHIELD: &str = "trap '[ $? = 0 ] || exit 143' TERM; trap '[ $? = 0 ] || exit 130' INT; ";
 /// How long after a command's signal the worker may get its own.
 const SIGNAL_SPREAD: Duration = Duration::from_secs(1);
+/// The most bytes of a job's result.
+const RESULT_BYTES: usize = 64 << 10;
 /// The time between the tries of an [`Exit::Suspect`].
 const SUSPECT_PAUSE: Duration = Duration::from_millis(250);
 
@@ -66,6 +69,8 @@ pub(crate) struct Exec {
     command: OsString,
     timeout: Duration,
     output: Output,
+    /// Whether standard output is also a job's result.
+    has_results: bool,
     guard: Guard,
     history: Mutex<History>,
     stop: StopRequest,
@@ -99,7 +104,17 @@ impl Exec {
         let inherited = std::env::vars_os().map(|(name, _)| name);
         let headers = inherited.filter(|name| name.as_bytes().starts_with(HEADER.as_bytes()));
         let unset = secrets::REMOVED.iter().chain(&OPTIONAL).map(Into::into).chain(headers).collect();
-        Ok(Self { command, timeout, output, guard, history, stop, unset, set: secrets::broker_lists() })
+        Ok(Self {
+            command,
+            timeout,
+            output,
+            has_results: false,
+            guard,
+            history,
+            stop,
+            unset,
+            set: secrets::broker_lists(),
+        })
     }
 
     /// Passes `--namespace` on, so that a command that runs `flota` does not write outside the namespace.
@@ -116,6 +131,11 @@ impl Exec {
         self
     }
 
+    /// Makes the standard output of each command the result of its job.
+    pub(crate) fn with_results(self) -> Self {
+        Self { has_results: true, ..self }
+    }
+
     /// Fails if no command could start for `patience`.
     pub(crate) fn check_able(&self, patience: Duration) -> Result<(), Failure> {
         self.history().check_able(patience)
@@ -129,7 +149,13 @@ impl Exec {
     pub(crate) async fn run(&self, job: &Job, broker: &str) -> Result<Exit, Failure> {
         let run =
             Run { message: hash((job.id(), job.body())), body: job.body(), is_request: false, began: Instant::now() };
-        self.supervise(self.command(job, broker), run, &mut Vec::new()).await
+        let mut printed = Vec::new();
+        let exit = self.supervise(self.command(job, broker), run, &mut printed).await?;
+        if self.has_results && matches!(exit, Exit::Done) {
+            // The result fits.
+            let _ = job.set_result(result_of(printed, job.id()));
+        }
+        Ok(exit)
     }
 
     /// Runs the command for one request and returns its output. Cancelling kills the command and its descendants.
@@ -173,9 +199,11 @@ impl Exec {
         let (copied, oversized) = (Notify::new(), Notify::new());
         let copy_stdout = async {
             let Some(pipe) = stdout else { return Ok(()) };
+            // A final newline, and one byte that shows that there is more.
+            let copy = (&mut *answer, if self.has_results { RESULT_BYTES + 2 } else { 0 });
             match self.output {
-                Output::Stdout => relay.print(pipe).await?,
-                Output::Stderr => drop(relay.log(pipe).await),
+                Output::Stdout => relay.print(pipe, copy).await?,
+                Output::Stderr => drop(relay.log(pipe, copy).await),
                 Output::Answer => {
                     *answer = relay.collect(pipe, answer_limit()).await;
                     if answer.len() > answer_limit() {
@@ -186,7 +214,7 @@ impl Exec {
             Ok(())
         };
         let copy = async {
-            let results = tokio::join!(copy_stdout, async { Some(relay.log(stderr?).await) });
+            let results = tokio::join!(copy_stdout, async { Some(relay.log(stderr?, (&mut Vec::new(), 0)).await) });
             copied.notify_one();
             results
         };
@@ -267,7 +295,7 @@ impl Exec {
         command.envs(self.set.iter().cloned());
         command.stdin(Stdio::piped()).stderr(Stdio::piped());
         // Commands keep a terminal, since it decides their colours and buffering.
-        let inherit = self.output == Output::Stdout && io::stdout().is_terminal();
+        let inherit = self.output == Output::Stdout && !self.has_results && io::stdout().is_terminal();
         command.stdout(if inherit { Stdio::inherit() } else { Stdio::piped() });
         // In its own process group, the command does not receive Ctrl-C and can be killed with its children.
         command.process_group(0);
@@ -305,6 +333,19 @@ pub(crate) fn output_failure(error: &io::Error) -> Failure {
     Failure::new("output", format!("cannot write to standard output: {error}")).hint(
         "check the program or file that receives the output, then restart the worker; unfinished messages stay queued",
     )
+}
+
+/// A command's output without its final newline, cut to the size of a result.
+fn result_of(mut printed: Vec<u8>, id: &str) -> Vec<u8> {
+    printed.pop_if(|last| *last == b'\n');
+    if printed.len() > RESULT_BYTES {
+        tracing::warn!(code = "result_truncated", "the result of {} is the first 64 KiB of its output", one_line(id));
+        printed.truncate(RESULT_BYTES);
+        // Text stays text, even if the cut is inside a character.
+        let cut = std::str::from_utf8(&printed).err().filter(|error| error.error_len().is_none());
+        printed.truncate(cut.map_or(RESULT_BYTES, |error| error.valid_up_to()));
+    }
+    printed
 }
 
 /// The most bytes that a command may print as its reply: a body and a final newline.

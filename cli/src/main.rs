@@ -126,6 +126,8 @@ fn run(command: &Command) -> Outcome {
         Command::Topic(args) => in_runtime(topic::run(args)),
         Command::Groups(args) => in_runtime(groups::run(args)),
         Command::Jobs(args) => in_runtime(commands::jobs::run(args)),
+        Command::Job(args) => in_runtime(commands::job::run(args)),
+        Command::Recur(args) => in_runtime(commands::recur::run(args)),
         Command::Dlq(args) => in_runtime(dlq::run(args)),
         Command::Scheduled(args) => in_runtime(commands::scheduled::run(args)),
         Command::Doctor(args) => in_runtime(doctor::run(args)),

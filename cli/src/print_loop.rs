@@ -25,6 +25,11 @@ pub(crate) trait Source {
     /// The next message; `None` if the client has stopped. Must be cancel safe.
     async fn next(&mut self) -> Option<Self::Message>;
 
+    /// Whether fetched messages wait for a shared limit.
+    fn has_waiting(&self) -> bool {
+        false
+    }
+
     /// The output for a message, with its newline; `None` if the message cannot be decoded.
     fn line(&mut self, message: &Self::Message) -> Option<Vec<u8>>;
 
@@ -87,16 +92,21 @@ pub(crate) async fn print_messages(
     Ok(End::Done)
 }
 
-/// The next message, or `None` if none came for `idle`. Waiting for the rate limit is not idle time. Cancel safe.
+/// The next message, or `None` if none came for `idle`. Waiting for a limit is not idle time. Cancel safe.
 pub(crate) async fn next_unless_idle<S: Source>(
     source: &mut S,
     fleet: &Fleet,
     idle: Option<Duration>,
 ) -> Result<Option<S::Message>, Failure> {
-    source.ready().await;
-    tokio::select! {
-        biased;
-        message = source.next() => Ok(Some(message.ok_or(flota_tokio::Stopped)?)),
-        result = idle::elapsed(fleet, idle) => result.map(|()| None),
+    loop {
+        source.ready().await;
+        tokio::select! {
+            biased;
+            message = source.next() => return Ok(Some(message.ok_or(flota_tokio::Stopped)?)),
+            result = idle::elapsed(fleet, idle) => result?,
+        }
+        if !source.has_waiting() {
+            return Ok(None);
+        }
     }
 }

@@ -62,7 +62,7 @@ export function banners({ status, state }) {
 /** @param {Connection} connection */
 export function footer({ status, ageMs }) {
   if (!status) return null;
-  const mode = status.allow_changes ? 'Changes allowed' : 'Read-only: `--allow-changes` enables replay, drop, pause and run now';
+  const mode = status.allow_changes ? 'Changes allowed' : 'Read-only: `--allow-changes` enables replay, drop, pause, cancel and run now';
   const age = ageMs < 1000 ? 'just now' : `${duration(ageMs)} ago`;
   return h('footer.bottom', null,
     h('span', null, prose(mode)),

@@ -181,6 +181,23 @@ export interface JobList extends Paged {
   missed: string[];
   jobs: Job[];
   opened: Job | null;
+  tracked: Tracked | null;
+}
+
+export type TrackedState = 'unknown' | 'running' | 'stalled' | 'retrying' | 'done' | 'dead' | 'cancelled';
+
+export interface TrackedGroup {
+  group: string;
+  state: TrackedState;
+  attempt: number | null;
+  progress: number | null;
+  result: Payload | null;
+  error: string | null;
+}
+
+export interface Tracked {
+  id: string;
+  groups: TrackedGroup[];
 }
 
 export interface Paged {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use super::controls::{LimitArgs, PriorityArgs};
 use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
@@ -44,6 +45,10 @@ pub(crate) struct SendArgs {
     /// Delay delivery by DURATION, such as 30s or 2h; the broker stores the message until then [default: no delay]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) delay: Option<Duration>,
+    /// Delay delivery by DURATION, and replace the waiting message that has the same --key, so that a burst yields only
+    /// its last message [default: off]
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds, requires = "key", conflicts_with = "delay")]
+    pub(crate) debounce: Option<Duration>,
     /// Expire the message DURATION after it is stored, such as 10m; consumers skip expired messages [default: never]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) expires: Option<Duration>,
@@ -110,7 +115,8 @@ pub(crate) enum From {
     ("Print messages until you press Ctrl-C", "flota consume orders --group billing"),
     ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
     ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
-    ("Call an API at most ten times a second", "flota consume orders -g billing --exec ./bill.sh --concurrency 8 --rate 10"),
+    ("Call an API at most ten times a second in all workers", "flota consume orders -g billing --exec ./bill.sh --limit api --limit-rate 10"),
+    ("Handle nine urgent messages for each bulk one", "flota consume urgent -g mail --exec ./mail.sh --weight 9 --also bulk=1"),
     ("Postpone a message whose script exits with 75", "flota consume orders -g billing --exec ./bill.sh --snooze-exit 75"),
     ("Handle the messages of each key in order", "flota consume orders -g billing --order key --exec ./bill.sh"),
 ]))]
@@ -147,8 +153,8 @@ pub(crate) struct ConsumeArgs {
     /// Skip messages whose id this group has handled in the last DURATION, such as 10m [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) dedupe: Option<Duration>,
-    /// Start at most N messages per second, evenly spaced, such as 10 or 0.5; the limit is for this process, not for
-    /// the group [default: no limit]
+    /// Start at most N messages per second, evenly spaced, such as 10 or 0.5; the limit is for this process, unlike
+    /// --limit-rate [default: no limit]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = rate)]
     pub(crate) rate: Option<f64>,
     /// Exit after N messages, counting each retry and snooze [default: no limit]
@@ -177,6 +183,14 @@ pub(crate) struct ConsumeArgs {
     /// Dead-letter the message at once if the command exits with STATUS, such as 65 [default: none]
     #[arg(long, value_name = "STATUS", requires = "exec", value_parser = count::<u8>(1..=125))]
     pub(crate) reject_exit: Option<u8>,
+    /// Record each job's state for DURATION, at least 5s, and obey `flota job cancel`; the first 64 KiB of the command's
+    /// standard output are also the job's result [default: off]
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
+    pub(crate) track: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) limit: LimitArgs,
+    #[command(flatten)]
+    pub(crate) priorities: PriorityArgs,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
     /// Print one JSON object per message

@@ -1,26 +1,24 @@
 //! `flota consume`: prints the messages of a topic, or runs a command for each.
 
+mod topics;
 mod worker;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use flota_core::driver::{Job, Subscription};
-use flota_core::op::{Order, Retry, Start};
+use flota_core::driver::Job;
 use serde::Serialize;
 
+use self::topics::Topics;
 use self::worker::Worker;
-use crate::args::{ConsumeArgs, From, OrderBy};
+use crate::args::ConsumeArgs;
 use crate::error::{End, Failure, Outcome};
 use crate::exec::{Exec, Output};
 use crate::fleet::{Addresses, Fleet};
 use crate::output;
-use crate::print_loop::{PREFETCH, Printed, Source, max_within, print_messages};
+use crate::print_loop::{Printed, Source, print_messages};
 use crate::printer::Printer;
 use crate::receipts::{Receipts, SETTLE, settled};
 use crate::signal::Signals;
-
-const CLAIM_PERIOD: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     if let Some(code) = args.snooze_exit.filter(|code| args.reject_exit == Some(*code)) {
@@ -32,11 +30,12 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let exec = exec.transpose()?;
     let options = args.fleet.options()?.max_poll_interval(args.handler_timeout.saturating_add(SETTLE));
     let fleet = Fleet::connect_as(options).await?;
-    let jobs = subscribe(&fleet, args).await?;
+    let jobs = Topics::subscribe(&fleet, args).await?;
     let mut consumer =
         Consumer { jobs, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
     if let Some(exec) = exec {
         let exec = exec.in_namespace(fleet.client.namespace());
+        let exec = if args.track.is_some() { exec.with_results() } else { exec };
         let exec = exec.with_key_file(args.fleet.connection.announce_key_file.as_deref());
         return Worker::new(args, exec).run(&fleet, consumer, &mut signals).await;
     }
@@ -48,51 +47,9 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     outcome.map(|end| if end == End::Done { closed } else { end })
 }
 
-async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Subscription, Failure> {
-    let start = match args.from {
-        From::Start => Start::Oldest,
-        From::Now => Start::Now,
-    };
-    let group = fleet.client.topic(&args.topic).group(&args.group);
-    let group = group
-        .start(start)
-        .concurrency(args.concurrency)
-        .max_deliveries(args.max_deliveries)
-        .on_retry(if args.block_retries { Retry::Block } else { Retry::Requeue });
-    let group = match args.claim_after {
-        // Scan at least once per `--claim-after`, or a short value would have no effect.
-        Some(silence) => group.claim_after(silence).claim_period(silence.min(CLAIM_PERIOD)),
-        None => group,
-    };
-    let group = in_flight(args).map_or(group.clone(), |limit| group.in_flight(limit));
-    let group = if args.partitioned { group.partitioned() } else { group };
-    let group = match args.order {
-        Some(OrderBy::Key) => group.order(Order::Key),
-        Some(OrderBy::Partition) => group.order(Order::Partition),
-        None => group,
-    };
-    let group = args.dedupe.map_or(group.clone(), |window| group.dedupe(window));
-    let group = match args.rate {
-        Some(rate) => group.rate(rate).map_err(|why| Failure::usage(why.to_string()))?,
-        None => group,
-    };
-    let subscribed = group.subscribe().await;
-    subscribed.map_err(|why| {
-        Failure::new("subscribe", format!("cannot consume topic {} as group {}: {why}", args.topic, args.group))
-    })
-}
-
-/// The fixed limit on messages in flight. Without one, prefetch adapts to the concurrency and speed of the consumer.
-fn in_flight(args: &ConsumeArgs) -> Option<u32> {
-    match args.in_flight {
-        Some(limit) => Some(max_within(args.max, limit).unwrap_or(limit)),
-        None => max_within(args.max, if args.exec.is_some() { args.concurrency } else { PREFETCH }),
-    }
-}
-
 /// One member of the group.
 struct Consumer {
-    jobs: Subscription,
+    jobs: Topics,
     addresses: Addresses,
     receipts: Receipts,
     json: bool,
@@ -107,6 +64,10 @@ impl Source for Consumer {
 
     async fn next(&mut self) -> Option<Job> {
         self.jobs.next().await
+    }
+
+    fn has_waiting(&self) -> bool {
+        self.jobs.has_waiting()
     }
 
     fn line(&mut self, job: &Job) -> Option<Vec<u8>> {

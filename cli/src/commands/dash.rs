@@ -28,6 +28,7 @@ mod replay_all;
 mod routes;
 mod text;
 mod topics;
+mod tracked;
 mod verdict;
 mod views;
 

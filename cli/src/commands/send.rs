@@ -44,6 +44,7 @@ pub(crate) async fn run(args: &SendArgs) -> Outcome {
     let fleet = Fleet::connect_as(options).await?;
     let topic = fleet.client.topic(&args.topic).replicas(args.replicas.unwrap_or(0));
     let topic = args.partitions.map_or(topic.clone(), |partitions| topic.partitions(partitions));
+    let topic = args.debounce.map_or(topic.clone(), |quiet| topic.debounce(quiet));
     sending.run(&fleet, signals, |body| message(args, body), |messages| topic.send_stream(messages)).await
 }
 

@@ -31,6 +31,13 @@ pub(super) enum OnStall {
     Drop,
 }
 
+/// A buffer for the start of a stream, and the most bytes that it takes.
+pub(super) type Start<'a> = (&'a mut Vec<u8>, usize);
+
+fn keep((kept, limit): &mut Start<'_>, bytes: &[u8]) {
+    kept.extend(bytes.iter().take(limit.saturating_sub(kept.len())));
+}
+
 /// The output of one run of a command.
 pub(super) struct Relay {
     on_stall: OnStall,
@@ -61,10 +68,11 @@ impl Relay {
     }
 
     /// Copies `pipe` to standard output. After an error the rest is discarded, so that the command does not die halfway.
-    pub(super) async fn print(&self, pipe: impl AsyncRead + AsFd + Unpin) -> io::Result<()> {
+    pub(super) async fn print(&self, pipe: impl AsyncRead + AsFd + Unpin, mut start: Start<'_>) -> io::Result<()> {
         let (mut source, mut chunk, mut result) = (self.source(pipe), Vec::new(), Ok(()));
         while source.read(&mut chunk).await {
             let chunk = std::mem::take(&mut chunk);
+            keep(&mut start, &chunk);
             if result.is_ok() {
                 result = self.write(&STDOUT, chunk).await;
             }
@@ -73,7 +81,7 @@ impl Relay {
     }
 
     /// Copies `pipe` to standard error in whole lines. Returns the last line that is not blank.
-    pub(super) async fn log(&self, pipe: impl AsyncRead + AsFd + Unpin) -> Vec<u8> {
+    pub(super) async fn log(&self, pipe: impl AsyncRead + AsFd + Unpin, mut start: Start<'_>) -> Vec<u8> {
         let (mut source, mut buffer, mut last_line) = (self.source(pipe), Vec::new(), Vec::new());
         let newline = |byte: &u8| *byte == b'\n';
         let mut open = true;
@@ -82,6 +90,7 @@ impl Relay {
             let whole = buffer.iter().rposition(newline).map_or(0, |at| at + 1);
             let end = if open && buffer.len() - whole < CHUNK_BYTES { whole } else { buffer.len() };
             let lines: Vec<u8> = buffer.drain(..end).collect();
+            keep(&mut start, &lines);
             if let Some(line) = lines.rsplit(newline).find(|line| !line.trim_ascii().is_empty()) {
                 last_line = line.to_vec();
             }

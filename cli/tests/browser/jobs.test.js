@@ -77,3 +77,28 @@ test('all matching dead letters are replayed after a confirmation with their cou
   await page.getByText(`Replayed 400 dead letters. Not reached: ${other.address}.`).waitFor();
   assert.deepEqual(['dlq', 'p:0:retry:audit'].map((key) => broker.cli('XLEN', `stream:topic:orders:${key}`)), ['2000', '400']);
 });
+
+test('a tracked job is found by its id and cancelled, and its result stays text', async (t) => {
+  const lab = new Lab(t);
+  await lab.broker();
+  const script = '[ "$(cat)" = slow ] && sleep 999; echo "<img src=x>"';
+  lab.start(['consume', 'exports', '-g', 'render', '--track', '1h', '--handler-timeout', '1h', '--exec', script]);
+  const send = (body) => lab.run(['send', 'exports', body, '--print-ids']).trim();
+  const done = send('quick');
+  lab.run(['job', 'wait', 'exports', done]);
+  const slow = send('slow');
+  const page = await lab.open(browser, `${(await lab.dash('--allow-changes')).url}#/jobs/exports`);
+  const states = async () => (await rows(page, 'Status')).map((row) => [row.Group, row.State, row['Result or error']]);
+
+  await page.getByLabel('Find a job by its id').fill('7');
+  await page.getByText('Not a message id').waitFor();
+  await page.getByLabel('Find a job by its id').fill(done);
+  await becomes(states, [['render', 'Done', '<img src=x>']]);
+  assert.equal(await page.locator('main img').count(), 0);
+
+  await page.getByLabel('Find a job by its id').fill(slow);
+  await becomes(async () => (await states()).map((row) => row[1]), ['Running']);
+  await page.getByRole('button', { name: `Cancel ${slow}` }).click();
+  await confirm(page, 'Cancel job');
+  await becomes(async () => (await states()).map((row) => row[1]), ['Cancelled']);
+});

@@ -13,6 +13,7 @@ mod cold_start;
 mod connect;
 mod consume;
 #[cfg(feature = "monitoring")]
+mod controls;
 mod dash;
 mod decode;
 mod demo;

@@ -50,6 +50,27 @@ fn a_dev_log_of_a_release_opens_whole() {
 }
 
 #[test]
+fn a_release_handles_the_messages_that_job_controls_leave() {
+    for_each_release(|released| {
+        let server = Redis::start();
+        let [old, new] = [released, CURRENT].map(|program| Cli::new(program, &server.address(), None));
+        for body in ["started", "snoozed"] {
+            new.run("send t --key k", &[body]);
+        }
+        let limited = new.start("consume t -g g --track 1h --limit key --limit-rate 0.1 --limit-per key", &[]);
+        let state = || (server.count(&["EXISTS", "streaming:mq:retry:t:g"]), server.pending("t", "g"));
+        eventually(state, |state| *state == (1, 0));
+        drop(limited);
+        for body in ["replaced", "debounced"] {
+            new.run("send t --key d --debounce 10s", &[body]);
+        }
+        let messages = old.run("consume t -g g --max 2", &[]);
+        let seen: BTreeSet<String> = messages.iter().map(|of| format!("{} {}", of["body"], of["attempt"])).collect();
+        assert_eq!(seen, [r#""debounced" 1"#.to_string(), r#""snoozed" 1"#.to_string()].into());
+    });
+}
+
+#[test]
 fn a_release_reads_signed_announcements() {
     for_each_release(|released| {
         let (server, port, keys) = (Redis::start(), free_udp_port(), KeyFile::new(&"ab".repeat(32)));

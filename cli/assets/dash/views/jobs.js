@@ -6,9 +6,10 @@ import { h } from '../dom.js';
 import { UNKNOWN, count, duration, number, relative, utc } from '../format.js';
 import { contents, preview } from '../payload.js';
 import { hrefWith, topicHref } from '../route.js';
-import { choice, drawer, drawerLink, empty, facts, heading, notice, pager, table, when } from '../widgets.js';
+import { choice, drawer, drawerLink, empty, facts, heading, notice, pager, searchBox, table, when } from '../widgets.js';
+import { cancelButton, progress, statusCard } from './tracked.js';
 
-/** @import { Job, JobList, JobState, Status, View } from '../types.js' */
+/** @import { Job, JobList, JobState, Status, Tracked, View } from '../types.js' */
 
 /** The label and the explanation of each state. @type {Record<JobState, [string, string]>} */
 const STATES = {
@@ -20,8 +21,9 @@ const STATES = {
 /** @type {View<JobList>} */
 export const jobs = {
   title: (route) => `Jobs of ${route.name}`,
-  request: ({ name, params: { group, state, page, id, of } }) => withQuery('api/jobs', { topic: name, group, state, page, id, of }),
-  render(data, { name: topic, params: { group = '', id, of } }, status) {
+  request: ({ name, params: { group, state, page, id, of, q } }) => withQuery('api/jobs', { topic: name, group, state, page, id, of, q }),
+  render(data, route, status) {
+    const { name: topic, params: { group = '', id, of, q } } = route;
     const tabs = /** @type {JobState[]} */ (Object.keys(STATES)).map((state) =>
       h('a.chip', { key: state, href: hrefWith({ state, page: '' }), 'aria-current': state === data.state && 'true' },
         h('span', null, STATES[state][0]), h('b', null, number(data.counts[state], state === 'waiting' && data.waiting_is_lower_bound))));
@@ -32,12 +34,15 @@ export const jobs = {
     return [
       heading('Jobs', [topic, topicHref(topic)], h('p.subtitle', null, STATES[data.state][1])),
       data.missed.length > 0 && notice('warn', `This list is partial: ${data.missed.join(', ')} could not be read.`),
+      h('div', null, q && !id && statusCard(topic, data.tracked, status)),
       h('div.card', null,
-        h('div.toolbar', null, h('div.states', null, tabs), choice('Group', 'group', group, [['', 'All groups'], ...options])),
+        h('div.toolbar', null, h('div.states', null, tabs), searchBox('Find a job by its id', route),
+          choice('Group', 'group', group, [['', 'All groups'], ...options])),
         data.listed > 0
           ? [table('Jobs', columns(topic, data.state, status), data.jobs, keyOf), pager(data, summary)]
           : empty(data.has_more ? 'Too many partitions and groups to read; choose a group' : `No ${data.state} jobs`)),
-      id && details(topic, data.opened ?? data.jobs.find((job) => job.id === id && job.group === (of ?? null)) ?? null, status),
+      id && details(topic, data.opened ?? data.jobs.find((job) => job.id === id && job.group === (of ?? null)) ?? null,
+        data.tracked, status),
     ];
   },
 };
@@ -69,9 +74,11 @@ function columns(topic, state, status) {
 /**
  * @param {string} topic
  * @param {Job | null} job
+ * @param {Tracked | null} tracked
  * @param {Status} status
  */
-function details(topic, job, status) {
+function details(topic, job, tracked, status) {
+  const record = tracked?.groups.find((it) => tracked.id === job?.id && it.group === job.group);
   const time = (/** @type {number | null} */ ms) => (ms === null ? null : `${utc(ms)} (${relative(ms, status.now_ms)})`);
   const content = job && [
     job.last_error && [h('h3', null, 'Last error'), h('pre.reason', null, job.last_error)],
@@ -80,6 +87,8 @@ function details(topic, job, status) {
       ['Group', job.group],
       [job.active_ms === null ? 'Next attempt' : 'Attempt', number(job.attempt)],
       [job.active_ms === null ? 'Failed on' : 'Worker', job.worker],
+      ['Progress', record ? progress(record) : null],
+      ['Cancelled', record?.state === 'cancelled' ? 'Yes; a consumer will skip it' : null],
       ['Sent', time(job.stored_ms)],
       ['Active', time(job.active_ms)],
       ['Due', time(job.due_ms)],
@@ -87,8 +96,10 @@ function details(topic, job, status) {
     ]),
     contents({ ...job, headers: [], headers_total: 0 }),
   ];
-  const gone = notice('info', 'This job is not in the list. It may have finished or changed its state.');
-  return drawer('Job', ['id', 'of'], content ?? gone, job && job.due_ms !== null && status.allow_changes && runButton(topic, job));
+  const gone = notice('info', 'This job is not in the list. It may have finished or changed its state. ',
+    tracked && h('a', { href: hrefWith({ id: '', of: '', q: tracked.id }) }, 'View its status'));
+  const actions = [job && job.due_ms !== null && runButton(topic, job), job && record && cancelButton(topic, job.id, record)];
+  return drawer('Job', ['id', 'of'], content ?? gone, status.allow_changes && actions.some(Boolean) && actions);
 }
 
 /**

@@ -155,6 +155,7 @@ impl Handler {
         let result = tokio::select! {
             result = run => result,
             _ = kill.wait_for(|kill| *kill) => Ok(()),
+            () = job.cancelled() => Ok(()),
         };
         // Other programs may write entries without an id.
         let id = if job.id().is_empty() { format!("entry {}", job.entry()) } else { output::one_line(job.id()) };
@@ -195,6 +196,8 @@ impl Handler {
             Some(Exit::Suspect(_)) if self.is_ordered => job.release(),
             // A released message would come back before any other could show that the command still works.
             Some(Exit::Suspect(_)) => job.snooze(Duration::ZERO),
+            // The client reports why, and acknowledges the message if it was cancelled.
+            None if job.is_cancelled() => job.release(),
             // The message is not at fault, so this delivery does not count.
             Some(Exit::Interrupted(_)) | None => {
                 tracing::warn!("{id} is unfinished and will be delivered again: the worker is stopping");

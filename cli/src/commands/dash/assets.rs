@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = embed![
     "views/scheduled.js",
     "views/topic.js",
     "views/topics.js",
+    "views/tracked.js",
 ];
 
 pub(super) fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {

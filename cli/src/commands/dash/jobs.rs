@@ -18,7 +18,7 @@ use super::messages::{MOST_GROUPS, PAGE, PREVIEW_BYTES, VALUE_BYTES};
 use super::poll::Reading;
 use super::refusal::{Refusal, Reply};
 use super::views::with_status;
-use super::{App, text};
+use super::{App, text, tracked};
 use crate::args;
 use crate::output::total;
 
@@ -32,6 +32,8 @@ pub(super) struct JobsQuery {
     /// The id and the group of the job to describe in full.
     id: Option<String>,
     of: Option<String>,
+    /// The id of a job to look up, if none is described in full.
+    q: Option<String>,
 }
 
 pub(super) async fn list(State(app): State<Arc<App>>, query: Result<Query<JobsQuery>, QueryRejection>) -> Reply {
@@ -48,6 +50,7 @@ pub(super) async fn list(State(app): State<Arc<App>>, query: Result<Query<JobsQu
     let pages = jobs.len().div_ceil(PAGE).max(1);
     let page = query.page.clamp(1, pages);
     let opened = jobs.iter().find(|job| Some(&job.id) == query.id.as_ref() && job.group == query.of);
+    let looked_up = query.id.as_ref().or(query.q.as_ref()).map_or("", String::as_str);
     let view = json!({
         "state": state,
         "counts": {
@@ -64,6 +67,7 @@ pub(super) async fn list(State(app): State<Arc<App>>, query: Result<Query<JobsQu
         "pages": pages,
         "jobs": jobs.iter().skip((page - 1) * PAGE).take(PAGE).map(|job| row(job, PREVIEW_BYTES)).collect::<Value>(),
         "opened": opened.map(|job| row(job, usize::MAX)),
+        "tracked": tracked::statuses(&app, &query.topic, looked_up).await?,
     });
     with_status(&app, &reading, view)
 }

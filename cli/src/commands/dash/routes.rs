@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::auth::Auth;
 use super::refusal::Refusal;
-use super::{App, assets, changes, guard, jobs, messages, replay_all, topics, views};
+use super::{App, assets, changes, guard, jobs, messages, replay_all, topics, tracked, views};
 
 /// The largest request body. It holds a selection of several thousand dead letters.
 const BODY_BYTES: usize = 512 << 10;
@@ -28,6 +28,7 @@ pub(super) fn router(app: &Arc<App>) -> Router {
         .route("/api/dead-letters/count", post(replay_all::count))
         .route("/api/dead-letters/replay-all", post(replay_all::replay))
         .route("/api/jobs/run", post(jobs::run_retry))
+        .route("/api/jobs/cancel", post(tracked::cancel))
         .route("/api/scheduled/run", post(jobs::run_scheduled))
         .route("/api/groups/pause", post(changes::pause))
         .route("/api/groups/resume", post(changes::resume))

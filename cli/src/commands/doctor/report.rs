@@ -10,7 +10,7 @@ use super::Line;
 use crate::output::{Style, count, one_line};
 
 /// Each check with its codes.
-const CHECKS: [(&str, &[&str]); 15] = [
+const CHECKS: [(&str, &[&str]); 16] = [
     (
         "availability",
         &[
@@ -46,6 +46,7 @@ const CHECKS: [(&str, &[&str]); 15] = [
             "scheduled_overdue",
         ],
     ),
+    ("job controls", &["limit_mismatch", "tracking_mismatch", "schedule_stopped"]),
     ("services", &["service_unanswered"]),
     ("dead letters", &["dead_letters"]),
 ];

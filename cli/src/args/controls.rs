@@ -1,0 +1,191 @@
+//! Flags of the job controls: the limits and priorities of `consume`, and the commands `job` and `recur`.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand};
+use flota_core::topic::MessageId;
+
+use super::examples;
+use super::fleet::FleetArgs;
+use super::metrics::MetricsArgs;
+use super::values::{count, name, positive_seconds, rate, seconds};
+
+/// The limit that `consume` shares with other workers.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Shared limit")]
+#[command(group(ArgGroup::new("limit_numbers").multiple(true).requires("limit")))]
+pub(crate) struct LimitArgs {
+    /// Share a limit with all workers that use NAME, whatever their topic and group [default: no limit]
+    #[arg(long, value_name = "NAME", value_parser = name, requires = "limit_numbers")]
+    pub(crate) limit: Option<String>,
+    /// Start at most N messages per second in all those workers together, such as 10 or 0.5 [default: no limit]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = rate, group = "limit_numbers")]
+    pub(crate) limit_rate: Option<f64>,
+    /// Handle at most N messages at once in all those workers together [default: no limit]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = count::<u32>(1..), group = "limit_numbers")]
+    pub(crate) limit_concurrency: Option<u32>,
+    /// Apply --limit-rate to each message key or header value; a message over its rate is postponed, and others go on
+    /// [default: one rate for all messages]
+    #[arg(long, value_name = "key|header:NAME", value_parser = per, requires = "limit_rate")]
+    pub(crate) limit_per: Option<Per>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Per {
+    Key,
+    Header(String),
+}
+
+fn per(text: &str) -> Result<Per, String> {
+    match text.split_once(':').map(|(kind, name)| (kind.trim(), name.trim())) {
+        None if text.trim().eq_ignore_ascii_case("key") => Ok(Per::Key),
+        Some((kind, name)) if kind.eq_ignore_ascii_case("header") && !name.is_empty() => Ok(Per::Header(name.into())),
+        _ => Err("expected `key` or `header:NAME`, such as header:tenant".to_string()),
+    }
+}
+
+/// The further topics of `consume`, which share its handlers.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Priorities")]
+pub(crate) struct PriorityArgs {
+    /// Also consume TOPIC, with the same group and handlers; topics with a backlog start messages in proportion to their
+    /// weights. May be repeated
+    #[arg(long, value_name = "TOPIC=WEIGHT", value_parser = weighted, conflicts_with = "rate")]
+    pub(crate) also: Vec<(String, u32)>,
+    /// The weight of the first topic
+    #[arg(long, value_name = "N", default_value_t = 1, allow_negative_numbers = true, requires = "also", value_parser = count::<u32>(1..))]
+    pub(crate) weight: u32,
+    /// Always start a message of the highest weight first; lower ones wait while it has a backlog
+    #[arg(long, requires = "also")]
+    pub(crate) strict_priority: bool,
+}
+
+fn weighted(text: &str) -> Result<(String, u32), String> {
+    let (topic, weight) = text.split_once('=').ok_or("expected TOPIC=WEIGHT, such as bulk=1")?;
+    Ok((name(topic.trim())?, count::<u32>(1..)(weight).map_err(|why| format!("invalid weight: {why}"))?))
+}
+
+/// Show, await or cancel one job by its id
+///
+/// Only consumers that use --track record their jobs and obey a cancellation. The state is unknown, running, stalled,
+/// retrying, done, dead or cancelled. A job is unknown until its first attempt, and after its record has expired. It is
+/// stalled if its consumer has been silent for 5 s.
+#[derive(Debug, Args)]
+#[command(after_help = examples(&[
+    ("Send a job and keep its id", r#"id=$(flota send exports "report 7" --print-ids)"#),
+    ("Show its state in each group", r#"flota job show exports "$id""#),
+    ("Cancel it", r#"flota job cancel exports "$id""#),
+]))]
+pub(crate) struct JobArgs {
+    #[command(subcommand)]
+    pub(crate) command: JobCommand,
+}
+
+/// The operations on one job.
+#[derive(Debug, Subcommand)]
+pub(crate) enum JobCommand {
+    /// Show a job's state, attempt, progress and result in each group
+    ///
+    /// The table shows the start of a result. --json prints all of it.
+    #[command(after_help = examples(&[("Print the result", r#"flota job show exports "$id" --group render --json"#)]))]
+    Show(JobIdArgs),
+    /// Wait until a job is done, dead or cancelled, and show it
+    ///
+    /// The exit status is 1 unless the job is done. --group is required if the topic has several groups.
+    #[command(after_help = examples(&[("Wait for up to a minute", r#"flota job wait exports "$id" --timeout 1m"#)]))]
+    Wait(JobWaitArgs),
+    /// Cancel a job: skip it if it is waiting, and stop its handler if it is running
+    ///
+    /// The id stays cancelled for seven days. The exit status is 1 if the job has already finished, if its consumers do not
+    /// use --track, or if a broker is unavailable.
+    #[command(after_help = examples(&[("Cancel it for one group only", r#"flota job cancel exports "$id" --group render"#)]))]
+    Cancel(JobIdArgs),
+}
+
+impl JobCommand {
+    pub(crate) fn common(&self) -> &JobIdArgs {
+        match self {
+            Self::Show(args) | Self::Cancel(args) => args,
+            Self::Wait(args) => &args.common,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct JobIdArgs {
+    /// The topic name
+    #[arg(value_parser = name)]
+    pub(crate) topic: String,
+    /// The message id, as shown by `flota send --print-ids` or `flota jobs`
+    #[arg(value_parser = message_id)]
+    pub(crate) id: MessageId,
+    /// The consumer group [default: all groups of the topic]
+    #[arg(short, long, value_parser = name)]
+    pub(crate) group: Option<String>,
+    #[command(flatten)]
+    pub(crate) fleet: FleetArgs,
+    /// Print one JSON object per group
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+fn message_id(text: &str) -> Result<MessageId, String> {
+    MessageId::parse(text.trim())
+        .ok_or_else(|| "a message id is a UUID, as `flota send --print-ids` prints it".to_string())
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct JobWaitArgs {
+    #[command(flatten)]
+    pub(crate) common: JobIdArgs,
+    /// Give up after DURATION [default: keep waiting]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) timeout: Option<Duration>,
+}
+
+/// Send a message at every tick of a schedule, until stopped
+///
+/// Run it in any number of processes with the same TOPIC and --name; together they send each tick once. Each message has
+/// the header flota-tick with the time of its tick. A new schedule starts from the present.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("schedule").required(true)), mut_arg("name", |fleet| fleet.long("fleet-name")))]
+#[command(after_help = examples(&[
+    ("Every night at three in Madrid", "flota recur reports build --name nightly --cron '0 3 * * *' --zone Europe/Madrid"),
+    ("Every five minutes", "flota recur feeds refresh --name feeds --every 5m"),
+    ("Retire a schedule, once its processes have stopped", "flota recur feeds --name feeds --forget"),
+]))]
+pub(crate) struct RecurArgs {
+    /// The topic to send to
+    #[arg(value_parser = name)]
+    pub(crate) topic: String,
+    /// The body of each message; required unless --forget is given
+    #[arg(required_unless_present = "forget", conflicts_with = "forget")]
+    pub(crate) body: Option<OsString>,
+    /// The name of the schedule within the topic
+    #[arg(id = "schedule_name", long = "name", value_name = "NAME", value_parser = name)]
+    pub(crate) name: String,
+    /// Tick when the clock matches a cron expression of five fields, or six with seconds first. A fixed time that a change
+    /// of the clocks skips or repeats ticks once
+    #[arg(long, value_name = "EXPR", group = "schedule")]
+    pub(crate) cron: Option<String>,
+    /// The time zone of --cron, such as Europe/Madrid
+    #[arg(long, value_name = "ZONE", default_value = "UTC", conflicts_with_all = ["every", "forget"])]
+    pub(crate) zone: String,
+    /// Tick at every multiple of DURATION since 1970, such as 30s or 1h
+    #[arg(long, value_name = "DURATION", value_parser = positive_seconds, group = "schedule")]
+    pub(crate) every: Option<Duration>,
+    /// After an outage, send the latest missed tick if it is at most DURATION old
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = seconds, conflicts_with = "forget")]
+    pub(crate) catch_up: Duration,
+    /// Delete the schedule's record and exit, so that `flota doctor` no longer reports it as stopped
+    #[arg(long, group = "schedule")]
+    pub(crate) forget: bool,
+    #[command(flatten)]
+    pub(crate) fleet: FleetArgs,
+    /// Print logs and errors as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) monitoring: MetricsArgs,
+}

@@ -1,0 +1,124 @@
+//! The subscriptions of `flota consume`: one for its topic, and one for each `--also`.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use flota_core::op::{Order, Retry, Start};
+use flota_tokio::{Group, InvalidSetting, Job, Limit, Pool, Subscription};
+use futures_util::Stream;
+use futures_util::future::{join_all, select_all};
+
+use crate::args::{ConsumeArgs, From, LimitArgs, OrderBy, Per};
+use crate::error::Failure;
+use crate::fleet::Fleet;
+use crate::print_loop::{PREFETCH, max_within};
+
+const CLAIM_PERIOD: Duration = Duration::from_secs(5);
+
+/// At least one subscription. Several share a pool, which decides whose job comes next.
+pub(super) struct Topics(Vec<Subscription>);
+
+impl Topics {
+    pub(super) async fn subscribe(fleet: &Fleet, args: &ConsumeArgs) -> Result<Self, Failure> {
+        let priorities = &args.priorities;
+        let pool =
+            if priorities.strict_priority { Pool::strict(args.concurrency) } else { Pool::weighted(args.concurrency) };
+        let invalid = |why: InvalidSetting| Failure::usage(why.to_string());
+        let also = priorities.also.iter().map(|(topic, weight)| (topic, *weight));
+        let topics: Vec<_> = [(&args.topic, priorities.weight)].into_iter().chain(also).collect();
+        let mut groups = Vec::new();
+        for (at, (topic, weight)) in topics.iter().enumerate() {
+            if topics[..at].iter().any(|(earlier, _)| earlier == topic) {
+                return Err(Failure::usage(format!("topic {topic} is named twice; give each topic one weight")));
+            }
+            let mut group = group(fleet.client.topic(topic).group(&args.group), args)?;
+            if let Some(limit) = limit(&args.limit) {
+                group = group.limit(limit).map_err(invalid)?;
+            }
+            groups.push((topic, if topics.len() > 1 { group.pool(&pool, *weight).map_err(invalid)? } else { group }));
+        }
+        let mut subscriptions = Vec::new();
+        for (topic, group) in groups {
+            subscriptions.push(group.subscribe().await.map_err(|why| {
+                Failure::new("subscribe", format!("cannot consume topic {topic} as group {}: {why}", args.group))
+            })?);
+        }
+        Ok(Self(subscriptions))
+    }
+
+    /// Waits until one of the subscriptions may take a job.
+    pub(super) async fn ready(&mut self) {
+        match &mut self.0[..] {
+            [only] => only.ready().await,
+            all => drop(select_all(all.iter_mut().map(|jobs| Box::pin(jobs.ready()))).await),
+        }
+    }
+
+    /// `None` when the client is closed.
+    pub(super) async fn next(&mut self) -> Option<Job> {
+        poll_fn(|cx| {
+            self.0.iter_mut().map(|jobs| Pin::new(jobs).poll_next(cx)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        self.0.iter().any(Subscription::has_waiting)
+    }
+
+    pub(super) async fn close(self, grace: Duration) {
+        // An error means that the client has stopped, which releases all messages.
+        join_all(self.0.into_iter().map(|jobs| jobs.close(grace))).await;
+    }
+}
+
+fn group(group: Group, args: &ConsumeArgs) -> Result<Group, Failure> {
+    let start = match args.from {
+        From::Start => Start::Oldest,
+        From::Now => Start::Now,
+    };
+    let group = group
+        .start(start)
+        .concurrency(args.concurrency)
+        .max_deliveries(args.max_deliveries)
+        .on_retry(if args.block_retries { Retry::Block } else { Retry::Requeue });
+    let group = match args.claim_after {
+        // Scan at least once per `--claim-after`, or a short value would have no effect.
+        Some(silence) => group.claim_after(silence).claim_period(silence.min(CLAIM_PERIOD)),
+        None => group,
+    };
+    let group = in_flight(args).map_or(group.clone(), |limit| group.in_flight(limit));
+    let group = if args.partitioned { group.partitioned() } else { group };
+    let group = match args.order {
+        Some(OrderBy::Key) => group.order(Order::Key),
+        Some(OrderBy::Partition) => group.order(Order::Partition),
+        None => group,
+    };
+    let group = args.dedupe.map_or(group.clone(), |window| group.dedupe(window));
+    let group = args.track.map_or(group.clone(), |keep| group.track(keep));
+    match args.rate {
+        Some(rate) => group.rate(rate).map_err(|why| Failure::usage(why.to_string())),
+        None => Ok(group),
+    }
+}
+
+/// The fixed limit on messages in flight. Without one, prefetch adapts to the concurrency and speed of the consumer.
+fn in_flight(args: &ConsumeArgs) -> Option<u32> {
+    match args.in_flight {
+        Some(limit) => Some(max_within(args.max, limit).unwrap_or(limit)),
+        None => max_within(args.max, if args.exec.is_some() { args.concurrency } else { PREFETCH }),
+    }
+}
+
+fn limit(args: &LimitArgs) -> Option<Limit> {
+    let limit = Limit::new(args.limit.as_deref()?);
+    let limit = args.limit_rate.into_iter().fold(limit, Limit::rate);
+    let limit = args.limit_concurrency.into_iter().fold(limit, Limit::concurrency);
+    Some(match &args.limit_per {
+        Some(Per::Key) => limit.per_key(),
+        Some(Per::Header(name)) => limit.per_header(name),
+        None => limit,
+    })
+}

@@ -1,0 +1,74 @@
+//! `flota recur`: sends a message at every tick of a schedule.
+
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use flota_tokio::Schedule;
+use serde_json::json;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::args::RecurArgs;
+use crate::error::{End, Failure, Outcome};
+use crate::fleet::{CLOSE, Fleet, interruptible};
+use crate::output;
+use crate::signal::Signals;
+
+/// How long a tick that is being sent may take after a signal.
+const LAST_TICK: Duration = Duration::from_secs(5);
+
+pub(crate) async fn run(args: &RecurArgs) -> Outcome {
+    let schedule = match (&args.cron, args.every) {
+        (Some(expression), _) => Schedule::cron(expression.trim(), args.zone.trim()),
+        (None, Some(period)) => Schedule::every(period),
+        (None, None) => return interruptible(forget(args)).await,
+    };
+    let schedule = schedule.map_err(|why| Failure::usage(why.to_string()))?;
+    let body = Bytes::copy_from_slice(args.body.as_deref().unwrap_or_default().as_bytes());
+    let mut signals = Signals::new()?;
+    let fleet = Fleet::connect(&args.fleet).await?;
+    if let Some(next) = schedule.next_after(SystemTime::now()) {
+        tracing::info!("the next tick of {} is at {}", args.name, humantime::format_rfc3339_seconds(next));
+    }
+    let job =
+        fleet.client.topic(&args.topic).recur(&args.name, schedule).map_err(|why| Failure::usage(why.to_string()))?;
+    let job = job.catch_up(args.catch_up);
+    let (stop, stopped) = oneshot::channel::<()>();
+    let message = |tick| {
+        tracing::info!("sending the tick {}", humantime::format_rfc3339_seconds(tick));
+        body.clone()
+    };
+    let failed =
+        |why| Failure::new("recur", format!("cannot run the schedule {} of topic {}: {why}", args.name, args.topic));
+    let running = job.run_until(stopped, message);
+    tokio::pin!(running);
+    let end = tokio::select! {
+        result = &mut running => return result.map(|()| End::Done).map_err(failed),
+        end = signals.next() => end,
+    };
+    drop(stop);
+    match timeout(LAST_TICK, running).await {
+        Ok(result) => result.map_err(failed)?,
+        Err(_) => tracing::warn!("no broker has confirmed the last tick; the next scheduler sends it"),
+    }
+    fleet.client.clone().close(CLOSE).await?;
+    Ok(end)
+}
+
+async fn forget(args: &RecurArgs) -> Outcome {
+    let (topic, name) = (&args.topic, &args.name);
+    let fleet = Fleet::connect(&args.fleet).await?;
+    fleet.wait_for_all().await?;
+    let forgotten = fleet.client.admin().forget_schedule(topic, name).await;
+    fleet.client.close(CLOSE).await?;
+    match forgotten {
+        Ok(true) if args.json => output::json(&json!({ "topic": topic, "forgotten": name }))?,
+        Ok(true) => output::line(&format!("forgot the schedule {name} of topic {topic}"))?,
+        Ok(false) => return Err(Failure::new("not_found", format!("topic {topic} has no schedule {name}"))),
+        Err(why) => {
+            return Err(Failure::new("recur", format!("cannot forget the schedule {name} of topic {topic}: {why}")));
+        }
+    }
+    Ok(End::Done)
+}

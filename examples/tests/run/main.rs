@@ -54,3 +54,13 @@ fn the_smol_example_sends_and_handles_messages() {
     let said = run(env!("CARGO_BIN_EXE_smol"), |_| {});
     assert!(said.ends_with("stored 100, handled 100\n"), "{said}");
 }
+
+#[test]
+fn the_middleware_example_retries_a_timeout_and_dead_letters_a_rejection() {
+    let said = run(env!("CARGO_BIN_EXE_middleware"), |_| {});
+    for line in
+        ["slow, attempt 1: request timed out", "slow, attempt 2: ok", "bad, attempt 1: not an order", "1 dead letter"]
+    {
+        assert!(said.lines().any(|said| said == line), "{line:?} is missing in {said}");
+    }
+}

@@ -35,6 +35,35 @@ impl Engine {
         self.consumers.had_waited(delivery)
     }
 
+    /// Whether an operator has paused a subscription's group.
+    pub(crate) fn is_paused(&self, sub: SubId) -> bool {
+        self.consumers.is_paused(sub)
+    }
+
+    pub(crate) fn is_in_flight(&self, delivery: DeliveryId) -> bool {
+        self.consumers.is_in_flight(delivery)
+    }
+
+    /// How many messages of a subscription wait in its ordering queues, for their turn or their retry.
+    pub(crate) fn blocked(&self, sub: SubId) -> u32 {
+        self.consumers.blocked(sub)
+    }
+
+    /// The messages of a subscription that wait for their turn in its ordering queues.
+    pub(crate) fn queued(&self, sub: SubId) -> impl Iterator<Item = &Delivery> {
+        self.consumers.queued(sub)
+    }
+
+    /// Makes a subscription ask its brokers whether they are draining.
+    pub(crate) fn watch_drains(&mut self, sub: SubId) {
+        self.consumers.watch_drains(sub);
+    }
+
+    /// Always `false` unless the subscription [watches drains](Self::watch_drains).
+    pub(crate) fn is_on_draining_broker(&self, delivery: DeliveryId) -> bool {
+        self.consumers.is_on_draining_broker(delivery)
+    }
+
     /// Whether a message has expired since it was fetched.
     pub(crate) fn has_expired(&self, delivery: &Delivery, now: Mono) -> bool {
         self.consumers.has_expired(delivery, now)

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::Source;
 use super::io::{GateTag, Io, Tag};
 use super::script::{Fault, Response};
+use super::tokens::Tokens;
 use super::tracking::{self, FinalRecords, Record};
 use super::waiting::{Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
@@ -28,6 +29,8 @@ pub(super) struct Checks {
     started: u64,
     /// Older tokens are discarded, because those that were delayed by one stall would start together.
     token_life: Duration,
+    /// A tenth of the shortest interval between tokens. Such a delay harms no rate, and a slow rate cannot spare a token.
+    least_life: Duration,
     fault: Option<Diagnostic>,
 }
 
@@ -50,7 +53,9 @@ pub(super) struct Checked {
 
 impl Checks {
     pub(super) fn new(source: &Arc<Source>) -> Self {
-        Self { source: Arc::clone(source), open: BTreeMap::new(), started: 0, token_life: TOKEN_LIFE[0], fault: None }
+        let intervals = source.settings.limits.iter().filter_map(Tokens::new).map(|tokens| tokens.time_of(1));
+        let (token_life, least_life) = (TOKEN_LIFE[0], intervals.min().unwrap_or_default() / 10);
+        Self { source: Arc::clone(source), open: BTreeMap::new(), started: 0, token_life, least_life, fault: None }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -120,7 +125,7 @@ impl Checks {
         check.replies_due -= 1;
         let Some(check) = (check.replies_due == 0).then(|| self.open.remove(&number)).flatten() else { return };
         let age = check.tokens_at.map_or(Duration::ZERO, |at| now.since(at));
-        let is_valid = !check.has_failed && age <= self.token_life;
+        let is_valid = !check.has_failed && age <= self.token_life.max(self.least_life);
         // Distant brokers always take long.
         self.token_life = (age * 2).clamp(TOKEN_LIFE[0], TOKEN_LIFE[1]);
         if is_valid { &mut out.passed } else { &mut out.failed }.extend(check.messages);

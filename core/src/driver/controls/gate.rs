@@ -18,9 +18,10 @@ use super::pool::Member;
 use super::presence::Presence;
 use super::script::Response;
 use super::tracking::{self, FinalRecords};
-use super::waiting::{Waiting, set_counted};
+use super::waiting::{Queued, Waiting, set_counted};
 use crate::diagnostic::Diagnostic;
 use crate::driver::message::Queue;
+use crate::engine::Engine;
 use crate::id::DeliveryId;
 use crate::op::{Order, Prefetch};
 use crate::output::Delivery;
@@ -31,10 +32,16 @@ use crate::time::Mono;
 const SLOW_ROUND: Duration = Duration::from_millis(100);
 /// How long a pool keeps slots free for the next read of a member that has a backlog.
 const NEXT_READ: Duration = Duration::from_millis(20);
+/// The most time between the end of a snooze and the delivery.
+const SNOOZE_LAG: Duration = Duration::from_secs(2);
+/// After this wait, a message on a draining broker is snoozed, and for how long. A drain moves the retries that are not due
+/// within 5 s.
+const DRAIN: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(15)];
 
 pub(super) struct Gate {
     source: Arc<Source>,
     queue: Arc<Queue>,
+    queued: Queued,
     waiting: VecDeque<Waiting>,
     /// The messages of an ordered group that are over the rate of their key, each with the end of its wait.
     postponed: Vec<(Mono, Waiting)>,
@@ -46,6 +53,10 @@ pub(super) struct Gate {
     presence: Presence,
     /// No round begins until then, after a start check has failed.
     closed_until: Mono,
+    /// When the last message that the gate has snoozed should be back.
+    snoozed_until: Mono,
+    /// When to look for waiting messages that hold up an operator.
+    review_at: Option<Mono>,
     /// Whether the last message had waited on its broker, and until when more are therefore expected.
     backlog: (bool, Mono),
     /// The application's prefetch settings, and those that the engine has.
@@ -57,6 +68,7 @@ impl Gate {
     pub(super) fn new(source: Source, queue: Arc<Queue>, prefetch: Prefetch) -> Self {
         let source = Arc::new(source);
         Self {
+            queued: Queued::default(),
             waiting: VecDeque::new(),
             postponed: Vec::new(),
             limiter: Limiter::new(&source.settings.limits, &source),
@@ -65,6 +77,8 @@ impl Gate {
             admitted: Admitted::new(&source, &queue),
             presence: Presence::new(&source),
             closed_until: Mono(0),
+            snoozed_until: Mono(0),
+            review_at: None,
             backlog: (false, Mono(0)),
             prefetch: (prefetch, prefetch),
             is_leaving: false,
@@ -90,9 +104,14 @@ impl Gate {
         self.prefetch.0 = prefetch;
     }
 
-    pub(super) fn on_delivery(&mut self, delivery: Delivery, had_waited: bool) {
+    pub(super) fn on_delivery(&mut self, delivery: Delivery, had_waited: bool, now: Mono) {
         self.backlog.0 = had_waited;
-        self.waiting.push_back(Waiting::new(delivery));
+        self.waiting.push_back(self.queued.on_delivery(delivery, now));
+    }
+
+    /// Whether the engine has fetched messages without delivering them.
+    pub(super) fn has_news(&self, engine: &Engine) -> bool {
+        self.source.settings.may_hold() && self.queued.has_grown(self.source.sub, engine)
     }
 
     /// The messages that have passed the limits and have not been admitted.
@@ -145,6 +164,7 @@ impl Gate {
                 // A snooze is rounded down to milliseconds.
                 let after = wait.saturating_add(Duration::from_millis(1));
                 let _ = io.engine.snooze(io.now, message.delivery.delivery, after, false);
+                self.snoozed_until = self.snoozed_until.max(io.now.mono + after + SNOOZE_LAG);
             } else {
                 self.postponed.push((io.now.mono + wait, message));
             }
@@ -213,6 +233,7 @@ impl Gate {
             self.put_back(starting);
         }
         self.admitted.refresh(io);
+        self.give_way(io);
         let pool = self.source.settings.pool.as_ref();
         let demand = self.queue.demand(pool.is_some()).saturating_sub(self.starting() + self.limiter.in_round());
         let room = self.room(io).min(demand);
@@ -223,6 +244,29 @@ impl Gate {
         let (sub, weight, used) = (self.source.sub, pool.map_or(1, |(_, weight)| *weight), self.used());
         let used = used + self.limiter.in_round();
         Member { sub, weight, used, startable, expects_more, granted: 0, ahead: usize::MAX }
+    }
+
+    /// Returns the waiting messages that would hold up a pause of the group or a drain. An ordered group would get them
+    /// back at once.
+    fn give_way(&mut self, io: &mut Io<'_>) {
+        let now = io.now.mono;
+        let is_due = self.review_at.take_if(|at| *at <= now).is_some();
+        if self.waiting.is_empty() || self.source.spec.order != Order::None {
+            return;
+        }
+        self.review_at.get_or_insert(now + DRAIN[0]);
+        if io.engine.is_paused(self.source.sub) {
+            self.release(|_| true, io);
+        } else if is_due {
+            let before = self.waiting.len();
+            self.waiting.retain(|Waiting { delivery, since, .. }| {
+                let holds_up = *since + DRAIN[0] <= now && io.engine.is_on_draining_broker(delivery.delivery);
+                !holds_up || io.engine.snooze(io.now, delivery.delivery, DRAIN[1], false).is_err()
+            });
+            if self.waiting.len() < before {
+                self.snoozed_until = self.snoozed_until.max(now + DRAIN[1] + SNOOZE_LAG);
+            }
+        }
     }
 
     fn room(&self, io: &Io<'_>) -> usize {
@@ -245,10 +289,12 @@ impl Gate {
         }
         let is_slow = self.limiter.round_began().is_some_and(|began| began + SLOW_ROUND <= now);
         let is_closed = is_slow || self.source.settings.pool.is_some() || self.room(io) == 0;
+        let mut queued = self.queued.review(self.source.sub, is_closed || !self.postponed.is_empty(), io);
         let in_round = self.limiter.messages_mut().filter(|_| is_slow).into_iter().flatten();
         let waiting = is_closed.then_some(&mut self.waiting).into_iter().flatten();
         let postponed = self.postponed.iter_mut().map(|(_, message)| message);
-        let counted = in_round.chain(waiting).chain(postponed).filter(|message| message.is_counted());
+        let counted =
+            in_round.chain(waiting).chain(postponed).chain(&mut queued).filter(|message| message.is_counted());
         set_counted(counted, false, &self.source, || Tag::None, io) > 0
     }
 
@@ -268,7 +314,8 @@ impl Gate {
             self.presence.remove(io);
         }
         self.presence.renew(io);
-        self.source.signals.set_holding(self.waiting.len() + self.postponed.len() + used > self.admitted.len());
+        let is_holding = self.waiting.len() + self.postponed.len() + used > self.admitted.len();
+        self.source.signals.set_holding(is_holding || io.now.mono < self.snoozed_until);
         self.update_prefetch(used + self.postponed.len(), member.ahead.min(self.limiter.ahead()), io);
     }
 
@@ -292,8 +339,18 @@ impl Gate {
     /// The times at which the gate needs a pass, including some that have passed.
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Mono> {
         let slow = self.limiter.round_began().map(|began| began + SLOW_ROUND);
-        let own =
-            [Some(self.closed_until), Some(self.backlog.1), slow, self.admitted.deadline(), self.presence.deadline()];
-        own.into_iter().flatten().chain(self.postponed.iter().map(|(until, _)| *until)).chain(self.limiter.deadlines())
+        let own = [
+            Some(self.closed_until),
+            Some(self.backlog.1),
+            slow,
+            self.review_at,
+            self.admitted.deadline(),
+            self.presence.deadline(),
+        ];
+        own.into_iter()
+            .flatten()
+            .chain(self.postponed.iter().map(|(until, _)| *until))
+            .chain([self.snoozed_until])
+            .chain(self.limiter.deadlines())
     }
 }

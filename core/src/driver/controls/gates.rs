@@ -82,7 +82,7 @@ impl Gates {
 
     pub(in crate::driver) fn add(
         &mut self,
-        engine: &Engine,
+        engine: &mut Engine,
         (sub, spec): (SubId, Sub),
         Controlled { settings, signals }: Controlled,
         (queue, prefetch): (Arc<Queue>, Prefetch),
@@ -91,6 +91,9 @@ impl Gates {
             settings.pool.as_ref().filter(|(pool, _)| !self.pools.iter().any(|of| of.pool().is(pool)))
         {
             self.pools.push(Slots::new(pool.clone()));
+        }
+        if settings.may_hold() {
+            engine.watch_drains(sub);
         }
         let consumer = engine.consumer_name(sub).unwrap_or_default();
         self.gates.insert(sub, Gate::new(Source { sub, spec, consumer, settings, signals }, queue, prefetch));
@@ -111,10 +114,10 @@ impl Gates {
         self.gate(sub).into_iter().for_each(|gate| gate.set_prefetch(prefetch));
     }
 
-    pub(in crate::driver) fn on_delivery(&mut self, engine: &Engine, delivery: Delivery) {
+    pub(in crate::driver) fn on_delivery(&mut self, engine: &Engine, now: Mono, delivery: Delivery) {
         let had_waited = engine.had_waited(delivery.delivery);
         if let Some(gate) = self.gate(delivery.sub) {
-            gate.on_delivery(delivery, had_waited);
+            gate.on_delivery(delivery, had_waited, now);
         }
     }
 
@@ -204,8 +207,10 @@ impl Gates {
         self.deadline
     }
 
-    pub(in crate::driver) fn is_due(&self, now: Mono) -> bool {
-        self.has_changed || self.deadline.is_some_and(|at| at <= now)
+    pub(in crate::driver) fn is_due(&self, engine: &Engine, now: Mono) -> bool {
+        self.has_changed
+            || self.deadline.is_some_and(|at| at <= now)
+            || self.gates.values().any(|gate| gate.has_news(engine))
     }
 
     /// Handles the replies and deadlines so far, starts the messages that may start, and returns new diagnostics.
@@ -216,7 +221,7 @@ impl Gates {
         completions: &mut Completions<Completion>,
     ) -> Vec<Diagnostic> {
         // A further pass follows a start, or a call that failed at once. Each part pauses after a failure.
-        while self.is_due(now.mono) || self.shared.calls.has_finished() {
+        while self.is_due(engine, now.mono) || self.shared.calls.has_finished() {
             self.take_responses(engine, now, completions);
             self.pass(engine, now);
             let gates = self.gates.values().flat_map(Gate::deadlines);

@@ -52,7 +52,7 @@ use crate::output::Delivery;
 use crate::sync::Arc;
 
 /// The range of the time for which records are kept.
-const TRACKING: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(366 * 86_400)];
+const TRACKING: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(366 * 86_400)];
 
 /// The error of an invalid [`Limit`], [`Pool`] or [`Schedule`]. Its text names the value and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,9 +108,14 @@ impl Settings {
         self.pool.as_ref().map(|(pool, _)| pool)
     }
 
+    /// Whether messages may have to wait for longer than a round trip.
+    fn may_hold(&self) -> bool {
+        !self.limits.is_empty() || self.pool.is_some()
+    }
+
     /// The controls of a new subscription, if it has any.
     pub(in crate::driver) fn open(&self) -> Option<Controlled> {
-        let is_used = !self.limits.is_empty() || self.pool.is_some() || self.track.is_some();
+        let is_used = self.may_hold() || self.track.is_some();
         is_used.then(|| Controlled { settings: Arc::new(self.clone()), signals: Arc::new(Signals::new()) })
     }
 }

@@ -57,7 +57,9 @@ impl Schedule {
             InvalidSetting(format!("invalid cron expression {expression:?}: {}", format!("{why}").escape_debug()))
         };
         let parser = CronParser::builder().year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(expression).map_err(|why| invalid(&why))?;
+        let cron = parser
+            .parse(expression)
+            .map_err(|why| invalid(&format!("{why} (the fields are minute, hour, day, month and weekday)")))?;
         let rules = jiff::tz::TimeZoneDatabase::bundled().get(zone).ok().filter(|zone| !zone.is_unknown());
         let rules = rules.ok_or_else(|| {
             InvalidSetting(format!("unknown time zone {zone:?}: use an IANA name such as Europe/Madrid, or UTC"))

@@ -30,6 +30,8 @@ static MARKED: Lua = Lua::new(include_str!("scripts/marked.lua"));
 
 /// How often a running job's record is written again, which also finds its cancel mark.
 pub(super) const REFRESH: Duration = Duration::from_secs(1);
+/// The least lifetime of a running job's record, which must outlast a late refresh.
+const RUNNING_LIFE: Duration = Duration::from_secs(10);
 /// The most bytes of a result or an error in a record.
 pub(in crate::driver) const MAX_TEXT: usize = 64 << 10;
 /// The most records in one script.
@@ -49,17 +51,18 @@ pub(super) struct Record {
     pub(super) text: Bytes,
 }
 
-/// Writes records of one subscription and one broker. Returns them if no broker is ready.
+/// Writes records of one subscription and one broker, which are all running or all final. Returns them if no broker is ready.
 pub(super) fn write(
     records: Vec<Record>,
     tag: impl FnOnce(Vec<Record>) -> Tag,
     io: &mut Io<'_>,
 ) -> Result<(), Vec<Record>> {
-    let Some(Record { source, broker, .. }) = records.first() else { return Ok(()) };
+    let Some(Record { source, broker, state, .. }) = records.first() else { return Ok(()) };
     let Some(broker) = io.brokers.or_other(io.engine, *broker) else { return Err(records) };
     let mut keys = alloc::vec![key::cancel_marks(source.topic())];
     keys.extend(records.iter().map(|record| key::job(source.topic(), record.id)));
-    let lifetime = source.settings.track.unwrap_or_default();
+    let least = if *state == "running" { RUNNING_LIFE } else { Duration::ZERO };
+    let lifetime = source.settings.track.unwrap_or_default().max(least);
     let jobs = records.iter().flat_map(|record| {
         let figures = match record.progress {
             Some(percent) => format!("{} {percent}", record.attempt),

@@ -3,7 +3,7 @@
 //! A broker counts a delivery when a consumer fetches the message. While the message waits, the consumer lowers that count
 //! by one, so that a crash uses no attempt. It restores the count before a handler starts.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -11,8 +11,11 @@ use bytes::Bytes;
 use super::Source;
 use super::io::{Io, Tag};
 use super::script::{Lua, word};
+use crate::engine::Engine;
+use crate::id::{DeliveryId, SubId};
 use crate::key;
 use crate::output::Delivery;
+use crate::time::Mono;
 
 static COUNT: Lua = Lua::new(include_str!("scripts/count.lua"));
 
@@ -21,16 +24,41 @@ const BATCH: usize = 100;
 
 pub(super) struct Waiting {
     pub(super) delivery: Delivery,
+    pub(super) since: Mono,
     is_counted: bool,
 }
 
 impl Waiting {
-    pub(super) fn new(delivery: Delivery) -> Self {
-        Self { delivery, is_counted: true }
-    }
-
     pub(super) fn is_counted(&self) -> bool {
         self.is_counted
+    }
+}
+
+/// The messages in the engine's ordering queues. They have not reached the gate, but wait for it all the same.
+#[derive(Default)]
+pub(super) struct Queued {
+    uncounted: BTreeSet<DeliveryId>,
+    /// The length of the queues at the last review.
+    blocked: u32,
+}
+
+impl Queued {
+    pub(super) fn has_grown(&self, sub: SubId, engine: &Engine) -> bool {
+        engine.blocked(sub) > self.blocked
+    }
+
+    /// If the gate `is_closed`, returns the queued messages that still count. The caller must uncount them.
+    pub(super) fn review(&mut self, sub: SubId, is_closed: bool, io: &Io<'_>) -> Vec<Waiting> {
+        self.blocked = io.engine.blocked(sub);
+        self.uncounted.retain(|delivery| io.engine.is_in_flight(*delivery));
+        let queued = is_closed.then(|| io.engine.queued(sub)).into_iter().flatten();
+        let counted = queued.filter(|delivery| self.uncounted.insert(delivery.delivery));
+        counted.map(|delivery| Waiting { delivery: delivery.clone(), since: io.now.mono, is_counted: true }).collect()
+    }
+
+    /// Converts any message that reaches the gate.
+    pub(super) fn on_delivery(&mut self, delivery: Delivery, now: Mono) -> Waiting {
+        Waiting { is_counted: !self.uncounted.remove(&delivery.delivery), delivery, since: now }
     }
 }
 

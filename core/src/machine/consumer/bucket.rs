@@ -133,7 +133,7 @@ impl Consumer {
         for chunk in absent.chunks(ENSURE_STREAMS).chain(absent.is_empty().then_some(&[][..])) {
             let keys = indexes.iter().chain(chunk.iter().map(|(key, _)| key)).cloned().collect();
             let mut args = alloc::vec![Arg::Text(group.clone()), DUE_BUCKETS.into()];
-            args.extend(self.spec.dedupe.map(|_| Arg::Word("draining")));
+            args.extend(self.watches_drains.then_some(Arg::Word("draining")));
             evals.push(Eval { script: Script::Due, keys, args });
             reader.buckets.polls.push_back(chunk.iter().map(|(_, stream)| *stream).collect());
         }
@@ -152,7 +152,7 @@ impl Consumer {
 
     /// Handles the reply `{{ms to the next retry, {due partitions…}}, {the same for scheduled messages}, {indices of
     /// the retry streams that exist…}, the group's registry entry, the server's time, 1 if its memory is full,
-    /// and for a group that deduplicates 1 if the broker is draining}`.
+    /// and if the consumer watches drains 1 if the broker is draining}`.
     pub(super) fn on_due(&mut self, at: u32, reply: &Reply, cx: &mut Cx<'_>) {
         // The planned poll was skipped if its time passed while this one was outstanding.
         self.plan_idle_poll(at, cx);

@@ -1,8 +1,9 @@
-//! Read-only facts about subscriptions and deliveries, for the driver's job controls.
+//! Facts about subscriptions and deliveries, for the driver's job controls.
 
 use alloc::sync::Arc;
 
 use super::Consumers;
+use super::reader::Reader;
 use crate::id::{DeliveryId, SubId};
 use crate::output::Delivery;
 use crate::time::Mono;
@@ -21,10 +22,37 @@ impl Consumers {
         self.subs.deliveries().get(delivery).is_some_and(|held| held.had_waited)
     }
 
+    pub(crate) fn is_paused(&self, sub: SubId) -> bool {
+        self.subs.get(sub).is_some_and(|consumer| consumer.paused)
+    }
+
+    pub(crate) fn is_in_flight(&self, delivery: DeliveryId) -> bool {
+        self.subs.deliveries().get(delivery).is_some()
+    }
+
+    pub(crate) fn blocked(&self, sub: SubId) -> u32 {
+        self.subs.get(sub).map_or(0, |consumer| consumer.queues.blocked())
+    }
+
+    pub(crate) fn queued(&self, sub: SubId) -> impl Iterator<Item = &Delivery> {
+        self.subs.get(sub).into_iter().flat_map(|consumer| consumer.queues.queued())
+    }
+
+    pub(crate) fn watch_drains(&mut self, sub: SubId) {
+        self.subs.get_mut(sub).into_iter().for_each(|consumer| consumer.watches_drains = true);
+    }
+
+    pub(crate) fn is_on_draining_broker(&self, delivery: DeliveryId) -> bool {
+        self.reader_of(delivery).is_some_and(|reader| reader.buckets.is_draining())
+    }
+
     pub(crate) fn has_expired(&self, delivery: &Delivery, now: Mono) -> bool {
-        let held = self.subs.deliveries().get(delivery.delivery);
-        let reader = held.and_then(|held| self.subs.get(held.sub)?.readers.get(held.reader));
-        reader
-            .is_some_and(|reader| has_expired(&delivery.batch, delivery.index as usize, reader.session.server_ms(now)))
+        let server_ms = self.reader_of(delivery.delivery).map(|reader| reader.session.server_ms(now));
+        server_ms.is_some_and(|server_ms| has_expired(&delivery.batch, delivery.index as usize, server_ms))
+    }
+
+    fn reader_of(&self, delivery: DeliveryId) -> Option<&Reader> {
+        let held = self.subs.deliveries().get(delivery)?;
+        self.subs.get(held.sub)?.readers.get(held.reader)
     }
 }

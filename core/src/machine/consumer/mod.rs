@@ -110,6 +110,8 @@ struct Consumer {
     stop: Option<Stop>,
     /// An operator has paused the group, so the consumer neither reads nor claims.
     paused: bool,
+    /// The polls for due messages also ask whether their broker is draining.
+    watches_drains: bool,
     timers: Timers,
     /// `None` unless the subscription deduplicates messages.
     dedupe: Option<dedupe::Dedupe>,
@@ -542,6 +544,7 @@ impl Consumer {
             agenda: BTreeSet::new(),
             stop: None,
             paused: false,
+            watches_drains: dedupe.is_some(),
             timers,
             dedupe,
             tally: Tally::default(),

@@ -137,6 +137,11 @@ impl OrderingQueues {
         u32::try_from(self.waiting + self.retrying.len()).unwrap_or(u32::MAX)
     }
 
+    /// The messages that wait for their turn.
+    pub(super) fn queued(&self) -> impl Iterator<Item = &Delivery> {
+        self.queues.values().flat_map(|state| &state.waiting)
+    }
+
     /// Removes the messages that wait for their turn or their retry: those `of` one reader and partition, or all.
     fn take(&mut self, of: Option<(u32, u32)>, deliveries: &Deliveries) -> Vec<DeliveryId> {
         let matches = |reader, partition| of.is_none_or(|of| of == (reader, partition));

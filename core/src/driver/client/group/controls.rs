@@ -33,7 +33,7 @@ impl Group {
     }
 
     /// Records the [status](Self::status) of each job for `keep` after its last change, and obeys [`Topic::cancel`]. `keep` is
-    /// at least 5 s and at most a year. Default: off.
+    /// at least a second and at most a year. Default: off.
     ///
     /// The consumer writes a record to the message's broker before the handler starts, every second while it runs, and before
     /// the settlement. A record is as durable as a plain message, and a drain moves it. A full broker drops records with the

@@ -26,7 +26,7 @@ impl Front {
 
     #[inline(never)]
     fn advance_if_due(&mut self, engine: &mut Engine, now: Now) -> bool {
-        let Some(gates) = self.gates.as_mut().filter(|gates| gates.is_due(now.mono)) else { return false };
+        let Some(gates) = self.gates.as_mut().filter(|gates| gates.is_due(engine, now.mono)) else { return false };
         gates
             .advance(engine, now, &mut self.completions)
             .iter()

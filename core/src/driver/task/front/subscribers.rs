@@ -169,7 +169,7 @@ impl Front {
             return;
         };
         if let Some(gates) = self.gates.as_mut().filter(|gates| gates.has_gate(delivery.sub)) {
-            return gates.on_delivery(engine, delivery);
+            return gates.on_delivery(engine, now.mono, delivery);
         }
         if subscriber.deliveries.is_empty() {
             self.touched.push(delivery.sub);

@@ -127,6 +127,28 @@ fn a_message_that_waits_for_a_limit_uses_no_attempt_when_its_worker_crashes() {
 }
 
 #[test]
+fn the_messages_of_a_key_behind_one_that_waits_for_a_limit_use_no_attempt_either() {
+    fn ordered(group: Group, limit: Limit) -> HandlerResult<Group> {
+        Ok(group.order(Order::Key).concurrency(4).max_deliveries(1).claim_after(SECOND).limit(limit.rate(0.02))?)
+    }
+    let shared: fn(Group) -> _ = |group| ordered(group, Limit::new("api"));
+    for configure in [shared, |group| ordered(group, Limit::new("api").per_key())] {
+        simulate((1, Duration::ZERO), configure, async |client, env, meter| {
+            for number in 0..4 {
+                client.topic("t").send(Message::new(number.to_string()).key("k")).await?;
+                sleep(3 * SECOND).await;
+            }
+            env.kill("worker", 0, SECOND);
+            env.settle().await;
+            let starts = meter
+                .with(|of| of.starts.iter().map(|(_, body, attempt)| format!("{body}:{attempt}")).collect::<Vec<_>>());
+            assert_eq!(starts, ["0:1", "1:1", "2:1", "3:1"]);
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn a_crash_in_a_handler_that_had_waited_uses_an_attempt() {
     let configure = |group: Group| Ok(group.limit(Limit::new("db").concurrency(1))?);
     simulate((1, 10 * SECOND), configure, async |client, env, meter| {
@@ -224,6 +246,27 @@ fn a_message_that_expires_while_it_waits_is_not_started() {
         fill(&client, "t", numbered(2).map(|message| message.expires(5 * SECOND))).await?;
         env.settle().await;
         assert_eq!(meter.with(|of| of.starts.len()), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn messages_that_wait_for_a_limit_hold_up_neither_a_drain_nor_a_pause() {
+    let configure = |group: Group| Ok(group.limit(Limit::new("api").rate(0.01))?);
+    simulate((6, Duration::ZERO), configure, async |client, env, meter| {
+        fill(&client, "t", numbered(6)).await?;
+        sleep(SECOND).await;
+        env.drain(0);
+        env.drain(1);
+        sleep(95 * SECOND).await;
+        assert_eq!(client.fleet().iter().filter(|broker| broker.ready).count(), 1);
+        client.admin().pause_group("t", "g").await?;
+        sleep(120 * SECOND).await;
+        assert_eq!(meter.with(|of| of.starts.len()), 1);
+        client.admin().resume_group("t", "g").await?;
+        env.settle().await;
+        meter.with(|of| assert!(of.starts.len() == 6 && of.bodies() == 6, "{:?}", of.starts));
+        meter.with(|of| assert!(of.starts.iter().all(|(.., attempt)| *attempt == 1), "{:?}", of.starts));
         Ok(())
     });
 }

@@ -97,8 +97,8 @@ pub(crate) enum JobCommand {
     Wait(JobWaitArgs),
     /// Cancel a job: skip it if it is waiting, and stop its handler if it is running
     ///
-    /// The id stays cancelled for seven days. The exit status is 1 if the job has already finished, if its consumers do not
-    /// use --track, or if a broker is unavailable.
+    /// The id stays cancelled for seven days. The exit status is 1 if the job has already finished, if its running consumers
+    /// do not use --track, or if a broker is unavailable.
     #[command(after_help = examples(&[("Cancel it for one group only", r#"flota job cancel exports "$id" --group render"#)]))]
     Cancel(JobIdArgs),
 }
@@ -120,7 +120,7 @@ pub(crate) struct JobIdArgs {
     /// The message id, as shown by `flota send --print-ids` or `flota jobs`
     #[arg(value_parser = message_id)]
     pub(crate) id: MessageId,
-    /// The consumer group [default: all groups of the topic]
+    /// The consumer group [default: every group of the topic]
     #[arg(short, long, value_parser = name)]
     pub(crate) group: Option<String>,
     #[command(flatten)]

@@ -157,7 +157,7 @@ pub(crate) struct ConsumeArgs {
     /// --limit-rate [default: no limit]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = rate)]
     pub(crate) rate: Option<f64>,
-    /// Exit after N messages, counting each retry and snooze [default: no limit]
+    /// Exit after N messages, counting each retry and each snooze by a handler [default: no limit]
     #[arg(long, value_name = "N", value_parser = count::<u64>(1..))]
     pub(crate) max: Option<u64>,
     /// Exit after DURATION without a message, such as 500ms or 30s; the exit status is 1 if a broker cannot be read
@@ -187,15 +187,15 @@ pub(crate) struct ConsumeArgs {
     /// standard output are also the job's result [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) track: Option<Duration>,
+    /// Print one JSON object per message
+    #[arg(long)]
+    pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) limit: LimitArgs,
     #[command(flatten)]
     pub(crate) priorities: PriorityArgs,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,
-    /// Print one JSON object per message
-    #[arg(long)]
-    pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) monitoring: MetricsArgs,
 }

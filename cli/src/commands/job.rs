@@ -28,7 +28,7 @@ pub(crate) async fn run(args: &JobArgs) -> Outcome {
         let outcome = match &args.command {
             JobCommand::Show(_) => look_up(&admin, job).await.and_then(|found| print(&mut admin, job, &found)),
             JobCommand::Wait(args) => wait(&mut admin, job, args.timeout).await,
-            JobCommand::Cancel(_) => cancel(&mut admin, job).await,
+            JobCommand::Cancel(_) => cancel(&fleet, &mut admin, job).await,
         };
         fleet.client.close(CLOSE).await?;
         outcome.map(|()| End::Done)
@@ -67,13 +67,17 @@ async fn wait(admin: &mut PartialAdmin, job: &JobIdArgs, timeout: Option<Duratio
     }
 }
 
-async fn cancel(admin: &mut PartialAdmin, job: &JobIdArgs) -> Result<(), Failure> {
+async fn cancel(fleet: &Fleet, admin: &mut PartialAdmin, job: &JobIdArgs) -> Result<(), Failure> {
+    let is_unknown = unknown::find(fleet, &job.topic, None).await.is_some();
     let cancelled = admin.admin.cancel_job(&job.topic, job.id, job.group.as_deref()).await;
     if cancelled.map_err(|why| failed("cancel", job, &why))? {
         return match job.json {
             true => output::json(&serde_json::json!({ "id": job.id.to_string(), "state": "cancelled" })),
             false => output::line(&format!("cancelled the scheduled message {}", job.id)),
         };
+    }
+    if is_unknown {
+        return Err(Failure::new("not_cancelled", format!("topic {} has no job {}", job.topic, job.id)));
     }
     let found = look_up(admin, job).await?;
     let is_in = |state| found.iter().any(|status| status.state == state);

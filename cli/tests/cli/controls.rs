@@ -138,6 +138,7 @@ fn a_tracked_job_is_shown_awaited_and_cancelled() {
         eventually(|| fleet.show(id), |job| job["state"] == "cancelled" && job["attempt"] == 1);
     }
     assert!(worker.lines().iter().filter(|line| line.ends_with("began")).count() <= 1);
+    assert_eq!(fleet.run(&format!("job cancel mistyped {done}")).code(), 1);
     let too_late = fleet.run(&format!("job cancel t {done}"));
     assert!(too_late.code() == 1 && too_late.err.contains("already finished"), "{too_late:?}");
 

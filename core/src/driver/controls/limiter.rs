@@ -15,7 +15,7 @@ use super::io::{GateTag, Io, Tag};
 use super::pair::Pair;
 use super::permits::Permits;
 use super::script::{Fault, Response};
-use super::tokens::{Grant, Tokens};
+use super::tokens::{Grant, Stock, Tokens};
 use super::waiting::Waiting;
 use super::{Limit, Source};
 use crate::diagnostic::Diagnostic;
@@ -45,7 +45,7 @@ pub(super) struct Limiter {
 
 enum Step {
     Permits(Permits),
-    Tokens(Tokens),
+    Tokens(Tokens, Stock),
 }
 
 struct Round {
@@ -71,6 +71,8 @@ struct Request {
     messages: Vec<DeliveryId>,
     /// The least that a broker has granted so far.
     granted: usize,
+    /// The same for spare tokens.
+    spare: usize,
     /// What each broker has granted, with the receipt for tokens.
     grants: Vec<(BrokerId, usize, Bytes)>,
     /// The wait of the first refused message. `None` if no broker could decide.
@@ -93,12 +95,12 @@ impl Limiter {
         let mut steps = Vec::new();
         for limit in limits {
             steps.extend(Permits::new(limit, source).map(|permits| (limit.clone(), Step::Permits(permits))));
-            steps.extend(Tokens::new(limit).map(|tokens| (limit.clone(), Step::Tokens(tokens))));
+            steps.extend(Tokens::new(limit).map(|tokens| (limit.clone(), Step::Tokens(tokens, Stock::default()))));
         }
-        steps.sort_by_key(|(_, step)| if let Step::Tokens(of) = step { 2 - u8::from(of.is_keyed()) } else { 0 });
+        steps.sort_by_key(|(_, step)| if let Step::Tokens(of, _) = step { 2 - u8::from(of.is_keyed()) } else { 0 });
         let bounds = steps.iter().filter_map(|(limit, step)| match step {
             Step::Permits(_) => limit.permits().map(|permits| permits as usize),
-            Step::Tokens(tokens) => (!tokens.is_keyed()).then(|| tokens.within(LEAD)),
+            Step::Tokens(tokens, _) => (!tokens.is_keyed()).then(|| tokens.within(LEAD)),
         });
         let most_ahead = bounds.min().unwrap_or(usize::MAX);
         let ahead = if most_ahead == usize::MAX { most_ahead } else { 1 };
@@ -147,16 +149,23 @@ impl Limiter {
 
     /// Sends the requests of the next step that needs any, or ends the round.
     fn proceed(&mut self, mut round: Round, used: usize, out: &mut Decided, io: &mut Io<'_>) {
-        while let Some((limit, step)) = self.steps.get(round.step).filter(|_| !round.messages.is_empty()) {
+        while let Some((limit, step)) = self.steps.get_mut(round.step).filter(|_| !round.messages.is_empty()) {
             let ids = || round.messages.iter().map(|message| message.delivery.delivery).collect();
             let mut by_key: BTreeMap<Key, Vec<DeliveryId>> = BTreeMap::new();
+            let mut spare = 0;
             match step {
                 Step::Permits(permits) if permits.spare(used) >= round.messages.len() => {
                     round.step += 1;
                     continue;
                 }
                 Step::Permits(permits) => drop(by_key.insert(permits.key().clone(), ids())),
-                Step::Tokens(_) => {
+                Step::Tokens(tokens, stock) => {
+                    if let Some(asked_at) = stock.take(round.messages.len(), io.now.mono) {
+                        round.tokens_at = Some(asked_at);
+                        round.step += 1;
+                        continue;
+                    }
+                    spare = if tokens.is_keyed() { 0 } else { stock.reorder(io.now.mono) };
                     for Waiting { delivery, .. } in &round.messages {
                         by_key.entry(limit.tokens_of(delivery)).or_default().push(delivery.delivery);
                     }
@@ -173,6 +182,7 @@ impl Limiter {
                     at: 0,
                     messages,
                     granted,
+                    spare,
                     grants: Vec::new(),
                     wait: None,
                 });
@@ -197,9 +207,9 @@ impl Limiter {
         };
         let call = match &mut self.steps[request.step].1 {
             Step::Permits(permits) => permits.ask(request.granted),
-            Step::Tokens(tokens) => {
+            Step::Tokens(tokens, _) => {
                 round.tokens_at = Some(io.now.mono);
-                tokens.ask(&request.key, request.granted, request.at > 0)
+                tokens.ask(&request.key, request.granted, request.spare, request.at > 0)
             }
         };
         io.send(*broker, call, Tag::Gate(self.sub, GateTag::Round(self.rounds, index)));
@@ -217,15 +227,14 @@ impl Limiter {
         let request = &mut round.requests[index];
         let (limit, step) = &mut self.steps[request.step];
         let grant = match step {
-            Step::Permits(permits) => permits.on_response(response).map(|permits| Grant {
-                tokens: permits,
-                wait: Duration::ZERO,
-                receipt: Bytes::new(),
-            }),
-            Step::Tokens(_) => response.result.as_ref().ok().and_then(Grant::parse),
+            Step::Permits(permits) => {
+                permits.on_response(response).map(|permits| Grant { tokens: permits, ..Grant::default() })
+            }
+            Step::Tokens(..) => response.result.as_ref().ok().and_then(Grant::parse),
         };
         match (grant, &response.result) {
-            (Some(Grant { tokens, wait, receipt }), _) => {
+            (Some(Grant { tokens, spare, wait, receipt }), _) => {
+                request.spare = spare;
                 request.wait = if tokens < request.granted { Some(wait) } else { request.wait.or(Some(wait)) };
                 request.granted = request.granted.min(tokens);
                 request.grants.push((response.broker, tokens, receipt));
@@ -238,6 +247,7 @@ impl Limiter {
                     .with_broker(refused.broker.clone())
                     .with_remedy("messages wait while both brokers of the limit fail; run `flota doctor`");
                 self.fault = request.grants.is_empty().then(|| warning.clone());
+                request.spare = 0;
                 io.warn(warning);
             }
             // The pair is about to change.
@@ -267,14 +277,15 @@ impl Limiter {
                     let is_even = wait.is_some() && request.grants.iter().all(|(_, more, _)| *more == granted);
                     permits.on_asked(granted, request.messages.len(), is_even, io);
                 }
-                (Step::Tokens(tokens), Some(wait)) if tokens.is_keyed() => {
+                (Step::Tokens(tokens, _), Some(wait)) if tokens.is_keyed() => {
                     let waits = (0..).map(|place| Some(wait.saturating_add(tokens.time_of(place))));
                     refused.extend(rest.iter().copied().zip(waits));
                 }
-                (Step::Tokens(tokens), Some(wait)) if !rest.is_empty() => {
+                (Step::Tokens(tokens, _), Some(wait)) if !rest.is_empty() => {
                     self.closed_until = now + wait + tokens.time_of(tokens.places(rest.len()) - 1);
                 }
-                (Step::Tokens(_), _) => {}
+                (Step::Tokens(_, stock), Some(_)) => stock.fill(request.spare),
+                (Step::Tokens(..), None) => {}
             }
             if request.wait.is_none() {
                 self.closed_until = now + RETRY[usize::from(self.fault.is_some())];
@@ -295,7 +306,7 @@ impl Limiter {
     fn end_round(&mut self, round: Round, out: &mut Decided, io: &mut Io<'_>) {
         let has_passed = |id: &&DeliveryId| round.messages.iter().any(|message| message.delivery.delivery == **id);
         for request in round.requests {
-            let Step::Tokens(tokens) = self.steps[request.step].1 else { continue };
+            let Step::Tokens(tokens, _) = self.steps[request.step].1 else { continue };
             let used = request.messages.iter().filter(has_passed).count();
             for (broker, granted, receipt) in request.grants.into_iter().filter(|(_, granted, _)| *granted > used) {
                 io.send(broker, tokens.refund(&request.key, receipt, granted - used), Tag::None);

@@ -9,6 +9,7 @@ use super::Limit;
 use super::script::{Lua, ScriptCall, numbers, word};
 use crate::key::Key;
 use crate::reply::Reply;
+use crate::time::Mono;
 
 static TOKENS: Lua = Lua::new(include_str!("scripts/tokens.lua"));
 static REFUND: Lua = Lua::new(include_str!("scripts/refund.lua"));
@@ -19,6 +20,8 @@ const EARLY: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(1
 const STEP: Duration = Duration::from_millis(5);
 /// The longest line of consumers. Their places vanish with them, unlike those of snoozed messages.
 const LINE: Duration = Duration::from_secs(2);
+/// How long a spare token stays usable. A start is thus at most as late as it can be early.
+const SPARE_LIFE: Duration = EARLY[0];
 
 /// A rate.
 #[derive(Clone, Copy)]
@@ -27,9 +30,19 @@ pub(super) struct Tokens {
     is_keyed: bool,
 }
 
+/// Spare tokens, which save the round trips of the next starts. Brokers grant them only while the rate is not reached.
+#[derive(Default)]
+pub(super) struct Stock {
+    asked_at: Option<Mono>,
+    granted: usize,
+    left: usize,
+}
+
 /// A record broker's reply.
+#[derive(Default)]
 pub(super) struct Grant {
     pub(super) tokens: usize,
+    pub(super) spare: usize,
     /// The time until the first refused start may get a token.
     pub(super) wait: Duration,
     /// Identifies the grant in a refund.
@@ -60,13 +73,13 @@ impl Tokens {
         if self.is_keyed { refused } else { refused.min(self.within(STEP)) }
     }
 
-    /// The call that asks the first or the second record broker for `wanted` tokens.
-    pub(super) fn ask(self, key: &Key, wanted: usize, is_second: bool) -> ScriptCall {
+    /// The call that asks the first or the second record broker for `wanted` and `spare` tokens.
+    pub(super) fn ask(self, key: &Key, wanted: usize, spare: usize, is_second: bool) -> ScriptCall {
         let (early, line) = (EARLY[usize::from(is_second)], if self.is_keyed { Duration::ZERO } else { LINE });
         let places = word(self.places(wanted));
         TOKENS.call(
             from_ref(key),
-            [self.interval(), word(wanted), word(early.as_micros()), places, word(line.as_micros())],
+            [self.interval(), word(wanted), word(early.as_micros()), places, word(line.as_micros()), word(spare)],
         )
     }
 
@@ -79,10 +92,35 @@ impl Tokens {
     }
 }
 
+impl Stock {
+    /// Takes `count` tokens if it has that many, and returns when they were asked for.
+    pub(super) fn take(&mut self, count: usize, now: Mono) -> Option<Mono> {
+        let asked_at = self.usable(now)?;
+        self.left = self.left.checked_sub(count)?;
+        Some(asked_at)
+    }
+
+    /// Empties the stock, and returns how many spare tokens to ask for: more if the last ones did not last, else fewer.
+    pub(super) fn reorder(&mut self, now: Mono) -> usize {
+        let wanted = if self.usable(now).is_some() { 2 * self.granted + 1 } else { self.granted - self.left };
+        *self = Self { asked_at: Some(now), granted: 0, left: 0 };
+        wanted
+    }
+
+    pub(super) fn fill(&mut self, granted: usize) {
+        (self.granted, self.left) = (granted, granted);
+    }
+
+    fn usable(&self, now: Mono) -> Option<Mono> {
+        self.asked_at.filter(|at| now < *at + SPARE_LIFE)
+    }
+}
+
 impl Grant {
     pub(super) fn parse(reply: &Reply) -> Option<Self> {
-        let &[tokens, wait_us] = &numbers(reply)[..] else { return None };
-        let receipt = reply.view().items()?.nth(2)?.slice()?;
-        Some(Self { tokens: usize::try_from(tokens).ok()?, wait: Duration::from_micros(wait_us), receipt })
+        let &[tokens, wait_us, spare] = &numbers(reply)[..] else { return None };
+        let receipt = reply.view().items()?.nth(3)?.slice()?;
+        let (tokens, spare) = (usize::try_from(tokens).ok()?, usize::try_from(spare).ok()?);
+        Some(Self { tokens, spare, wait: Duration::from_micros(wait_us), receipt })
     }
 }

@@ -109,6 +109,24 @@ fn simulate(
 }
 
 #[test]
+fn spare_tokens_from_a_light_load_do_not_add_to_a_burst() {
+    let configure = |group: Group| Ok(group.concurrency(8).limit(Limit::new("api").rate(400))?);
+    simulate((5, Duration::ZERO), configure, async |client, env, meter| {
+        sleep(5 * SECOND).await;
+        for _ in 0..200 {
+            fill(&client, "t", numbered(2)).await?;
+            sleep(SECOND / 100).await;
+        }
+        assert!(meter.with(|of| of.starts.len()) >= 390, "the light load was held back");
+        fill(&client, "t", numbered(1_000)).await?;
+        env.settle().await;
+        let busiest = meter.with(|of| of.busiest(|_| true));
+        assert!((400..=441).contains(&busiest), "{busiest} starts in a second");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_message_that_waits_for_a_limit_uses_no_attempt_when_its_worker_crashes() {
     let configure = |group: Group| {
         Ok(group.max_deliveries(1).claim_after(SECOND).claim_period(SECOND).limit(Limit::new("api").rate(0.02))?)

@@ -14,7 +14,7 @@ pub(crate) mod contender;
 mod flota;
 pub(crate) mod job;
 pub(crate) mod nats;
-mod peers;
+pub(crate) mod peers;
 mod raw;
 mod table;
 pub(crate) mod tls;

@@ -2,6 +2,7 @@
 
 use clap::Parser;
 
+mod controls;
 mod crowd;
 mod e2e;
 mod fleet;
@@ -37,6 +38,11 @@ enum Command {
   flota-benches crowd --rows topic-50,call --commands
   flota-benches crowd --json > benches/results/crowd.jsonl")]
     Crowd(crowd::Options),
+    /// Measure shared limits and tracked jobs with 50 workers on 4 brokers, against their aims
+    #[command(after_help = "Examples:
+  flota-benches controls --rows binding,loose --rounds 1
+  flota-benches controls --json > benches/results/controls.jsonl")]
+    Controls(controls::Options),
     /// Measure throughput and latency against NATS JetStream (needs nats-server)
     #[command(after_help = "Examples:
   flota-benches nats --rows send --rounds 1
@@ -77,6 +83,7 @@ fn main() -> Outcome<()> {
         Command::E2e(options) => e2e::run(&options),
         Command::Fleet(options) => fleet::run(&options),
         Command::Crowd(options) => crowd::run(&options),
+        Command::Controls(options) => controls::run(&options),
         Command::Nats(options) => e2e::nats::run(&options),
         Command::Scale(options) => scale::run(&options),
         Command::Tls(options) => e2e::tls::run(&options),

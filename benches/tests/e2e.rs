@@ -27,6 +27,32 @@ fn every_row_is_measured_for_raw_redis_and_flota() {
 }
 
 #[test]
+fn controls_prints_a_ratio_for_each_limit() {
+    if !has_redis() {
+        return;
+    }
+    let output = Command::new(env!("CARGO_BIN_EXE_flota-benches"))
+        .args([
+            "controls",
+            "--json",
+            "--rounds",
+            "1",
+            "--seconds",
+            "0.5",
+            "--workers",
+            "3",
+            "--rows",
+            "binding-200,loose-1",
+        ])
+        .output()
+        .expect("the program starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    let figures: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    assert_eq!(figures.iter().filter(|figure| figure["met"].is_boolean()).count(), 4, "{text}");
+}
+
+#[test]
 fn fleet_prints_a_ratio_and_a_verdict_for_each_row() {
     if !has_redis() {
         return;

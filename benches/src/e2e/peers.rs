@@ -40,6 +40,19 @@ pub(crate) fn all() -> Vec<Contender> {
     all
 }
 
+/// Builds BullMQ's Rust client.
+///
+/// # Errors
+///
+/// The build fails. Cargo's own error is on standard error.
+pub(crate) fn bullmq_rust() -> Outcome<Contender> {
+    if !has("bullmq-rust", build("flota-peers").args(["--bin", "bullmq-rust"])) {
+        return Err("cannot build benches/peers".into());
+    }
+    let command = vec![program("bullmq-rust").into()];
+    Ok(Contender { name: "bullmq-rust", setup: "", promise: ACK_EACH, jobs: JOBS, most: u64::MAX, tls: false, command })
+}
+
 /// Builds the NATS client and returns its path.
 ///
 /// # Errors

@@ -32,7 +32,7 @@ impl Change {
 
     /// Whether the seed's messages can be lost with their broker.
     fn loses_messages(seed: u64) -> bool {
-        Self::of(seed) == Self::Death && seed / 4 % 2 == 0
+        Self::of(seed) == Self::Death && (seed / 4).is_multiple_of(2)
     }
 
     /// Makes the change within five seconds.

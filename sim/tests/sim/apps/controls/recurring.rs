@@ -1,5 +1,7 @@
 //! Recurring jobs, and debounced sends.
 
+#![allow(clippy::disallowed_types, reason = "a tick is a `SystemTime`; no clock is read")]
+
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -92,7 +94,10 @@ fn the_last_message_of_each_burst_is_delivered_while_the_fleet_changes() {
         let bodies = Shared::<Vec<String>>::new();
         let seen = bodies.clone();
         let worker = move |client: Client, _| {
-            let handle = move |job: Job| std::future::ready(bodies.with(|all| all.push(job.text().unwrap().into())));
+            let handle = move |job: Job| {
+                bodies.with(|all| all.push(job.text().unwrap().into()));
+                std::future::ready(())
+            };
             client.topic("reindex").group("g").dedupe(600 * SECOND).run(handle)
         };
         fleet(seed).service("worker", 1, worker).test(async move |client, env| {

@@ -19,7 +19,12 @@ fn cancelling(seed: u64, has_bug: bool) -> Apps {
     let seen = starts.clone();
     let worker = async move |client: Client, env: Env| {
         // A drain then moves cancelled jobs to a broker that joined after their cancellation.
-        sleep(if Change::of(seed) == Change::Drain && seed / 4 % 2 == 0 { 40 * SECOND } else { Duration::ZERO }).await;
+        sleep(if Change::of(seed) == Change::Drain && (seed / 4).is_multiple_of(2) {
+            40 * SECOND
+        } else {
+            Duration::ZERO
+        })
+        .await;
         let group = client.topic("t").group("g").concurrency(1);
         let group = if has_bug && env.instance() == 0 { group } else { group.track(HOUR) };
         let handle = async |job: Job| {

@@ -27,6 +27,7 @@
 //! | `std` | the driver, RESP and the client |
 //! | `serde` | typed messages with JSON bodies |
 //! | `lists` | the client for list queues compatible with `@imqueue/core` |
+//! | `cron` | recurring jobs by cron expression and time zone |
 //! | `metrics` | counters, gauges and histograms, through the `metrics` facade |
 //! | `tls` | TLS with rustls and the `ring` crypto provider |
 //! | `tls-no-provider` | TLS with the rustls provider that the application installs |

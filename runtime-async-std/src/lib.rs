@@ -38,6 +38,7 @@
 //! | --- | --- |
 //! | `serde` | JSON helpers, such as `send_json`, `run_json`, `publish_json`, `call_json` and `serve_json` |
 //! | `lists` | List queues that interoperate with `@imqueue/core`; implies `serde` |
+//! | `cron` | Recurring jobs by cron expression and time zone |
 //! | `metrics` | Counters, gauges and histograms, through the `metrics` facade |
 //! | `tls` | TLS with rustls and the ring crypto provider; needs a C compiler |
 //! | `tls-no-provider` | TLS with the crypto provider that your application installs as the rustls default |

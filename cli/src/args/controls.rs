@@ -73,8 +73,7 @@ fn weighted(text: &str) -> Result<(String, u32), String> {
 /// stalled if its consumer has been silent for 5 s.
 #[derive(Debug, Args)]
 #[command(after_help = examples(&[
-    ("Send a job and keep its id", r#"id=$(flota send exports "report 7" --print-ids)"#),
-    ("Show its state in each group", r#"flota job show exports "$id""#),
+    ("Show the job whose id `flota send --print-ids` has printed", r#"flota job show exports "$id""#),
     ("Cancel it", r#"flota job cancel exports "$id""#),
 ]))]
 pub(crate) struct JobArgs {
@@ -139,7 +138,7 @@ fn message_id(text: &str) -> Result<MessageId, String> {
 pub(crate) struct JobWaitArgs {
     #[command(flatten)]
     pub(crate) common: JobIdArgs,
-    /// Give up after DURATION [default: keep waiting]
+    /// Give up after DURATION, such as 30s or 5m [default: keep waiting]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -150,8 +149,10 @@ pub(crate) struct JobWaitArgs {
 /// the header flota-tick with the time of its tick. A new schedule starts from the present.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("schedule").required(true)), mut_arg("name", |fleet| fleet.long("fleet-name")))]
+#[command(override_usage = "flota recur [OPTIONS] --name <NAME> <--cron <EXPR>|--every <DURATION>> <TOPIC> <BODY>
+       flota recur [OPTIONS] --name <NAME> --forget <TOPIC>")]
 #[command(after_help = examples(&[
-    ("Every night at three in Madrid", "flota recur reports build --name nightly --cron '0 3 * * *' --zone Europe/Madrid"),
+    ("Every night at three in Madrid", "flota recur db backup --name nightly --cron '0 3 * * *' --zone Europe/Madrid"),
     ("Every five minutes", "flota recur feeds refresh --name feeds --every 5m"),
     ("Retire a schedule, once its processes have stopped", "flota recur feeds --name feeds --forget"),
 ]))]

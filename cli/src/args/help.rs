@@ -38,6 +38,7 @@ mod tests {
 
     /// The arguments that a shell passes to `flota` in this line: up to the next pipe, redirection or parenthesis.
     fn arguments(line: &str) -> Vec<String> {
+        let line = line.replace("$id", "01a2c050-f300-76f5-89fa-b92776d4fe15");
         let start = line.find("flota ").unwrap_or_else(|| panic!("{line:?} does not run flota"));
         let (mut words, mut quote) = (vec![String::new()], None);
         for c in line[start..].chars() {

@@ -45,8 +45,8 @@ pub(crate) struct SendArgs {
     /// Delay delivery by DURATION, such as 30s or 2h; the broker stores the message until then [default: no delay]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) delay: Option<Duration>,
-    /// Delay delivery by DURATION, and replace the waiting message that has the same --key, so that a burst yields only
-    /// its last message [default: off]
+    /// Delay delivery by DURATION, such as 5s, and replace the waiting message that has the same --key, so that a burst
+    /// yields only its last message [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds, requires = "key", conflicts_with = "delay")]
     pub(crate) debounce: Option<Duration>,
     /// Expire the message DURATION after it is stored, such as 10m; consumers skip expired messages [default: never]
@@ -183,7 +183,7 @@ pub(crate) struct ConsumeArgs {
     /// Dead-letter the message at once if the command exits with STATUS, such as 65 [default: none]
     #[arg(long, value_name = "STATUS", requires = "exec", value_parser = count::<u8>(1..=125))]
     pub(crate) reject_exit: Option<u8>,
-    /// Record each job's state for DURATION, at least 5s, and obey `flota job cancel`; the first 64 KiB of the command's
+    /// Record each job's state for DURATION, such as 1h, and obey `flota job cancel`; the first 64 KiB of the command's
     /// standard output are also the job's result [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) track: Option<Duration>,

@@ -21,6 +21,7 @@ mod metrics;
 mod roster;
 mod scheduled;
 mod services;
+mod source;
 #[cfg(test)]
 mod tests;
 mod topics;

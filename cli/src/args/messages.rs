@@ -10,6 +10,7 @@ use super::examples;
 use super::fleet::FleetArgs;
 use super::lines::LineArgs;
 use super::metrics::MetricsArgs;
+use super::source::SourceArgs;
 use super::values::{count, header, name, positive_seconds, rate, seconds};
 
 /// Send messages to a topic
@@ -121,9 +122,8 @@ pub(crate) enum From {
     ("Handle the messages of each key in order", "flota consume orders -g billing --order key --exec ./bill.sh"),
 ]))]
 pub(crate) struct ConsumeArgs {
-    /// The topic to consume
-    #[arg(value_parser = name)]
-    pub(crate) topic: String,
+    #[command(flatten)]
+    pub(crate) source: SourceArgs,
     /// The consumer group; each group gets every message, and its consumers share the work
     #[arg(short, long, value_parser = name)]
     pub(crate) group: String,
@@ -200,6 +200,13 @@ pub(crate) struct ConsumeArgs {
     pub(crate) monitoring: MetricsArgs,
 }
 
+impl ConsumeArgs {
+    /// Whether messages go to a handler instead of standard output.
+    pub(crate) fn has_handler(&self) -> bool {
+        self.exec.is_some()
+    }
+}
+
 /// Print the messages of a topic without consuming them
 ///
 /// No group is created and nothing is acknowledged. By default a topic deletes a message once every group has processed
@@ -210,9 +217,8 @@ pub(crate) struct ConsumeArgs {
     ("Print ten stored messages as JSON", "flota tail orders --from start --max 10 --json"),
 ]))]
 pub(crate) struct TailArgs {
-    /// The topic to read
-    #[arg(value_parser = name)]
-    pub(crate) topic: String,
+    #[command(flatten)]
+    pub(crate) source: SourceArgs,
     /// Where to start reading
     #[arg(long, value_enum, ignore_case = true, default_value_t = From::Now)]
     pub(crate) from: From,

@@ -39,12 +39,12 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
         From::Start => Start::Oldest,
         From::Now => Start::Now,
     };
-    let why = |why| Failure::new("tail", format!("cannot read topic {}: {why}", args.topic));
+    let why = |why| Failure::new("tail", format!("cannot read topic {}: {why}", args.source.topic()));
     let admin = fleet.client.admin();
-    let mut tail = admin.tail(&args.topic, start).await.map_err(why)?;
+    let mut tail = admin.tail(args.source.topic(), start).await.map_err(why)?;
     // The position comes first, so that the check does not delay it.
-    warn_of_topic(fleet, &args.topic).await;
-    tracing::info!("tailing topic {}", args.topic);
+    warn_of_topic(fleet, args.source.topic()).await;
+    tracing::info!("tailing topic {}", args.source.topic());
     let (mut shown, mut quiet_since) = (0, Instant::now());
     loop {
         // A tail outlasts an outage of the whole fleet, which the client reports.
@@ -73,7 +73,7 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
             };
             return Err(Failure::new(
                 "read_failed",
-                format!("cannot read {} on {broker}: {}", args.topic, one_line(cause)),
+                format!("cannot read {} on {broker}: {}", args.source.topic(), one_line(cause)),
             )
             .hint("messages may be stored there; repeat the command when the broker is available"));
         }
@@ -83,7 +83,7 @@ async fn follow(fleet: &Fleet, args: &TailArgs) -> Result<(), Failure> {
 
 fn show(message: &Seen, stored: Wall, args: &TailArgs) -> Result<(), Failure> {
     if args.json {
-        return output::json(&Line::new(message, &args.topic));
+        return output::json(&Line::new(message, args.source.topic()));
     }
     if io::stdout().is_terminal() {
         let place = format!("{} {} p{}", utc(stored.0.unsigned_abs()), message.broker, message.partition);

@@ -26,8 +26,8 @@ impl Topics {
         let pool =
             if priorities.strict_priority { Pool::strict(args.concurrency) } else { Pool::weighted(args.concurrency) };
         let invalid = |why: InvalidSetting| Failure::usage(why.to_string());
-        let also = priorities.also.iter().map(|(topic, weight)| (topic, *weight));
-        let topics: Vec<_> = [(&args.topic, priorities.weight)].into_iter().chain(also).collect();
+        let also = priorities.also.iter().map(|(topic, weight)| (topic.as_str(), *weight));
+        let topics: Vec<_> = [(args.source.topic(), priorities.weight)].into_iter().chain(also).collect();
         let mut groups = Vec::new();
         for (at, (topic, weight)) in topics.iter().enumerate() {
             if topics[..at].iter().any(|(earlier, _)| earlier == topic) {
@@ -108,7 +108,7 @@ fn group(group: Group, args: &ConsumeArgs) -> Result<Group, Failure> {
 fn in_flight(args: &ConsumeArgs) -> Option<u32> {
     match args.in_flight {
         Some(limit) => Some(max_within(args.max, limit).unwrap_or(limit)),
-        None => max_within(args.max, if args.exec.is_some() { args.concurrency } else { PREFETCH }),
+        None => max_within(args.max, if args.has_handler() { args.concurrency } else { PREFETCH }),
     }
 }
 

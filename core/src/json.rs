@@ -1,6 +1,7 @@
 //! A pull parser for the flat JSON objects that the core reads without `std`: call envelopes and Java headers.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 /// The unread rest of a JSON text.
 pub(crate) struct Json<'a>(&'a str);
@@ -133,4 +134,25 @@ impl<'a> Json<'a> {
             }
         }
     }
+}
+
+/// The members of a JSON object. A value that is not a string keeps its JSON text, and `null` counts as absent.
+pub(crate) fn members(json: &[u8]) -> Option<Vec<(String, String)>> {
+    let mut json = Json::new(core::str::from_utf8(json).ok()?);
+    let mut members = Vec::new();
+    json.take('{')?;
+    let mut is_open = json.take('}').is_none();
+    while is_open {
+        let name = json.text()?;
+        json.take(':')?;
+        match json.raw()? {
+            "null" => {}
+            raw => members.push((name, Json::new(raw).text().unwrap_or_else(|| raw.into()))),
+        }
+        is_open = json.take(',').is_some();
+        if !is_open {
+            json.take('}')?;
+        }
+    }
+    json.end().then_some(members)
 }

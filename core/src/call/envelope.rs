@@ -1,12 +1,18 @@
-//! The envelope of requests and replies: a flat JSON object with number and string values.
+//! The envelope of requests and replies: a JSON object with number and string values, and an object of headers.
 //!
 //! Other systems write it too, so unknown fields are skipped, and a field of the wrong type is treated as missing.
+//!
+//! [`Content`] is a closed type without room for headers or bytes. So a [`Payload`](super::Payload) crosses the engine
+//! *packed*: its `content_type` is [`PACKED`] and an envelope without a body, and its `body` may be Base64.
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt::Write;
 use core::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::Content;
@@ -14,6 +20,39 @@ use crate::announce::Escaped;
 use crate::json::Json;
 use crate::time::Wall;
 use crate::topic::{TRACEPARENT, TRACESTATE, Trace};
+
+/// Starts the media type of packed content. No real media type has a zero byte.
+const PACKED: &str = "\0flota";
+/// The field that replaces `body` if the body is binary.
+const BASE64: &str = "body_base64";
+/// The error in a binary reply. Callers that know [`BASE64`] ignore it, and others would see an empty body.
+const BINARY_REPLY: &str = "the reply is binary, and this caller reads only text";
+/// Shorter text is sent as text, however many control characters it has.
+const SHORT_TEXT: usize = 1_024;
+
+/// A body as the envelope holds it.
+pub(crate) struct Body {
+    pub(crate) text: String,
+    pub(crate) is_base64: bool,
+}
+
+impl Body {
+    pub(super) fn of(bytes: &[u8]) -> Self {
+        // JSON spells each control character in six bytes.
+        let controls = || bytes.iter().filter(|byte| **byte < b' ' && !byte.is_ascii_whitespace()).count();
+        match core::str::from_utf8(bytes) {
+            Ok(text) if text.len() < SHORT_TEXT || controls() < text.len() / 5 => {
+                Self { text: text.into(), is_base64: false }
+            }
+            _ => Self { text: STANDARD.encode(bytes), is_base64: true },
+        }
+    }
+
+    /// Returns `None` for invalid Base64.
+    pub(crate) fn decode(self) -> Option<Vec<u8>> {
+        if self.is_base64 { STANDARD.decode(self.text).ok() } else { Some(self.text.into()) }
+    }
+}
 
 /// The parsed fields of a request or reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,7 +63,10 @@ pub(crate) struct Envelope {
     /// The caller's id for the call, which the reply repeats.
     pub(crate) id: Option<String>,
     pub(crate) content_type: Option<String>,
+    pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Option<String>,
+    /// Whether `body` is from the field [`BASE64`].
+    pub(crate) is_base64: bool,
     pub(crate) server_id: Option<String>,
     /// The server's processing time, in milliseconds.
     pub(crate) think_time: Option<i64>,
@@ -52,7 +94,13 @@ impl Envelope {
                 "reply_to" => envelope.reply_to = json.text_or_none()?,
                 "id" => envelope.id = json.text_or_none()?,
                 "content_type" => envelope.content_type = json.text_or_none()?,
-                "body" => envelope.body = json.text_or_none()?,
+                "headers" => envelope.headers = crate::json::members(json.raw()?.as_bytes()).unwrap_or_default(),
+                "body" if !envelope.is_base64 => envelope.body = json.text_or_none()?,
+                BASE64 => {
+                    if let Some(text) = json.text_or_none()? {
+                        (envelope.body, envelope.is_base64) = (Some(text), true);
+                    }
+                }
                 "server_id" => envelope.server_id = json.text_or_none()?,
                 "think_time" => envelope.think_time = json.number_or_none()?,
                 "error" => envelope.error = json.text_or_none()?,
@@ -66,20 +114,71 @@ impl Envelope {
             }
         }
     }
+
+    /// The content of a reply, or its error. Only a packed request gets a packed reply, with its headers and any bytes.
+    pub(crate) fn into_result(self, request: &Content) -> Result<Content, String> {
+        let Self { content_type, headers, body, is_base64, error, .. } = self;
+        if let Some(error) = error.filter(|_| !is_base64) {
+            return Err(error);
+        }
+        let body = Body { text: body.unwrap_or_default(), is_base64 };
+        let invalid = || format!("the field {BASE64} of the reply is not valid Base64");
+        if Self::packed(request).is_none() {
+            let text = if is_base64 { String::from_utf8(body.decode().ok_or_else(invalid)?) } else { Ok(body.text) };
+            return Ok(Content { body: text.map_err(|_| BINARY_REPLY)?, content_type });
+        }
+        if is_base64 && STANDARD.decode(&body.text).is_err() {
+            return Err(invalid());
+        }
+        Ok(Self::pack(body, content_type.as_deref(), &headers))
+    }
+
+    pub(super) fn pack(body: Body, content_type: Option<&str>, headers: &[(String, String)]) -> Content {
+        let mut writer = Writer(format!(r#"{PACKED}{{"date":0"#));
+        writer.text("content_type", content_type);
+        writer.headers(headers);
+        writer.text(BASE64, body.is_base64.then_some(""));
+        Content { body: body.text, content_type: Some(writer.0 + "}") }
+    }
+
+    /// The media type, headers and encoding of any content.
+    pub(super) fn unpack(content: &Content) -> Self {
+        Self::packed(content).unwrap_or_else(|| Self { content_type: content.content_type.clone(), ..Self::default() })
+    }
+
+    fn packed(content: &Content) -> Option<Self> {
+        Self::open(content.content_type.as_ref()?.strip_prefix(PACKED)?.as_bytes())
+    }
+}
+
+/// The size of the body and headers, as `limits.body_bytes` counts it.
+pub(crate) fn size(content: &Content) -> usize {
+    let Some(packed) = Envelope::packed(content) else { return content.body.len() };
+    let body = if packed.is_base64 { content.body.trim_end_matches('=').len() * 3 / 4 } else { content.body.len() };
+    body + packed.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+}
+
+/// Turns the reply to a packed request into text, for a caller that expects no payload.
+#[cfg(feature = "std")]
+pub(crate) fn to_text(content: Content) -> Result<Content, String> {
+    match Envelope::packed(&content) {
+        Some(packed) => Envelope { body: Some(content.body), ..packed }.into_result(&Content::default()),
+        None => Ok(content),
+    }
 }
 
 /// Encodes a request.
 pub(crate) fn request(date: Wall, reply_to: &str, id: Option<&str>, content: &Content, trace: Option<&Trace>) -> Bytes {
     let mut writer = Writer::new(date, content.body.len());
-    writer.text("content_type", content.content_type.as_deref());
+    let packed = Envelope::packed(content);
+    writer.content_type(content, packed.as_ref());
     writer.text("reply_to", Some(reply_to));
     writer.text("id", id);
     if let Some(trace) = trace {
         writer.text(TRACEPARENT, Some(trace.traceparent()));
         writer.text(TRACESTATE, trace.tracestate().and_then(|state| core::str::from_utf8(state).ok()));
     }
-    writer.text("body", Some(&content.body));
-    writer.finish()
+    writer.finish(&content.body, packed.as_ref())
 }
 
 /// Encodes a reply or an error. An error has an empty body, so that a caller that ignores the field `error` does not
@@ -91,14 +190,20 @@ pub(crate) fn reply(
     id: Option<&str>,
     result: Result<&Content, &str>,
 ) -> Bytes {
-    let mut writer = Writer::new(date, result.map_or(0, |content| content.body.len()));
-    writer.text("content_type", result.ok().and_then(|content| content.content_type.as_deref()));
+    let empty = Content::default();
+    let content = result.unwrap_or(&empty);
+    let packed = Envelope::packed(content);
+    let mut writer = Writer::new(date, content.body.len());
+    writer.content_type(content, packed.as_ref());
     writer.text("server_id", Some(server));
     writer.number("think_time", i64::try_from(think_time.as_millis()).unwrap_or(i64::MAX));
     writer.text("id", id);
     writer.text("error", result.err());
-    writer.text("body", Some(result.map_or("", |content| &content.body)));
-    writer.finish()
+    if packed.as_ref().is_some_and(|packed| packed.is_base64) {
+        writer.text("error", Some(BINARY_REPLY));
+        writer.text("body", Some(""));
+    }
+    writer.finish(&content.body, packed.as_ref())
 }
 
 /// A JSON object under construction.
@@ -121,13 +226,36 @@ impl Writer {
 
     fn text(&mut self, name: &str, value: Option<&str>) {
         if let Some(value) = value {
-            let _ = write!(self.0, r#","{name}":""#);
-            let _ = Escaped(&mut self.0).write_str(value);
-            self.0.push('"');
+            let _ = write!(self.0, r#","{name}":"#);
+            self.string(value);
         }
     }
 
-    fn finish(mut self) -> Bytes {
+    fn string(&mut self, text: &str) {
+        self.0.push('"');
+        let _ = Escaped(&mut self.0).write_str(text);
+        self.0.push('"');
+    }
+
+    fn content_type(&mut self, content: &Content, packed: Option<&Envelope>) {
+        self.text("content_type", packed.map_or(&content.content_type, |packed| &packed.content_type).as_deref());
+    }
+
+    fn headers(&mut self, headers: &[(String, String)]) {
+        for (nth, (name, value)) in headers.iter().enumerate() {
+            self.0.push_str(if nth == 0 { r#","headers":{"# } else { "," });
+            self.string(name);
+            self.0.push(':');
+            self.string(value);
+        }
+        if !headers.is_empty() {
+            self.0.push('}');
+        }
+    }
+
+    fn finish(mut self, body: &str, packed: Option<&Envelope>) -> Bytes {
+        self.headers(packed.map_or(&[], |packed| &packed.headers));
+        self.text(if packed.is_some_and(|packed| packed.is_base64) { BASE64 } else { "body" }, Some(body));
         self.0.push('}');
         self.0.into()
     }
@@ -147,8 +275,8 @@ pub(crate) fn parse_id(text: &str) -> Option<(u32, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::{Answer, Payload};
     use alloc::string::ToString;
-    use alloc::vec::Vec;
     use proptest::prelude::*;
 
     fn open(json: &str) -> Option<Envelope> {
@@ -173,6 +301,40 @@ mod tests {
         assert_eq!(answer, r#"{"date":5,"server_id":"me","think_time":2,"id":"1.0","body":"42"}"#);
         let error = reply(Wall(5), "me", took, None, Err("no"));
         assert_eq!(error, r#"{"date":5,"server_id":"me","think_time":2,"error":"no","body":""}"#);
+    }
+
+    fn request_of(payload: Payload) -> Bytes {
+        request(Wall(5), "chan:x", None, &payload.into(), None)
+    }
+
+    #[test]
+    fn a_text_payload_has_the_wire_form_of_text_content() {
+        let content = Content { body: "größe\0".into(), content_type: Some("text/plain".into()) };
+        let payload = Payload::new("größe\0").with_content_type("text/plain");
+        assert_eq!(request_of(payload.clone()), request(Wall(5), "chan:x", None, &content, None));
+        let reply_of = |content| reply(Wall(5), "me", Duration::ZERO, None, Ok(content));
+        assert_eq!(reply_of(&payload.into()), reply_of(&content));
+    }
+
+    #[test]
+    fn bytes_are_sent_as_base64_beside_the_headers() {
+        let json = request_of(Payload::new(&b"\xff\0"[..]).with_header("a", "1").with_header("b\"", ""));
+        assert_eq!(json, r#"{"date":5,"reply_to":"chan:x","headers":{"a":"1","b\"":""},"body_base64":"/wA="}"#);
+        for byte in [0, 0xff] {
+            assert!(request_of(Payload::new(alloc::vec![byte; 30_000])).len() < 40_100);
+        }
+    }
+
+    #[test]
+    fn a_binary_reply_is_an_error_for_a_caller_that_reads_text() {
+        let json = reply(Wall(5), "me", Duration::ZERO, None, Ok(&Payload::new(&b"\xff"[..]).into()));
+        let fields = alloc::format!(r#""error":"{BINARY_REPLY}","body":"","body_base64":"/w=="}}"#);
+        assert!(json.ends_with(fields.as_bytes()), "{json:?}");
+        assert_eq!(Envelope::open(&json).unwrap().into_result(&"text".into()), Err(BINARY_REPLY.into()));
+        let with_headers = open(r#"{"headers":{"a":"1"},"body":"x"}"#).unwrap();
+        assert_eq!(with_headers.into_result(&"text".into()), Ok("x".into()));
+        let invalid = open(r#"{"body_base64":"?"}"#).unwrap().into_result(&Payload::default().into());
+        assert!(invalid.unwrap_err().contains("not valid Base64"));
     }
 
     #[test]
@@ -213,6 +375,18 @@ mod tests {
             let content = Content { body: body.clone(), content_type: kind.clone() };
             let read = Envelope::open(&request(Wall(date), "chan:1", Some("1.0"), &content, None)).unwrap();
             prop_assert_eq!((read.body, read.content_type, read.date), (Some(body), kind, Some(Wall(date))));
+        }
+
+        #[test]
+        fn any_payload_round_trips_as_a_reply(body: Vec<u8>, kind: String, headers: Vec<(String, String)>) {
+            let bytes = body.len() + headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+            let payload = Payload::new(body).with_content_type(kind);
+            let payload = headers.into_iter().fold(payload, |payload, (name, value)| payload.with_header(name, value));
+            let sent = payload.clone().into();
+            prop_assert_eq!(size(&sent), bytes);
+            let json = reply(Wall(5), "", Duration::ZERO, None, Ok(&sent));
+            let content = Envelope::open(&json).unwrap().into_result(&sent).unwrap();
+            prop_assert_eq!(Payload::from(Answer { content, server: String::new(), think_time: None }), payload);
         }
 
         #[test]

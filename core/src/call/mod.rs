@@ -11,6 +11,7 @@
 //! servers do not find the requests.
 
 pub(crate) mod envelope;
+mod payload;
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -19,6 +20,7 @@ use alloc::sync::Arc;
 use core::fmt;
 use core::time::Duration;
 
+pub use self::payload::Payload;
 use crate::config::Endpoint;
 use crate::key::Key;
 use crate::list::is_written_plainly;
@@ -92,7 +94,7 @@ impl fmt::Display for BadServiceName {
 
 impl core::error::Error for BadServiceName {}
 
-/// The body of a request or reply, with an optional media type.
+/// The text of a request or reply, with an optional media type. A [`Payload`] has bytes and headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
     /// The body text.
@@ -194,7 +196,7 @@ impl core::error::Error for CallError {}
 
 /// The settings of a server, which takes a service's requests from every broker.
 ///
-/// Each request is a delivery with the fields `payload`, `date` and optionally `content_type`. Reply with
+/// Each request is a delivery with the fields `payload`, `date`, and optionally `content_type` and headers. Reply with
 /// [`Verdict::Answer`](crate::op::Verdict::Answer). `Done` sends an empty reply, `Retry` and `Reject` send their reason
 /// as an error, and `Release` requeues the request.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ pub use unlisted::*;
 #[cfg_attr(not(semver_checks), doc(hidden))]
 pub mod listed {
     pub use super::admin;
-    pub use crate::call::{Answer, CallError, Content};
+    pub use crate::call::{Answer, CallError, Content, Payload};
     pub use crate::command::Command;
     pub use crate::config::{Config, Endpoint};
     pub use crate::diagnostic::{Diagnostic, SignatureFault, SignatureRefusals};

@@ -71,11 +71,13 @@ impl Entries {
     }
 
     /// Creates a single entry with these fields and the id `0-0`.
-    pub(crate) fn of_fields<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+    pub(crate) fn of_fields<'a, V: AsRef<[u8]> + ?Sized + 'a>(
+        fields: impl IntoIterator<Item = (&'a str, &'a V)>,
+    ) -> Self {
         let (mut bytes, mut texts) = (Vec::new(), Vec::new());
-        for text in fields.into_iter().flat_map(|(name, value)| [name, value]) {
+        for text in fields.into_iter().flat_map(|(name, value)| [name.as_bytes(), value.as_ref()]) {
             let start = bytes.len() as u32;
-            bytes.extend_from_slice(text.as_bytes());
+            bytes.extend_from_slice(text);
             texts.push(Range { start, end: bytes.len() as u32 });
         }
         let id = StreamId { ms: 0, seq: 0 };

@@ -13,7 +13,7 @@ use once_cell::race::OnceBox;
 
 use super::{Entries, StreamId};
 use crate::announce::Escaped;
-use crate::json::Json;
+use crate::json::members;
 
 #[cfg(test)]
 mod tests;
@@ -147,27 +147,6 @@ fn push_string(json: &mut String, text: &str) {
     // Writing to a `String` cannot fail.
     let _ = Escaped(json).write_str(text);
     json.push('"');
-}
-
-/// The members of a JSON object. A value that is not a string keeps its JSON text, and `null` counts as absent.
-fn members(json: &[u8]) -> Option<Vec<(String, String)>> {
-    let mut json = Json::new(core::str::from_utf8(json).ok()?);
-    let mut members = Vec::new();
-    json.take('{')?;
-    let mut is_open = json.take('}').is_none();
-    while is_open {
-        let name = json.text()?;
-        json.take(':')?;
-        match json.raw()? {
-            "null" => {}
-            raw => members.push((name, Json::new(raw).text().unwrap_or_else(|| raw.into()))),
-        }
-        is_open = json.take(',').is_some();
-        if !is_open {
-            json.take('}')?;
-        }
-    }
-    json.end().then_some(members)
 }
 
 /// Decodes a MessagePack array of strings, names and values in turn.

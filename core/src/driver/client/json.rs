@@ -178,7 +178,7 @@ impl Request {
     ///
     /// A [`Reject`] with the decoder's message. If the handler returns it, the caller receives that message.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Reject> {
-        decode("request", self.body().as_bytes())
+        decode("request", self.bytes())
     }
 }
 

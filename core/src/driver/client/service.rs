@@ -15,7 +15,7 @@ use super::run::spawned::on_threads;
 use super::run::{Each, Run, Spawned};
 use super::verdict::failed;
 use super::{Client, Error};
-use crate::call::{self, Answer, Ask, BadServiceName, Content, Serve};
+use crate::call::{self, Answer, Ask, BadServiceName, CallError, Content, Failed, Payload, Serve, envelope};
 use crate::driver::message::{Completion, Message, Source};
 use crate::id::BrokerId;
 use crate::op::{RejectReason, Verdict};
@@ -26,7 +26,8 @@ use crate::topic::Trace;
 /// A named request/reply service. Created by [`Client::service`], and cheap to clone.
 ///
 /// Any number of processes can [`serve`](Self::serve) it, and each [`call`](Self::call) reaches one of them through one
-/// of the brokers. Requests and replies are text; `call_json` and `serve_json` (feature `serde`) exchange JSON values.
+/// of the brokers. Requests and replies are text. [`call_bytes`](Self::call_bytes) exchanges bytes and headers, and
+/// `call_json` and `serve_json` (feature `serde`) exchange JSON values.
 ///
 /// ```
 /// # use flota_core::driver::{Client, Error, Request};
@@ -51,6 +52,7 @@ pub struct Service {
     spec: Result<Arc<call::Service>, BadServiceName>,
     timeout: Duration,
     own_channels: bool,
+    accepts_binary: bool,
     capacity: Capacity,
     handler_timeout: Duration,
     grace: Duration,
@@ -65,6 +67,7 @@ impl Client {
             spec: call::Service::new(name),
             timeout: Duration::from_secs(10),
             own_channels: false,
+            accepts_binary: false,
             capacity: Capacity::default(),
             handler_timeout: Duration::from_secs(25),
             grace: Duration::from_secs(10),
@@ -97,6 +100,13 @@ impl Service {
     /// that echoes the request's `id` field, as Flota's servers do.
     pub fn compatible(mut self) -> Self {
         self.own_channels = true;
+        self
+    }
+
+    /// Passes requests that are not UTF-8 to the handler, which reads them with [`Request::bytes`]. By default their
+    /// callers get an error, because [`Request::body`] would be empty.
+    pub fn accept_binary(mut self) -> Self {
+        self.accepts_binary = true;
         self
     }
 
@@ -133,13 +143,44 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// - [`Error::Call`] if the call timed out, the server reported an error, or the broker was unavailable or lost.
+    /// - [`Error::Call`] if the call timed out, the server reported an error or replied with binary data, or the
+    ///   broker was unavailable or lost.
     /// - [`Error::ServiceName`] or [`Error::Rejected`] if the name is invalid, the request is too large or the backlog
     ///   stayed full.
     /// - [`Error::Stopped`] if the client is closed.
     pub async fn call(&self, request: impl Into<Content>) -> Result<Answer, Error> {
+        let Answer { content, server, think_time } = self.ask(request.into()).await?;
+        match envelope::to_text(content) {
+            Ok(content) => Ok(Answer { content, server, think_time }),
+            Err(error) => Err(Error::Call(CallError::Failed(Failed { server, error }.into()))),
+        }
+    }
+
+    /// Like [`call`](Self::call), for a request and a reply with any bytes and headers.
+    ///
+    /// The server must [accept binary requests](Self::accept_binary). One of release 0.1.0 ignores headers, and drops a
+    /// binary request with a warning, so that the call times out.
+    ///
+    /// ```
+    /// # use flota_core::call::Payload;
+    /// # use flota_core::driver::{Client, Error};
+    /// # async fn example(client: Client, photo: Vec<u8>) -> Result<(), Error> {
+    /// let thumbnail = client.service("resize").call_bytes(Payload::new(photo).with_header("width", "64")).await?;
+    /// println!("{} bytes", thumbnail.body().len());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`call`](Self::call).
+    pub async fn call_bytes(&self, request: impl Into<Payload>) -> Result<Payload, Error> {
+        self.ask(request.into().into()).await.map(Payload::from)
+    }
+
+    async fn ask(&self, content: Content) -> Result<Answer, Error> {
         let service = self.spec.clone().map_err(Error::ServiceName)?;
-        let ask = Ask { service, content: request.into(), timeout: self.timeout, own_channel: self.own_channels };
+        let ask = Ask { service, content, timeout: self.timeout, own_channel: self.own_channels };
         let weight = ask.content.body.len();
         let (span, trace) = self.client.spans.as_ref().map(|spans| spans.call(&self.name)).unwrap_or_default();
         let inbox = self.client.inbox();
@@ -179,7 +220,9 @@ impl Service {
         H: FnMut(Request) -> F,
         F: Future<Output: IntoAnswer>,
     {
-        Run::new(self.plan(Capacity::for_run), Each(move |job: Job| Answering(Box::pin(handler(Request::new(job))))))
+        let accepts_binary = self.accepts_binary;
+        let start = move |job: Job| Answering(Request::admit(job, accepts_binary).map(&mut handler).map(Box::pin));
+        Run::new(self.plan(Capacity::for_run), Each(start))
     }
 
     /// Like [`serve`](Self::serve), for a plain function that computes or blocks; see
@@ -189,8 +232,9 @@ impl Service {
         H: Fn(Request) -> R + Send + Sync + 'static,
         R: IntoAnswer,
     {
+        let accepts_binary = self.accepts_binary;
         on_threads(self.plan(|capacity| capacity.for_threads(&self.client)), move |job| {
-            handler(Request::new(job)).into_answer()
+            Request::admit(job, accepts_binary).map_or_else(not_text, |request| handler(request).into_answer())
         })
     }
 
@@ -207,9 +251,9 @@ impl Service {
     }
 }
 
-/// A type that a service handler can return: a `String`, a [`Content`], or a `Result` of either.
+/// A type that a service handler can return: a `String`, a [`Content`], a [`Payload`], or a `Result` of one of them.
 ///
-/// The caller receives an error's text as [`CallError::Failed`](crate::call::CallError::Failed).
+/// The caller receives an error's text as [`CallError::Failed`].
 pub trait IntoAnswer {
     /// Converts the handler's result into a verdict on the request.
     fn into_answer(self) -> Verdict;
@@ -227,6 +271,12 @@ impl IntoAnswer for Content {
     }
 }
 
+impl IntoAnswer for Payload {
+    fn into_answer(self) -> Verdict {
+        Verdict::Answer(self.into())
+    }
+}
+
 impl<T: Into<Content>, E: Display + 'static> IntoAnswer for Result<T, E> {
     fn into_answer(self) -> Verdict {
         self.map_or_else(|error| failed(&error), |answer| Verdict::Answer(answer.into()))
@@ -235,14 +285,21 @@ impl<T: Into<Content>, E: Display + 'static> IntoAnswer for Result<T, E> {
 
 /// The future of one [`Service::serve`] handler. It appears only in that method's return type.
 #[derive(Debug)]
-pub struct Answering<F>(Pin<Box<F>>);
+pub struct Answering<F>(Option<Pin<Box<F>>>);
 
 impl<F: Future<Output: IntoAnswer>> Future for Answering<F> {
     type Output = Verdict;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Verdict> {
-        self.0.as_mut().poll(cx).map(IntoAnswer::into_answer)
+        match &mut self.0 {
+            Some(handler) => handler.as_mut().poll(cx).map(IntoAnswer::into_answer),
+            None => Poll::Ready(not_text()),
+        }
     }
+}
+
+fn not_text() -> Verdict {
+    Verdict::Reject { reason: "the request is not UTF-8, and this server accepts only text".into() }
 }
 
 /// A request passed to a [`Service::serve`] handler.
@@ -254,17 +311,38 @@ impl Request {
         Self(job)
     }
 
+    /// Returns `None` if the handler cannot read the request.
+    fn admit(job: Job, accepts_binary: bool) -> Option<Self> {
+        (accepts_binary || job.text().is_ok()).then(|| Self::new(job))
+    }
+
     /// Returns the service's name.
     #[must_use]
     pub fn service(&self) -> &str {
         self.0.topic()
     }
 
-    /// Returns the request's body.
+    /// Returns the request's body as text. It is empty for a [binary request](Service::accept_binary).
     #[must_use]
     pub fn body(&self) -> &str {
-        // The body was decoded from a JSON string, so it is always UTF-8.
-        core::str::from_utf8(self.0.body()).unwrap_or_default()
+        self.0.text().unwrap_or_default()
+    }
+
+    /// Returns the request's body as bytes.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        self.0.body()
+    }
+
+    /// Returns the names and values of the headers, in order. They include the [trace context](Self::trace).
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.headers().filter_map(|(name, value)| Some((name, core::str::from_utf8(value).ok()?)))
+    }
+
+    /// Returns the value of the first header with this name.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.0.header_str(name)
     }
 
     /// Returns the body's media type, such as `application/json`, if the caller set one.

@@ -16,7 +16,7 @@ use core::time::Duration;
 
 use super::caller_session::{CallerSession, Placed};
 use crate::call::envelope::{self, Envelope};
-use crate::call::{Answer, Ask, CHANNEL, CallError, Content, Failed, REQUEST_TTL, minute};
+use crate::call::{Answer, Ask, CHANNEL, CallError, Failed, REQUEST_TTL, minute};
 use crate::command::{Arg, By, Command, Eval};
 use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Route, Timer};
@@ -107,7 +107,7 @@ impl Caller {
             || (self.bytes + bytes > limits.backlog_bytes && !self.calls.is_empty());
         let why = if self.stopping {
             Some(RejectReason::Stopping)
-        } else if bytes > u64::from(limits.body_bytes) {
+        } else if envelope::size(&ask.content) > limits.body_bytes as usize {
             Some(RejectReason::BodyTooLarge(limits.body_bytes))
         } else if is_full {
             Some(RejectReason::BacklogFull)
@@ -304,19 +304,17 @@ impl Caller {
             cx.stats.late_answers += 1;
             return;
         };
-        let Some(reply) = reply else {
+        let Some(mut reply) = reply else {
             // The call has its own reply list, and no other reply will arrive there.
             let at = self.sessions.get(broker).map(|session| session.at.clone());
             return at.into_iter().for_each(|at| self.finish(call, Err(CallError::Unreadable(at)), cx));
         };
-        let server = reply.server_id.unwrap_or_default();
-        let result = match reply.error {
-            Some(error) => Err(CallError::Failed(Failed { server, error }.into())),
-            None => {
-                let content = Content { body: reply.body.unwrap_or_default(), content_type: reply.content_type };
-                let think_time = reply.think_time.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
-                Ok(Answer { content, server, think_time })
-            }
+        let Some(request) = self.calls.get(call).map(|call| &call.ask.content) else { return };
+        let server = reply.server_id.take().unwrap_or_default();
+        let think_time = reply.think_time.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
+        let result = match reply.into_result(request) {
+            Ok(content) => Ok(Answer { content, server, think_time }),
+            Err(error) => Err(CallError::Failed(Failed { server, error }.into())),
         };
         self.finish(call, result, cx);
     }

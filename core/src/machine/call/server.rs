@@ -159,7 +159,7 @@ impl Servers {
         let most = cx.config.limits.body_bytes;
         let too_large = match verdict {
             // The broker would never accept the reply, so send the caller an error.
-            Verdict::Answer(content) if content.body.len() > most as usize => {
+            Verdict::Answer(content) if envelope::size(content) > most as usize => {
                 Some(format!("the reply is larger than {most} bytes (the server's limits.body_bytes)"))
             }
             _ => None,

@@ -26,7 +26,7 @@ use bytes::Bytes;
 
 use super::census::{Census, heartbeat};
 use super::server::{Held, Server, Task, confirm_settlement};
-use crate::call::envelope::Envelope;
+use crate::call::envelope::{Body, Envelope};
 use crate::call::{CHANNEL, REPLY_TTL, REQUEST_TTL, Service, minute};
 use crate::command::list::OnList;
 use crate::command::{Arg, By, Command, Eval};
@@ -436,7 +436,8 @@ impl Server {
         let broker = state.broker;
         let envelope = Envelope::open(&request).unwrap_or_default();
         let answerable = |to: &alloc::string::String| to.starts_with(CHANNEL) && to.len() > CHANNEL.len();
-        let (Some(reply_to), Some(body)) = (envelope.reply_to.filter(answerable), envelope.body) else {
+        let body = envelope.body.and_then(|text| Body { text, is_base64: envelope.is_base64 }.decode());
+        let (Some(reply_to), Some(body)) = (envelope.reply_to.filter(answerable), body) else {
             state.settlements.push(Settlement { action: Action::Drop, request: request.clone(), confirm: None });
             let shown = request.get(..request.len().min(100)).unwrap_or_default().escape_ascii();
             return self.warn(format!("dropped a request without a valid reply_to list or body: {shown}"), cx);
@@ -452,10 +453,13 @@ impl Server {
         }
         let date = date.0.to_string();
         let content_type = envelope.content_type.as_deref().map(|of| ("content_type", of));
-        let fields = [("payload", &*body), ("date", &*date)].into_iter().chain(content_type);
+        let fields = [("date", &*date)].into_iter().chain(content_type);
         // As headers, so that the trace context of a request is read like that of a message.
         let trace = [("h:traceparent", &envelope.traceparent), ("h:tracestate", &envelope.tracestate)];
         let fields = fields.chain(trace.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
+        let names: Vec<_> = envelope.headers.iter().map(|(name, _)| format!("h:{name}")).collect();
+        let fields = fields.chain(names.iter().zip(&envelope.headers).map(|(name, (_, value))| (&**name, &**value)));
+        let fields = [("payload", &*body)].into_iter().chain(fields.map(|(name, value)| (name, value.as_bytes())));
         let held = Held::new(self.id, broker, request, (reply_to.into(), envelope.id), cx.now.mono, !fresh);
         self.credit.on_delivered();
         self.held_bytes += held.request.len();

@@ -85,7 +85,8 @@ impl Broker {
     ///   [backlog](Options::backlog) as its message limit. An existing stream is never changed. It must have Interest
     ///   or Limits retention, and the channel as its only subject. A WorkQueue stream fails with
     ///   [`ErrorKind::Conflict`].
-    /// - RabbitMQ: the durable fanout exchange `a.b-fanout`.
+    /// - RabbitMQ: the durable fanout exchange `a.b-fanout`. Subscribers add `a.b-fanout-dropped` and
+    ///   `a.b-fanout-marker`, with which they detect dropped messages and a deleted exchange.
     /// - Kafka: the topic `a.b`, created with one partition and the cluster's default replication and retention.
     ///
     /// # Errors
@@ -187,10 +188,10 @@ impl Channel {
     /// - NATS: a subscriber has an ephemeral, deliver-new pull consumer without acknowledgements, which the server
     ///   deletes 30 s after a `kill -9`. It buffers up to four pulls of 1,024 messages or 4 MiB. A lost connection or a
     ///   jump in the stream's sequence numbers is a gap.
-    /// - RabbitMQ: a subscriber has its own connection, thread and exclusive auto-delete queue, and buffers 512
-    ///   messages. A lost connection is a gap. If the queue is longer than the [backlog](Options::backlog), the
-    ///   subscriber starts with a new queue and reports a gap. RabbitMQ drops the oldest messages of a queue that is
-    ///   about 10% longer.
+    /// - RabbitMQ: a subscriber has its own connection and thread, and buffers 512 messages. It has two exclusive
+    ///   auto-delete queues, for messages and for notices of dropped ones. A lost connection is a gap. If the queue is
+    ///   longer than the [backlog](Options::backlog), or a policy drops a message from it, the subscriber starts with a
+    ///   new queue and reports a gap. RabbitMQ drops the oldest messages of a queue that is about 10% over the backlog.
     /// - Kafka: a subscriber reads every partition from its end offset, over one connection per partition, and buffers
     ///   about 1 MiB for each. It never joins a group or commits an offset. A lost connection is a gap, unless it is
     ///   back within about a second. So are new partitions, for which it checks every 60 s.

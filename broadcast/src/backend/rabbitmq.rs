@@ -1,10 +1,13 @@
 //! RabbitMQ: a fanout exchange per channel, and an exclusive queue per subscriber.
 
+mod losses;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::{FutureExt, StreamExt};
 use lapin::options::{
     BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions, ConfirmSelectOptions,
@@ -18,6 +21,7 @@ use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, Consumer
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::task::AbortOnDropHandle;
 
+use self::losses::Losses;
 use super::slot::Slot;
 use super::tls::{self, TlsFiles};
 use super::{Broadcast, Event, Fanout, Limits, Source, async_trait};
@@ -31,8 +35,11 @@ const HEARTBEAT_SECONDS: u16 = 5;
 const PREFETCH: u16 = 512;
 /// The number of messages that one acknowledgement covers.
 const ACK_BATCH: u32 = PREFETCH as u32 / 4;
-/// The time between checks of a subscriber's queue and binding.
+/// The time between checks of a subscriber's queue and exchange.
 const CHECK: Duration = Duration::from_secs(5);
+/// The checks without a message after which a subscriber binds again, in case an operator has removed its binding. Each bind
+/// is a write to the cluster's metadata.
+const IDLE_CHECKS: u32 = 60;
 
 const BLOCKED: &str = "RabbitMQ blocks publishers because of a memory or disk alarm";
 
@@ -219,7 +226,10 @@ impl Fanout for Exchange {
         let connection = self.cluster.connect().await?;
         let channel = self.declare_on(&connection).await?;
         let options = QueueDeclareOptions { exclusive: true, auto_delete: true, ..Default::default() };
-        let mut arguments = FieldTable::default();
+        let losses = Losses::watch(&connection, &self.name).await?;
+        let mut arguments = losses.as_ref().map(Losses::queue_arguments).unwrap_or_default();
+        // With a policy of `reject-publish`, one slow subscriber would make publishers repeat messages to all others.
+        arguments.insert("x-overflow".into(), AMQPValue::LongString("drop-head".into()));
         arguments.insert("x-max-length".into(), AMQPValue::LongLongInt(queue_limit(self.limits.backlog)));
         let queue =
             channel.queue_declare(ShortString::default(), options, arguments).await.map_err(convert)?.name().clone();
@@ -234,6 +244,7 @@ impl Fanout for Exchange {
             connection,
             channel,
             consumer,
+            losses,
             exchange,
             queue,
             limits,
@@ -241,6 +252,7 @@ impl Fanout for Exchange {
             tag: 0,
             unacknowledged: 0,
             unchecked: 0,
+            idle_checks: 0,
         };
         subscriber.bind().await?;
         Ok(Box::new(subscriber))
@@ -254,8 +266,8 @@ fn check_interval(backlog: u32) -> u32 {
 
 /// The length at which the queue drops its oldest message, so that a stuck subscriber cannot fill the server.
 ///
-/// RabbitMQ does not report those drops. Between two checks, the queue shrinks by at most the check interval and the
-/// prefetch. So if it has dropped anything, the next check finds it longer than `backlog`.
+/// Without [`Losses`], nothing reports those drops. Between two checks, the queue shrinks by at most the check interval and
+/// the prefetch. So if it has dropped anything, the next check finds it longer than `backlog`.
 fn queue_limit(backlog: u32) -> i64 {
     i64::from(backlog) + i64::from(check_interval(backlog)) + i64::from(PREFETCH) + 1
 }
@@ -264,6 +276,7 @@ struct Subscriber {
     connection: Connection,
     channel: Channel,
     consumer: Consumer,
+    losses: Option<Losses>,
     exchange: ShortString,
     queue: ShortString,
     limits: Limits,
@@ -273,6 +286,8 @@ struct Subscriber {
     /// Messages received since the last acknowledgement, and since the last check.
     unacknowledged: u32,
     unchecked: u32,
+    /// Checks since the latest message or bind.
+    idle_checks: u32,
 }
 
 impl Subscriber {
@@ -309,7 +324,15 @@ impl Subscriber {
         // RabbitMQ closes a channel that leaves a message unacknowledged for too long.
         self.acknowledge().await?;
         // Deleting the exchange removes the binding without notice.
-        self.bind().await
+        if let Some(losses) = &self.losses {
+            losses.check().await?;
+        }
+        self.idle_checks += 1;
+        if self.losses.is_none() || self.idle_checks >= IDLE_CHECKS {
+            self.idle_checks = 0;
+            self.bind().await?;
+        }
+        Ok(())
     }
 }
 
@@ -325,6 +348,7 @@ impl Source for Subscriber {
         loop {
             tokio::select! {
                 biased;
+                Some(loss) = OptionFuture::from(self.losses.as_mut().map(Losses::next)) => return Err(loss),
                 _ = self.ticks.tick() => Box::pin(within(self.limits.timeout, self.check())).await?,
                 delivery = self.consumer.next() => {
                     let delivery = delivery.ok_or_else(|| Error::unavailable("RabbitMQ cancelled the consumer"))?;
@@ -332,6 +356,7 @@ impl Source for Subscriber {
                     self.tag = delivery.delivery_tag;
                     self.unacknowledged += 1;
                     self.unchecked += 1;
+                    self.idle_checks = 0;
                     return Ok(Event::Message(delivery.data.into()));
                 }
             }

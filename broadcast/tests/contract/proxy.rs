@@ -1,7 +1,7 @@
 //! A TCP proxy that a test can cut or freeze.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,14 +28,28 @@ pub(crate) struct Proxy {
 impl Proxy {
     /// Forwards to a loopback port.
     pub(crate) async fn to(port: u16) -> Self {
-        Self::serve(listen().await, move |client, received| async move {
-            let server = TcpStream::connect(("127.0.0.1", port)).await?;
-            server.set_nodelay(true)?;
-            let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
-            let sent = AtomicUsize::new(0);
-            tokio::select! {
-                result = copy(from_client, to_server, &sent) => result,
-                result = copy(from_server, to_client, &received) => result,
+        Self::forward(port, |_| ()).await
+    }
+
+    /// Forwards to a loopback port, and keeps the bytes that clients send.
+    pub(crate) async fn recording(port: u16) -> (Self, Arc<Mutex<Vec<u8>>>) {
+        let sent = Arc::new(Mutex::new(Vec::new()));
+        let record = Arc::clone(&sent);
+        (Self::forward(port, move |bytes| record.lock().unwrap().extend(bytes)).await, sent)
+    }
+
+    async fn forward(port: u16, on_sent: impl Fn(&[u8]) + Clone + Send + 'static) -> Self {
+        Self::serve(listen().await, move |client, received| {
+            let on_sent = on_sent.clone();
+            async move {
+                let server = TcpStream::connect(("127.0.0.1", port)).await?;
+                server.set_nodelay(true)?;
+                let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+                let on_received = |bytes: &[u8]| _ = received.fetch_add(bytes.len(), Ordering::Relaxed);
+                tokio::select! {
+                    result = copy(from_client, to_server, on_sent) => result,
+                    result = copy(from_server, to_client, on_received) => result,
+                }
             }
         })
     }
@@ -89,7 +103,7 @@ pub(crate) async fn listen() -> TcpListener {
 async fn copy(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    count: &AtomicUsize,
+    observe: impl Fn(&[u8]),
 ) -> std::io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     loop {
@@ -97,7 +111,7 @@ async fn copy(
         if length == 0 {
             return Ok(());
         }
-        count.fetch_add(length, Ordering::Relaxed);
+        observe(&buffer[..length]);
         to.write_all(&buffer[..length]).await?;
     }
 }

@@ -28,9 +28,10 @@ use crate::{Error, ErrorKind, Handler, Options, Subscription, delivery};
 ///   default), `scram-sha-256` or `scram-sha-512`.
 /// - In memory: `memory://NAME`. Equal names share one broker within the process.
 ///
-/// Each TLS scheme takes three PEM files, and reads them again for each new connection. `tls_ca` replaces the system's
-/// root certificates; on RabbitMQ it adds to them. `tls_cert` and `tls_key` are for mutual TLS. To use a rustls
-/// provider other than ring, install it before you connect.
+/// Each TLS scheme takes three PEM files, and reads them again for each new connection; Kafka does so after a rejected
+/// certificate or an outage. `tls_ca` replaces the system's root certificates; on RabbitMQ it adds to them. `tls_cert`
+/// and `tls_key` are for mutual TLS. Kafka uses OpenSSL, which needs the root certificate in `tls_ca`, not only an
+/// intermediate one. The other backends use rustls; to use a provider other than ring, install it before you connect.
 ///
 /// With a list of Flota brokers, this fails if none is reachable, or if any of them rejects the password or fails TLS.
 /// With discovery, it listens for 1.2 s more to find every broker.
@@ -39,7 +40,7 @@ use crate::{Error, ErrorKind, Handler, Options, Subscription, delivery};
 ///
 /// Failed handlers, outages and gaps are `tracing` warnings. The warning about a lasting outage is repeated every 10 s,
 /// except on a fleet, which has its own diagnostics. The other clients log each connection attempt; silence them with
-/// the filter `async_nats=off,lapin=off,rskafka=off`.
+/// the filter `async_nats=off,lapin=off,librdkafka=off`.
 ///
 /// # Errors
 ///
@@ -192,9 +193,10 @@ impl Channel {
     ///   auto-delete queues, for messages and for notices of dropped ones. A lost connection is a gap. If the queue is
     ///   longer than the [backlog](Options::backlog), or a policy drops a message from it, the subscriber starts with a
     ///   new queue and reports a gap. RabbitMQ drops the oldest messages of a queue that is about 10% over the backlog.
-    /// - Kafka: a subscriber reads every partition from its end offset, over one connection per partition, and buffers
-    ///   about 1 MiB for each. It never joins a group or commits an offset. A lost connection is a gap, unless it is
-    ///   back within about a second. So are new partitions, for which it checks every 60 s.
+    /// - Kafka: a subscriber reads committed records from the end of every partition, and buffers about 2 MiB. It has
+    ///   its own client, with a thread per broker, and never joins a group or commits an offset. Losing all brokers is a
+    ///   gap, and so is a partition without a reachable leader for the [timeout](Options::timeout). So are new
+    ///   partitions, for which it checks every 5 s.
     ///
     /// # Errors
     ///

@@ -27,7 +27,8 @@ pub struct Stats {
     pub deferred: u64,
     /// Times that messages may have been missed.
     pub gaps: u64,
-    /// `false` from the detection of an outage until the subscription is live again and its gap is handled.
+    /// `false` from the detection of an outage until the subscription is live again and its gap is handled. Also
+    /// `false` while an open Kafka transaction holds messages back.
     pub connected: bool,
 }
 

@@ -79,7 +79,7 @@ pub enum Event {
     Message(Bytes),
     /// Messages may have been missed, for the given cause. The source continues.
     Gap(String),
-    /// The connection is down. The source keeps its position and reconnects by itself.
+    /// The connection is down, or the broker holds messages back. The source keeps its position and recovers by itself.
     Interrupted(Error),
     /// The connection is back after [`Interrupted`](Self::Interrupted).
     Resumed,
@@ -129,7 +129,8 @@ pub(crate) async fn open(url: Url, timeout: Duration) -> Result<Arc<dyn Broadcas
 #[cfg(any(feature = "kafka", feature = "nats", feature = "rabbitmq"))]
 fn suggest_scheme(error: Error) -> Error {
     let text = error.to_string();
-    let is_unreachable = ["refused", "lookup", "unreachable", "No route"].iter().any(|cause| text.contains(cause));
+    let is_unreachable =
+        ["refused", "lookup", "resolve", "unreachable", "No route"].iter().any(|cause| text.contains(cause));
     if error.kind() != crate::ErrorKind::Unavailable || is_unreachable {
         return error;
     }

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use crate::Error;
 use crate::url::Url;
 
-/// PEM files. The clients read them again for each new connection, so renewed certificates need no restart.
+/// PEM files. The clients read them again when they reconnect, so renewed certificates need no restart.
 #[derive(Clone)]
 pub(super) struct TlsFiles {
     pub(super) ca: Option<PathBuf>,
@@ -73,7 +73,7 @@ pub(super) fn unreadable(parameter: &str, file: &Path, problem: impl std::fmt::D
 }
 
 /// Whether a client's error text describes a rejected certificate. The clients hide the typed error of rustls.
-#[cfg(any(feature = "kafka", feature = "nats", feature = "rabbitmq"))]
+#[cfg(any(feature = "nats", feature = "rabbitmq"))]
 pub(super) fn is_rejection(text: &str) -> bool {
     text.contains("invalid peer certificate") || text.contains("received fatal alert")
 }

@@ -1,6 +1,6 @@
 //! The contract suite on every backend, and the tests that concern only one of them.
 //!
-//! Needs `redis-server`, `nats-server`, `rabbitmq-server` and `kcat`. Select a backend by name, as in
+//! Needs `redis-server`, `nats-server` and `rabbitmq-server`. Select a backend by name, as in
 //! `cargo test --all-features nats::`. `FLOTA_TEST_KAFKA=HOST:PORT` replaces the mock cluster with a real one.
 //!
 //! One suite runs on every backend. It cuts and freezes connections, kills subscribers and brokers, stalls handlers,
@@ -14,7 +14,7 @@
 //! ```
 //!
 //! `FLOTA_TEST_KAFKA` names a plaintext listener without authentication. The suite leaves topics named `flota-test.*`
-//! and `price-invalidations` there, and skips the test that restarts the cluster.
+//! and `price-invalidations` there, and skips the test that restarts the cluster. `kafka::faults` always uses the mock.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

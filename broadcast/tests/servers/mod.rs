@@ -42,7 +42,7 @@ impl Server {
         while !server.log().contains(ready) {
             let log = server.log();
             let is_missing = log.contains("failed to execute") || log.contains(": not found");
-            assert!(!is_missing, "install redis-server, nats-server, rabbitmq-server and kcat:\n{log}");
+            assert!(!is_missing, "install redis-server, nats-server and rabbitmq-server:\n{log}");
             deadline.observe((command, log));
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -171,13 +171,4 @@ fn rabbitmq_program(name: &str) -> String {
     let folders =
         path.split(':').filter(|folder| !["/usr/sbin", "/sbin"].contains(folder)).chain(["/usr/lib/rabbitmq/bin"]);
     folders.map(|folder| format!("{folder}/{name}")).find(|file| Path::new(file).exists()).unwrap_or(name.into())
-}
-
-/// Starts librdkafka's mock cluster with three brokers, and returns the address of one.
-pub(crate) fn kafka_mock() -> (Server, String) {
-    // The producer hosts the cluster while it waits for input. It ignores `-b`.
-    let kcat = "mkfifo hold; exec kcat -P -b 127.0.0.1:1 -t hold -X test.mock.num.brokers=3 <>hold";
-    let server = Server::start(&["sh", "-c", kcat], "replaced with ", |_, _| ());
-    let address = server.log().split("replaced with ").nth(1).and_then(|list| list.split(',').next()).unwrap().into();
-    (server, address)
 }

@@ -3,7 +3,10 @@
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use rdkafka::ClientConfig;
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -13,14 +16,19 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use crate::proxy::{Link, Proxy, listen};
+use crate::rig::{PATIENCE, blocking};
 use crate::servers::{Certificates, PASSWORD};
 
 // The API keys of the Kafka protocol.
-const FETCH: i16 = 1;
+pub(super) const PRODUCE: i16 = 0;
+pub(super) const FETCH: i16 = 1;
+pub(super) const LIST_OFFSETS: i16 = 2;
 const METADATA: i16 = 3;
-/// From OffsetCommit to SyncGroup.
-const GROUPS: std::ops::RangeInclusive<i16> = 8..=14;
-const SASL_HANDSHAKE: i16 = 17;
+/// Only names a broker, and stores nothing. librdkafka sends it for every consumer.
+pub(super) const FIND_COORDINATOR: i16 = 10;
+/// OffsetCommit, OffsetFetch, JoinGroup, Heartbeat, LeaveGroup, SyncGroup and ConsumerGroupHeartbeat.
+const GROUPS: [i16; 7] = [8, 9, 11, 12, 13, 14, 68];
+pub(super) const SASL_HANDSHAKE: i16 = 17;
 const API_VERSIONS: i16 = 18;
 const SASL_AUTHENTICATE: i16 = 36;
 
@@ -28,6 +36,19 @@ pub(super) struct Gateway {
     proxies: Vec<Proxy>,
     shared: Arc<Shared>,
 }
+
+/// A request and its response, without their length prefixes.
+pub(super) struct RoundTrip<'a> {
+    pub(super) key: i16,
+    pub(super) version: u8,
+    pub(super) request: &'a [u8],
+    /// An empty response closes the connection.
+    pub(super) response: Vec<u8>,
+    /// How long the connection is not read after the response.
+    pub(super) mute: Duration,
+}
+
+type Interceptor = Box<dyn FnMut(&mut RoundTrip) + Send>;
 
 struct Shared {
     /// The real brokers, in the order of `ports`.
@@ -38,11 +59,12 @@ struct Shared {
     group_requests: AtomicUsize,
     /// Each connection that has fetched holds a clone.
     fetching: Arc<()>,
+    interceptor: Mutex<Interceptor>,
 }
 
 impl Gateway {
     pub(super) async fn start(bootstrap: &str, tls: Option<&Certificates>) -> Self {
-        let brokers = list_brokers(bootstrap).await;
+        let brokers = list_brokers(bootstrap);
         let listeners = futures_util::future::join_all(brokers.iter().map(|_| listen())).await;
         let shared = Arc::new(Shared {
             brokers: Mutex::new(brokers),
@@ -50,6 +72,7 @@ impl Gateway {
             tls: tls.map(acceptor),
             group_requests: AtomicUsize::new(0),
             fetching: Arc::new(()),
+            interceptor: Mutex::new(Box::new(|_| ())),
         });
         let serve = |(index, listener)| {
             let shared = Arc::clone(&shared);
@@ -67,9 +90,14 @@ impl Gateway {
     }
 
     /// Sends new connections to another cluster of the same size.
-    pub(super) async fn redirect(&self, bootstrap: &str) {
-        let brokers = list_brokers(bootstrap).await;
+    pub(super) fn redirect(&self, bootstrap: &str) {
+        let brokers = list_brokers(bootstrap);
         *self.shared.brokers.lock().unwrap() = brokers;
+    }
+
+    /// Lets a test read and change every response, for behaviour of Kafka that the mock cluster lacks.
+    pub(super) fn intercept(&self, interceptor: impl FnMut(&mut RoundTrip) + Send + 'static) {
+        *self.shared.interceptor.lock().unwrap() = Box::new(interceptor);
     }
 
     pub(super) fn port(&self) -> u16 {
@@ -115,7 +143,11 @@ impl Shared {
                 self.group_requests.fetch_add(1, Ordering::Relaxed);
             }
             let mut response = match key {
-                SASL_HANDSHAKE => [correlation, b"\0\0\0\0\0\x01\0\x05PLAIN"].concat(),
+                SASL_HANDSHAKE => {
+                    // 33 is UNSUPPORTED_SASL_MECHANISM.
+                    let code = if request.ends_with(b"PLAIN") { 0 } else { 33 };
+                    [correlation, &[0, code], b"\0\0\0\x01\0\x05PLAIN"].concat()
+                }
                 SASL_AUTHENTICATE => {
                     authenticated = request.ends_with(format!("\0app\0{PASSWORD}").as_bytes());
                     // The error code, a null message and no data. 58 is SASL_AUTHENTICATION_FAILED.
@@ -127,25 +159,33 @@ impl Shared {
                     read_frame(&mut server).await?
                 }
             };
-            if key == METADATA {
+            if key == METADATA || key == FIND_COORDINATOR {
                 self.rewrite_addresses(&mut response);
             } else if key == API_VERSIONS && self.tls.is_some() {
                 offer_sasl(&mut response, version);
             }
-            received.fetch_add(response.len(), Ordering::Relaxed);
-            write_frame(&mut client, &response).await?;
+            let mut trip = RoundTrip { key, version, request: &request, response, mute: Duration::ZERO };
+            self.interceptor.lock().unwrap()(&mut trip);
+            if trip.response.is_empty() {
+                return Ok(());
+            }
+            received.fetch_add(trip.response.len(), Ordering::Relaxed);
+            write_frame(&mut client, &trip.response).await?;
+            if !trip.mute.is_zero() {
+                tokio::time::sleep(trip.mute).await;
+            }
         }
     }
 
     fn rewrite_addresses(&self, response: &mut Vec<u8>) {
-        let encode = |host: &str, port: u16| {
-            [&u16::try_from(host.len()).unwrap().to_be_bytes()[..], host.as_bytes(), &u32::from(port).to_be_bytes()]
-                .concat()
-        };
+        const HOST: &str = "127.0.0.1";
+        let encode = |host: &str, port: u16| [host.as_bytes(), &u32::from(port).to_be_bytes()].concat();
         for ((host, port), proxy) in self.brokers.lock().unwrap().iter().zip(&self.ports) {
             let real = encode(host, *port);
             if let Some(at) = response.windows(real.len()).position(|window| window == real) {
-                response.splice(at..at + real.len(), encode("127.0.0.1", *proxy));
+                // The byte before a short string holds its length, or in the compact encoding its length plus one.
+                response[at - 1] = u8::try_from(usize::from(response[at - 1]) + HOST.len() - host.len()).unwrap();
+                response.splice(at..at + real.len(), encode(HOST, *proxy));
             }
         }
     }
@@ -176,16 +216,12 @@ async fn write_frame(to: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> io::Re
     to.flush().await
 }
 
-async fn list_brokers(bootstrap: &str) -> Vec<(String, u16)> {
-    let output =
-        tokio::process::Command::new("kcat").args(["-L", "-J", "-m", "30", "-b", bootstrap]).output().await.unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let addresses = metadata["brokers"].as_array().unwrap().iter().map(|broker| broker["name"].as_str().unwrap());
-    addresses
-        .map(|name| name.rsplit_once(':').unwrap())
-        .map(|(host, port)| (host.into(), port.parse().unwrap()))
-        .collect()
+fn list_brokers(bootstrap: &str) -> Vec<(String, u16)> {
+    blocking(|| {
+        let client: BaseConsumer = ClientConfig::new().set("bootstrap.servers", bootstrap).create().unwrap();
+        let metadata = client.fetch_metadata(None, PATIENCE).unwrap();
+        metadata.brokers().iter().map(|broker| (broker.host().into(), broker.port().try_into().unwrap())).collect()
+    })
 }
 
 #[allow(deprecated, reason = "uses the default provider, as the client does")]

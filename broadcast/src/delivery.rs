@@ -1,5 +1,6 @@
 //! The delivery loop: calls the handler, and subscribes again after an outage. It is the same for every backend.
 
+use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -125,10 +126,7 @@ impl<H: Handler> Delivery<H> {
                 match guarded(self.options.handler_limit(), async { self.handler.on_message(message).await }).await {
                     Ok(Outcome::Done) => return self.update(|stats| stats.handled += 1),
                     Ok(Outcome::Defer(delay)) => delay,
-                    Err(error) => {
-                        warn!(channel = %self.channel, bytes = body.len(), %error, "handler failed; message discarded");
-                        return self.update(|stats| stats.failed += 1);
-                    }
+                    Err(error) => return self.discard(body.len(), error).await,
                 };
             deferrals = deferrals.saturating_add(1);
             self.update(|stats| stats.deferred += 1);
@@ -138,6 +136,15 @@ impl<H: Handler> Delivery<H> {
             if !self.pause(delay).await {
                 return;
             }
+        }
+    }
+
+    async fn discard(&mut self, bytes: usize, failure: Failure) {
+        let error = printable(&failure);
+        warn!(channel = %self.channel, bytes, %error, "handler failed; message discarded");
+        self.update(|stats| stats.failed += 1);
+        if failure.is::<Undecodable>() {
+            self.handle_gap(error).await;
         }
     }
 
@@ -155,6 +162,7 @@ impl<H: Handler> Delivery<H> {
                         delay
                     }
                     Err(error) => {
+                        let error = printable(error);
                         warn!(channel = %self.channel, %error, "gap handler failed; messages wait until it succeeds");
                         GAP_RETRY
                     }
@@ -185,8 +193,22 @@ impl<H: Handler> Delivery<H> {
     }
 }
 
-/// Runs one handler call, and turns an error, a panic or a timeout into text for the log.
-async fn guarded(limit: Duration, call: impl Future<Output = HandlerResult>) -> Result<Outcome, String> {
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The error for a message that never reached the application's handler. It is followed by a gap.
+#[derive(Debug)]
+pub(crate) struct Undecodable(pub(crate) String);
+
+impl fmt::Display for Undecodable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Undecodable {}
+
+/// Runs one handler call, and turns a panic or a timeout into an error.
+async fn guarded(limit: Duration, call: impl Future<Output = HandlerResult>) -> HandlerResult {
     let mut call = pin!(AssertUnwindSafe(call).catch_unwind());
     // Most calls never wait, and need no timer.
     let result = match call.as_mut().now_or_never() {
@@ -194,12 +216,12 @@ async fn guarded(limit: Duration, call: impl Future<Output = HandlerResult>) -> 
         None => timeout(limit, call).await,
     };
     match result {
-        Ok(Ok(result)) => result.map_err(printable),
+        Ok(Ok(result)) => result,
         Ok(Err(panic)) => {
             let text = panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str));
-            Err(printable(format_args!("panicked: {}", text.unwrap_or("no message"))))
+            Err(format!("panicked: {}", text.unwrap_or("no message")).into())
         }
-        Err(_) => Err(format!("timed out after {limit:?}; see Options::handler_timeout")),
+        Err(_) => Err(format!("timed out after {limit:?}; see Options::handler_timeout").into()),
     }
 }
 

@@ -26,6 +26,8 @@ pub enum ErrorKind {
     Refused,
     /// The broker is unreachable or did not answer in time. A message may have been published.
     Unavailable,
+    /// The value cannot be serialized, for example a map whose keys are not strings. It was not published.
+    Encode,
 }
 
 impl Error {

@@ -5,6 +5,8 @@ mod broker;
 mod delivery;
 mod error;
 mod handler;
+#[cfg(feature = "serde")]
+mod json;
 mod options;
 mod retry;
 mod subscription;
@@ -15,5 +17,7 @@ pub use bytes::Bytes;
 pub use self::broker::{Broker, Channel, connect, connect_with};
 pub use self::error::{Error, ErrorKind};
 pub use self::handler::{Gap, Handler, HandlerResult, Message, Outcome};
+#[cfg(feature = "serde")]
+pub use self::json::{JsonChannel, JsonHandler};
 pub use self::options::Options;
 pub use self::subscription::{Stats, Subscription};

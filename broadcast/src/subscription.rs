@@ -21,7 +21,8 @@ pub struct Subscription {
 pub struct Stats {
     /// Messages that the handler completed.
     pub handled: u64,
-    /// Messages that were discarded because the handler returned an error, panicked or timed out.
+    /// Messages that were discarded because the handler returned an error, panicked or timed out, or because a typed
+    /// channel could not deserialize them.
     pub failed: u64,
     /// Times that the handler deferred a message.
     pub deferred: u64,

@@ -12,7 +12,7 @@ use tracing::subscriber::DefaultGuard;
 
 /// Collects this thread's warnings.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
     fn capture() -> (Self, DefaultGuard) {
@@ -23,7 +23,7 @@ impl Log {
         (log, tracing::subscriber::set_default(subscriber.finish()))
     }
 
-    fn count(&self, text: &str) -> usize {
+    pub(crate) fn count(&self, text: &str) -> usize {
         String::from_utf8_lossy(&self.0.lock().unwrap()).matches(text).count()
     }
 }
@@ -39,7 +39,7 @@ impl std::io::Write for Log {
 }
 
 /// Every test captures its log: tracing caches a call site as disabled if a thread without a subscriber reaches it first.
-async fn setup() -> (Memory, Channel, Log, DefaultGuard) {
+pub(crate) async fn setup() -> (Memory, Channel, Log, DefaultGuard) {
     let (log, guard) = Log::capture();
     let memory = Memory::new();
     (memory.clone(), Broker::new(memory, Options::new()).channel("prices").await.unwrap(), log, guard)

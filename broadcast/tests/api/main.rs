@@ -1,7 +1,9 @@
-//! The behaviour that is the same for every backend. These tests need no server and no cargo feature.
+//! The behaviour that is the same for every backend. These tests need no server.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod capability;
 mod delivery;
 mod input;
+#[cfg(feature = "serde")]
+mod json;

@@ -15,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::backend::{Event, Fanout, Source};
+#[cfg(feature = "metrics")]
+use crate::counters::Counters;
 use crate::error::printable;
 use crate::retry::{Backoff, within};
 use crate::{Error, Gap, Handler, HandlerResult, Message, Options, Outcome, Stats, Subscription};
@@ -38,7 +40,16 @@ pub(crate) fn spawn(
 ) -> Subscription {
     let (stats, watcher) = watch::channel(Stats { connected: true, ..Stats::default() });
     let stop = CancellationToken::new();
-    let delivery = Delivery { channel, fanout, handler, options, stats, stop: stop.clone() };
+    let delivery = Delivery {
+        #[cfg(feature = "metrics")]
+        counters: Counters::new(&channel),
+        channel,
+        fanout,
+        handler,
+        options,
+        stats,
+        stop: stop.clone(),
+    };
     Subscription::new(stop.drop_guard(), tokio::spawn(delivery.run(source)), watcher)
 }
 
@@ -49,6 +60,8 @@ struct Delivery<H> {
     options: Options,
     stats: watch::Sender<Stats>,
     stop: CancellationToken,
+    #[cfg(feature = "metrics")]
+    counters: Counters,
 }
 
 impl<H: Handler> Delivery<H> {
@@ -142,6 +155,8 @@ impl<H: Handler> Delivery<H> {
     async fn discard(&mut self, bytes: usize, failure: Failure) {
         let error = printable(&failure);
         warn!(channel = %self.channel, bytes, %error, "handler failed; message discarded");
+        #[cfg(feature = "metrics")]
+        self.counters.count_discarded();
         self.update(|stats| stats.failed += 1);
         if failure.is::<Undecodable>() {
             self.handle_gap(error).await;
@@ -150,6 +165,8 @@ impl<H: Handler> Delivery<H> {
 
     async fn handle_gap(&mut self, cause: String) {
         warn!(channel = %self.channel, %cause, "messages may have been missed");
+        #[cfg(feature = "metrics")]
+        self.counters.count_gap();
         let (gap, mut reminder) = (Gap::new(cause), Reminder::new());
         loop {
             let delay =

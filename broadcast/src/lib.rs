@@ -2,6 +2,8 @@
 
 pub mod backend;
 mod broker;
+#[cfg(feature = "metrics")]
+mod counters;
 mod delivery;
 mod error;
 mod handler;

@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod capability;
+#[cfg(feature = "metrics")]
+mod counters;
 mod delivery;
 mod input;
 #[cfg(feature = "serde")]

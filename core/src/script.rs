@@ -150,12 +150,14 @@ impl Script {
                 include_str!("scripts/lib/fold.lua"),
                 include_str!("scripts/lib/foreign.lua"),
                 include_str!("scripts/lib/clock.lua"),
+                include_str!("scripts/lib/dead_letter.lua"),
                 include_str!("scripts/claim.lua")
             ),
             Self::Dead => concat!(
                 include_str!("scripts/lib/fold.lua"),
                 include_str!("scripts/lib/foreign.lua"),
                 include_str!("scripts/lib/clock.lua"),
+                include_str!("scripts/lib/dead_letter.lua"),
                 include_str!("scripts/dead.lua")
             ),
             Self::Due => concat!(
@@ -229,8 +231,8 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "4624270bf163e7f94508de537cfda8d8ea756e88",
-            Self::Claim => "7fb15fdbd828a792e0702d67b33c3f2571fda80e",
-            Self::Dead => "3907b947faa7a710e67a8f51a86bccdf2ee26dce",
+            Self::Claim => "5d1f3f776afd3893b29d40cee52ef9b8e0731fd6",
+            Self::Dead => "9d5571031b1103fee17f95281d31f5aa4bda9051",
             Self::Due => "84ee6642bdebfb95fdbab203953be98b26dfcd94",
             Self::Ensure => "7175e27a9a2bd67614a00ac9c8f7b43684aba2df",
             Self::Leave => "86a9d4523dfb0053718dfcdb85ecdc0971e3de69",
@@ -247,7 +249,7 @@ impl Script {
             Self::Rejoin => "e3326db96eb6c52be1e4424e69fe27c300c8b862",
             Self::Release => "80e940ee3c90bc39ad6ccd0d6ae01784ddb57f53",
             Self::Renew => "852cf392361157adbabfb2b2a2649f849f0c888a",
-            Self::Replay => "c5a15d99607e8c3df0806af7b0441efe091b1634",
+            Self::Replay => "54cb18afe444512a7374bac0144e89c67b0e4747",
             Self::Retry => "215c067bfc7ae84ca941d901ec477659da5927fa",
             Self::Schedule => "2b7e6c9bf7ffa04f17eba21b082c77b5c1c437dc",
             Self::Skip => "8a92c6831541c77ca0abecd81beb3b03a1f6d0b9",

@@ -90,3 +90,16 @@ fn the_java_layout_has_partitions_and_headers() {
     assert_eq!(consume(&server, "g", 1)[0]["partition"], 5);
     flota(&[&server], &["send", "t", "x", "--partitions", "4"]);
 }
+
+#[test]
+fn a_dead_letter_has_the_fields_of_the_java_layout_until_it_is_replayed() {
+    require_redis!();
+    let server = Redis::start();
+    let entry = server.text(&["XADD", &stream_of("t"), "*", "payload", "x"]);
+    flota(&[&server], &["consume", "t", "-g", "g", "--max", "1", "--exec", "false", "--max-deliveries", "1"]);
+    let letter = server.ask(&["XRANGE", "stream:topic:t:dlq", "-", "+"]);
+    assert_eq!(letter[letter.len() - 6..], ["originalTopic", "t", "partitionId", "0", "originalMessageId", &entry]);
+    flota(&[&server], &["dlq", "replay", "t", "--all"]);
+    let replayed = server.ask(&["XRANGE", &format!("{}:retry:g", stream_of("t")), "-", "+"]);
+    assert_eq!(replayed[1..], ["attempt", "1", "payload", "x", "origin", &entry]);
+}

@@ -25,13 +25,7 @@ for i, p in ipairs(list) do
     local had = p[2] == me and n - 1 or n                              -- one's own that is not in hand did not arrive the last time
     if not e then redis.call('XACK', KEYS[1], g, id); lost[#lost + 1] = id
     elseif had + before >= tonumber(ARGV[9]) then
-      local origin, d = id, {}
-      for k = 1, #f, 2 do
-        if f[k] == 'origin' then origin = f[k + 1]
-        elseif f[k] ~= 'attempt' and string.sub(f[k], 1, 5) ~= 'dead-' then d[#d + 1] = f[k]; d[#d + 1] = f[k + 1] end
-      end
-      d = fold(d)
-      for _, v in ipairs({ 'dead-group', g, 'dead-partition', ARGV[3], 'dead-origin', origin, 'dead-reason', 'deliveries', 'dead-attempts', string.format('%.0f', had + before), 'dead-deliveries', tostring(n) }) do d[#d + 1] = v end
+      local d = dead_letter(KEYS[2], id, f, g, ARGV[3], 'deliveries', string.format('%.0f', had + before), tostring(n))
       redis.pcall('XDEL', KEYS[2], '0-0')             -- memory pressure refuses only a first write: this one moves
       if type(redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))) == 'string' then redis.call('XACK', KEYS[1], g, id); dead[#dead + 1] = id
       elseif ordered then cursor = id; break end                       -- refused: it stays pending, and nothing may pass it

@@ -1,3 +1,8 @@
+-- Copies pending entries to the dead letters, and acknowledges them.
+-- KEYS: the stream, the dead letters, the group's owners.
+-- ARGV: group, consumer, partition, lease token or '', the number of entries. Then for each entry: id, reason, attempts,
+-- deliveries, and a count of fallback fields, which follow.
+-- Reply: for each entry the id of its dead letter, 'gone' or 'lost'; or {'fenced'} or {'oom'}.
 if ARGV[4] ~= '' and redis.call('HGET', KEYS[3], ARGV[3]) ~= ARGV[4] .. ' ' .. ARGV[2] then return { 'fenced' } end
 redis.call('XDEL', KEYS[2], '0-0')                  -- a write that memory pressure does not refuse: a dead letter moves, it does not add
 local out, a, stamp = {}, 6, stamper(KEYS[2], 'dead-ms')
@@ -11,12 +16,7 @@ for i = 1, tonumber(ARGV[5]) do
     if not f and nf > 0 then f = {}; for k = 1, nf do f[k] = ARGV[a + 4 + k] end end
     if not f then redis.call('XACK', KEYS[1], ARGV[1], id); out[i] = 'lost'
     else
-      local origin, d = id, {}
-      for k = 1, #f, 2 do
-        if f[k] == 'origin' then origin = f[k + 1] elseif f[k] ~= 'attempt' and string.sub(f[k], 1, 5) ~= 'dead-' then d[#d + 1] = f[k]; d[#d + 1] = f[k + 1] end
-      end
-      d = fold(d)
-      for _, v in ipairs({ 'dead-group', ARGV[1], 'dead-partition', ARGV[3], 'dead-origin', origin, 'dead-reason', ARGV[a + 1], 'dead-attempts', ARGV[a + 2], 'dead-deliveries', ARGV[a + 3] }) do d[#d + 1] = v end
+      local d = dead_letter(KEYS[2], id, f, ARGV[1], ARGV[3], ARGV[a + 1], ARGV[a + 2], ARGV[a + 3])
       local r = redis.pcall('XADD', KEYS[2], '*', unpack(stamp(d)))
       if type(r) == 'table' then return string.find(r.err, 'OOM ') and { 'oom' } or r end
       out[i] = r

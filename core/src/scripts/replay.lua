@@ -1,3 +1,7 @@
+-- Moves dead letters back to a retry stream or a partition.
+-- KEYS: the dead letters, the destination. ARGV: the group or '' for any, the partition, then the ids of dead letters.
+-- Reply: for each dead letter its new entry id, 'gone', or 'other' if it is from another group or partition.
+local JAVA = { originalTopic = true, partitionId = true, originalMessageId = true }      -- added after `dead-group`
 redis.call('XDEL', KEYS[1], '0-0')                  -- a write that memory pressure does not refuse: a replay moves, it does not add
 local out = {}
 for i = 3, #ARGV do
@@ -8,7 +12,7 @@ for i = 3, #ARGV do
     for k = 1, #e[2], 2 do
       local f, v = e[2][k], e[2][k + 1]
       if f == 'dead-group' then from = v elseif f == 'dead-partition' then part = v elseif f == 'dead-origin' then origin = v
-      elseif f ~= 'attempt' and f ~= 'expires' and string.sub(f, 1, 5) ~= 'dead-' then b[#b + 1] = f; b[#b + 1] = v end
+      elseif f ~= 'attempt' and f ~= 'expires' and string.sub(f, 1, 5) ~= 'dead-' and not (from ~= '' and JAVA[f]) then b[#b + 1] = f; b[#b + 1] = v end
     end
     if part ~= ARGV[2] or (ARGV[1] ~= '' and from ~= ARGV[1]) then out[#out + 1] = 'other'
     else

@@ -332,8 +332,12 @@ fn destination<'a>(topic: &str, partition: u32, group: &'a str) -> (Key, &'a str
 
 /// The fields of the first entry as `scripts/replay.lua` writes them.
 fn replayed_fields(entries: &Entries) -> Vec<Bytes> {
-    let kept =
-        entries.fields(0).filter(|(name, _)| !matches!(*name, b"attempt" | b"expires") && !name.starts_with(b"dead-"));
+    // The Java layout's fields describe the dead letter if they follow `dead-group`.
+    let sent = entries.fields(0).enumerate();
+    let first = sent.clone().find(|(_, (name, _))| *name == b"dead-group").map_or(usize::MAX, |(at, _)| at);
+    let is_java = |name: &[u8]| matches!(name, b"originalTopic" | b"partitionId" | b"originalMessageId");
+    let sent = sent.filter(|(at, (name, _))| *at < first || !is_java(name)).map(|(_, field)| field);
+    let kept = sent.filter(|(name, _)| !matches!(*name, b"attempt" | b"expires") && !name.starts_with(b"dead-"));
     let origin = entries.field(0, b"dead-origin").map(|origin| (&b"origin"[..], origin));
     let fields = [(&b"attempt"[..], &b"1"[..])].into_iter().chain(kept).chain(origin);
     fields.flat_map(|(name, value)| [name, value]).map(Bytes::copy_from_slice).collect()

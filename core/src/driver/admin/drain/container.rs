@@ -141,8 +141,12 @@ impl Container<'_> {
             }
             Self::Dead(topic) => {
                 // A replay adds the message to the retry stream of this partition.
-                let named = items.iter_mut().filter(|item| item.number("dead-partition").is_some());
-                named.for_each(|item| item.set("dead-partition", word(number)));
+                for item in items.iter_mut().filter(|item| item.number("dead-partition").is_some()) {
+                    if !item.is_foreign() && item.number("partitionId") == item.number("dead-partition") {
+                        item.set("partitionId", word(number));
+                    }
+                    item.set("dead-partition", word(number));
+                }
                 return append(target, &key::dead_letters(topic), "", items).await;
             }
             Self::Bucket { partition, group, .. } => {

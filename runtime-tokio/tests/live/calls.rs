@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flota_tokio::{CallError, Client, Content, Error, Request};
+use flota_tokio::{CallError, Client, Content, Error, Payload, Request};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -76,6 +76,33 @@ async fn servers_share_calls_and_failures_reach_the_caller() {
     assert!(matches!(caller.call("no name", "").await.unwrap_err(), Error::ServiceName(_)));
     for server in &servers {
         assert!(keys(server).iter().all(|(_, ttl)| (0..=86_400_000).contains(ttl)), "{:?}", keys(server));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_carry_bytes_and_headers_and_text_peers_get_an_error() {
+    require_redis!();
+    let servers = Redis::several(1, &[]);
+    let client = client_of(&servers).await;
+    let invert = |request: Request| async move {
+        let inverted: Vec<u8> = request.bytes().iter().map(|byte| !byte).collect();
+        Payload::new(inverted).with_content_type("a/b").with_header("seen", request.header("width").unwrap_or("none"))
+    };
+    let service = client.service("invert").accept_binary();
+    let _serving = (tokio::spawn(service.serve(invert)), serve_capitals(&client, "capitals"));
+    let reply = within(service.call_bytes(Payload::new(vec![0, 0xff, 0x80]).with_header("width", "64"))).await.unwrap();
+    assert_eq!((reply.body(), reply.content_type()), (&[0xff, 0, 0x7f][..], Some("a/b")));
+    assert_eq!(reply.headers().collect::<Vec<_>>(), [("seen", "64")]);
+
+    let capitals = client.service("capitals");
+    assert_eq!(within(capitals.call_bytes("text")).await.unwrap().body(), b"TEXT");
+    assert_eq!(within(capitals.call(Payload::new("text"))).await.unwrap().content, "TEXT".into());
+    let errors = [within(service.call("text")).await.err(), within(capitals.call_bytes(vec![0xff])).await.err()];
+    for error in errors {
+        assert!(
+            matches!(&error, Some(Error::Call(CallError::Failed(why))) if why.error.contains("only text")),
+            "{error:?}"
+        );
     }
 }
 

@@ -2,10 +2,14 @@
 //!
 //! The names are relative to the client's [namespace](crate::options::Options::namespace), if it has one.
 
+mod adopted;
+
 use alloc::format;
 use alloc::sync::Arc;
 use core::fmt;
 
+pub(crate) use self::adopted::{MAX_KEY_BYTES, OWN_PARTS, behind_marker, is_adopted};
+pub use self::adopted::{adopted_stream, adopted_topic};
 use crate::name::MessageId;
 
 /// The name of a Redis key. It is cheap to clone, so frequently used keys are built once per topic.
@@ -51,6 +55,11 @@ pub(crate) const ROSTER: &str = "streaming:mq:roster";
 /// How long the roster's record of a drain explains why a broker has stopped. Its announcer renews the record.
 pub(crate) const DRAINED_MS: u64 = 3_600_000;
 
+/// Whether `name` is the name of a topic, or that of an adopted stream.
+pub(crate) fn is_topic(name: &str) -> bool {
+    crate::name::is_name(name) || adopted_stream(name).is_some()
+}
+
 /// The stream that holds the messages of one partition.
 #[must_use]
 pub fn partition(topic: &str, partition: u32) -> Key {
@@ -81,7 +90,7 @@ pub fn partition_pattern(topic: Option<&str>) -> alloc::string::String {
 pub fn parse_partition(key: &str) -> Option<(&str, u32)> {
     let (topic, number) = key.strip_prefix("stream:topic:")?.rsplit_once(":p:")?;
     let plain = number == "0" || (number.bytes().all(|b| b.is_ascii_digit()) && !number.starts_with('0'));
-    if plain && crate::name::is_name(topic) { Some((topic, number.parse().ok()?)) } else { None }
+    if plain && is_topic(topic) { Some((topic, number.parse().ok()?)) } else { None }
 }
 
 /// The dead-letter stream of a topic, shared by all its groups and partitions on a broker.
@@ -93,7 +102,7 @@ pub fn dead_letters(topic: &str) -> Key {
 /// Parses the topic from a [`dead_letters`] key. Returns `None` for other keys.
 #[must_use]
 pub fn parse_dead_letters(key: &str) -> Option<&str> {
-    key.strip_prefix("stream:topic:")?.strip_suffix(":dlq").filter(|topic| crate::name::is_name(topic))
+    key.strip_prefix("stream:topic:")?.strip_suffix(":dlq").filter(|topic| is_topic(topic))
 }
 
 /// The hash with a topic's partition count and retention.
@@ -252,7 +261,7 @@ mod controls {
     pub(crate) fn is_cancel_marks(key: &str) -> bool {
         key.strip_prefix("streaming:mq:job:")
             .and_then(|rest| rest.strip_suffix(":cancelled"))
-            .is_some_and(crate::name::is_name)
+            .is_some_and(super::is_topic)
     }
 }
 

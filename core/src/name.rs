@@ -71,6 +71,13 @@ pub(crate) fn reader_name(consumer: &str, topic: &str, group: &str) -> String {
     alloc::format!("flota.{consumer}:{topic}:{group}")
 }
 
+/// Whether a consumer's name has Flota's form, `SERVICE.INCARNATION.SUBSCRIPTION`.
+pub(crate) fn is_consumer_name(name: &str) -> bool {
+    let mut parts = name.rsplit('.');
+    parts.next().is_some_and(|number| number.parse::<u64>().is_ok())
+        && parts.next().is_some_and(|hex| hex.len() == 16 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 /// Parses a [`reader_name`] into consumer, topic and group. Returns `None` for other connection names.
 pub(crate) fn parse_reader_name(name: &str) -> Option<(&str, &str, &str)> {
     let mut parts = name.strip_prefix("flota.")?.split(':');

@@ -2,8 +2,10 @@
 //!
 //! The state machines and the admin API use the names of [`crate::key`] and never see the prefix. The connection layer
 //! adds it to each outgoing command (`commands`, `raw`) and removes it from each reply that names keys (`replies`).
-//! Scripts that use a key with a constant name take the prefix from their first key (`scripts/lib/namespace.lua`).
+//! Scripts that use a key with a constant name take the prefix from their keys (`scripts/lib/namespace.lua`). The key of
+//! an adopted stream gets no prefix (`adopted`).
 
+mod adopted;
 mod commands;
 mod raw;
 mod replies;
@@ -14,6 +16,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 
+pub(crate) use self::adopted::redirect;
 pub(crate) use self::replies::Names;
 use crate::config::ConfigError;
 use crate::options::Options;
@@ -77,6 +80,11 @@ impl Namespace {
             return Ok(Self { prefix: format!("{bare}:").into(), buffer: String::new() });
         };
         Err(ConfigError::new("namespace", name, must))
+    }
+
+    /// The length of the [prefix](Self::prefix).
+    pub(crate) fn len(&self) -> usize {
+        self.prefix.len()
     }
 
     /// The name and a colon.

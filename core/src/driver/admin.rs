@@ -47,7 +47,6 @@ use super::client::{BrokerInfo, Client, Error};
 use super::controls::word;
 use crate::command::{Arg, By, Command, Eval};
 use crate::key::{self, Key};
-use crate::name::is_name;
 use crate::op::OpError;
 use crate::reply::{ErrorClass, Reply, StreamId};
 use crate::script::Script;
@@ -146,7 +145,7 @@ impl Admin {
 }
 
 fn check(topic: &str) -> Result<(), Error> {
-    if is_name(topic) { Ok(()) } else { Err(Error::Name(BadName(topic.into()))) }
+    if key::is_topic(topic) { Ok(()) } else { Err(Error::Name(BadName(topic.into()))) }
 }
 
 /// One broker, with the commands that admin calls run on it.

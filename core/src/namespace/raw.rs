@@ -4,6 +4,7 @@
 //! therefore makes a command fail rather than reach a key outside the namespace.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -12,19 +13,14 @@ use super::Names;
 
 /// Prefixes the keys and key patterns of a command, and returns where its reply will have prefixed names.
 pub(super) fn add_prefix(prefix: &str, words: &mut Box<[Bytes]>) -> Option<Names> {
-    let name = words.first()?.to_ascii_uppercase();
-    let name = core::str::from_utf8(&name).unwrap_or_default();
+    let name = name(words);
     if name == "SCAN" && option(words, 2, "MATCH").is_none() {
         *words = words.iter().cloned().chain(["MATCH".into(), "*".into()]).collect();
     }
-    let (range, step) = key_positions(name, words);
-    let destination = has_destination(name).then_some(1);
-    for at in destination.into_iter().chain((range.start..range.end.min(words.len())).step_by(step)) {
-        if let Some(word) = words.get_mut(at) {
-            *word = [prefix.as_bytes(), word].concat().into();
-        }
+    for at in keys(&name, words) {
+        words[at] = [prefix.as_bytes(), &words[at]].concat().into();
     }
-    match name {
+    match &*name {
         "SCAN" => Some(Names::Scan),
         "KEYS" => Some(Names::All),
         "XREAD" | "XREADGROUP" => Some(Names::Streams),
@@ -32,6 +28,18 @@ pub(super) fn add_prefix(prefix: &str, words: &mut Box<[Bytes]>) -> Option<Names
         "CLIENT" if is(words, 1, "LIST") => Some(Names::Clients),
         _ => None,
     }
+}
+
+/// The name of the command in upper case.
+pub(super) fn name(words: &[Bytes]) -> String {
+    words.first().and_then(|word| String::from_utf8(word.to_ascii_uppercase()).ok()).unwrap_or_default()
+}
+
+/// The positions of the keys and key patterns.
+pub(super) fn keys(name: &str, words: &[Bytes]) -> impl Iterator<Item = usize> + use<> {
+    let (range, step) = key_positions(name, words);
+    let destination = (has_destination(name) && words.len() > 1).then_some(1);
+    destination.into_iter().chain((range.start..range.end.min(words.len())).step_by(step))
 }
 
 /// The range of words that holds the keys, and the distance between two keys. The range may exceed the words.

@@ -14,6 +14,8 @@ pub struct Entries {
     entries: Vec<Entry>,
     /// Alternating field names and values.
     texts: Vec<Range>,
+    /// The index of the adopted stream, whose entries are all foreign.
+    adopted: Option<u32>,
     cache: Cache,
 }
 
@@ -66,7 +68,7 @@ impl Entries {
             streams: alloc::vec![Range::default()],
             entries: (0..values.len() as u32).map(|n| entry(2 * n)).collect(),
             texts: values.into_iter().flat_map(|value| [Range { end: value.start, ..value }, value]).collect(),
-            cache: Cache::default(),
+            ..Self::default()
         }
     }
 
@@ -87,7 +89,7 @@ impl Entries {
             streams: alloc::vec![Range::default()],
             entries: alloc::vec![entry],
             texts,
-            cache: Cache::default(),
+            ..Self::default()
         }
     }
 
@@ -186,8 +188,18 @@ impl Entries {
             streams: alloc::vec![key],
             entries: alloc::vec![entry],
             texts: ranges,
+            adopted: (self.adopted == Some(stream)).then_some(0),
             cache: Cache::default(),
         }
+    }
+
+    /// Records that the stream with this index belongs to another program.
+    pub(crate) fn set_adopted(&mut self, stream: usize) {
+        self.adopted = stream.try_into().ok();
+    }
+
+    pub(super) fn is_adopted(&self, entry: usize) -> bool {
+        self.adopted.is_some_and(|stream| stream == self.entries[entry].stream)
     }
 
     pub(super) fn cache(&self) -> &Cache {

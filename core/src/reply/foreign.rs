@@ -54,20 +54,25 @@ impl Clone for Cache {
 }
 
 impl Entries {
-    /// Whether an entry has no `payload`, so that all its fields are data, whatever their names.
+    /// Whether an entry is adopted or has no `payload`, so that all its fields are data, whatever their names.
     pub(crate) fn is_foreign(&self, entry: usize) -> bool {
-        self.field(entry, BODY).is_none()
+        self.payload(entry).is_none()
+    }
+
+    fn payload(&self, entry: usize) -> Option<&[u8]> {
+        self.field(entry, BODY).filter(|_| !self.is_adopted(entry))
     }
 
     /// The field `payload`, or else all fields as a JSON object.
     pub(crate) fn body(&self, entry: usize, writer: Writer) -> &[u8] {
-        self.field(entry, BODY).unwrap_or_else(|| self.foreign_body(entry, writer))
+        self.payload(entry).unwrap_or_else(|| self.foreign_body(entry, writer))
     }
 
     /// [`body`](Self::body) as a buffer that can be kept.
     #[cfg(any(test, feature = "std"))]
     pub(crate) fn body_bytes(&self, entry: usize, writer: Writer) -> Bytes {
-        self.field_slice(entry, BODY).unwrap_or_else(|| self.foreign_body(entry, writer).clone())
+        let payload = self.field_slice(entry, BODY).filter(|_| !self.is_adopted(entry));
+        payload.unwrap_or_else(|| self.foreign_body(entry, writer).clone())
     }
 
     /// The `h:NAME` fields, then the members of the JSON field `headers`. Names that are not UTF-8 are omitted.

@@ -1,3 +1,7 @@
+-- Registers a topic and its groups, and creates the groups on the given streams.
+-- KEYS: the meta key, the group registry, then the streams.
+-- ARGV: the partition count and its version, pairs of a group and its registry entry, and 'more' if more streams follow.
+-- Reply: {partition count, groups created, registry, version of the count, draining, time, the last id's time if ahead}.
 redis.call('PERSIST', KEYS[1])
 local m = redis.call('HMGET', KEYS[1], 'partitions', 'version', 'partitionCount')
 local have, version = tonumber(m[1] or 0) or 0, tonumber(m[2] or 1) or 1
@@ -32,6 +36,9 @@ for i = 3, #ARGV - 1, 2 do
     at[g], all[j], all[j + 1] = j, g, new
   end
 end
+local adopted = string.match(KEYS[1], 'streaming:mq:topic:(@[^:]+):meta$')
+local marker = adopted and namespace() .. 'stream:topic:' .. adopted .. ':p:0'       -- SCAN finds the topic by it
+if marker and redis.call('EXISTS', marker) == 0 then redis.call('XADD', marker, 'MAXLEN', 0, '*', 'adopted', 1) end
 local now, ahead, budget = now_ms(), 0, 262144
 local all_exist = #KEYS > 2 and redis.call('EXISTS', unpack(KEYS, 3)) == #KEYS - 2
 for k = 3, #KEYS do

@@ -25,7 +25,7 @@ for _, k in ipairs(KEYS) do
   end
 end
 -- Without this record, monitors could not tell an old backlog between two deploys from an abandoned one.
-local prefix, topic = string.match(KEYS[1] or '', '^(.-)stream:topic:([^:]+):p:')
+local prefix, topic = string.match(KEYS[#KEYS] or '', '^(.-)stream:topic:([^:]+):p:')
 if has_backlog and topic then
   redis.pcall('SET', prefix .. 'streaming:mq:lease:' .. topic .. ':' .. ARGV[1] .. ':left', '', 'PX', 900000)
 end

@@ -1,3 +1,8 @@
+-- Stores a topic's retention, and applies it to one stream.
+-- KEYS: the stream, the group registry, the meta key.
+-- ARGV: 1 to delete acknowledged entries, the most entries and the greatest age or -1, the most entries to delete, the
+-- least time to keep an acknowledged entry, the retention's version.
+-- Reply: {'ok', deleted, how many of them were unacknowledged, their group, retention}, {'missing', groups} or {'none', ...}.
 local now = now_ms()
 local full = is_full()
 if not full then reset_overdraft() end
@@ -14,6 +19,7 @@ if rule[1] > 0 and beats(rule, there) then
   redis.call('PERSIST', KEYS[3])                      -- a write that memory pressure does not refuse: a trim makes room
   redis.call('HSET', KEYS[3], 'retention', string.format('%.0f %.0f %.0f %.0f', unpack(rule)))
 elseif v then rule = there end
+if rule[1] == 0 and string.find(KEYS[3], 'streaming:mq:topic:@', 1, true) then rule = { 0, 0, -1, -1 } end   -- adopted
 local word = string.format('%.0f %.0f %.0f %.0f', unpack(rule))
 local done, most, age = rule[2] == 1, rule[3], rule[4]
 if redis.call('EXISTS', KEYS[1]) == 0 then return { 'none', 0, 0, '', word } end

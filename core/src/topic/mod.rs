@@ -32,8 +32,25 @@ use crate::time::Wall;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadName(pub String);
 
+/// Precedes the key of a stream that cannot be adopted, in a [`BadName`].
+const BAD_STREAM: &str = "@:";
+
 impl fmt::Display for BadName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if key::adopted_stream(&self.0).is_some() {
+            return write!(
+                f,
+                "{:?} is not a valid name here: it stands for an adopted stream, which is only read",
+                self.0
+            );
+        }
+        if let Some(stream) = self.0.strip_prefix(BAD_STREAM) {
+            let (most, parts) = (key::MAX_KEY_BYTES, key::OWN_PARTS.join(" or "));
+            return write!(
+                f,
+                "{stream:?} is not a valid stream key: use 1 to {most} bytes that do not contain {parts}"
+            );
+        }
         write!(f, "{:?} is not a valid name: use 1 to 100 characters from A-Z a-z 0-9 . _ -", self.0)
     }
 }
@@ -84,12 +101,27 @@ impl TopicSpec {
         Self::make(name, 1, false)
     }
 
+    /// Describes a topic whose only partition is the existing stream `key` of another program, on each broker.
+    ///
+    /// The key is exact: a namespace applies only to the keys that Flota adds, such as retries and dead letters. The
+    /// topic's [name](key::adopted_topic) starts with `@`. All fields of an entry are data, including `payload`, and
+    /// nothing is trimmed unless a retention is set.
+    ///
+    /// # Errors
+    ///
+    /// If the key is empty, has more than 200 bytes, or is one of Flota's own.
+    pub fn adopted(key: &str) -> Result<Arc<Self>, BadName> {
+        let name = key::adopted_topic(key).ok_or_else(|| BadName([BAD_STREAM, key].concat()))?;
+        Ok(Self::of_valid_name(&name, 1, false))
+    }
+
     fn make(name: &str, partitions: u32, stated: bool) -> Result<Arc<Self>, BadName> {
-        if !is_name(name) {
-            return Err(BadName(name.into()));
-        }
+        if is_name(name) { Ok(Self::of_valid_name(name, partitions, stated)) } else { Err(BadName(name.into())) }
+    }
+
+    fn of_valid_name(name: &str, partitions: u32, stated: bool) -> Arc<Self> {
         let partitions = (0..partitions.clamp(1, MAX_PARTITIONS)).map(|i| key::partition(name, i)).collect();
-        Ok(Arc::new(Self {
+        Arc::new(Self {
             name: name.into(),
             partitions,
             stated,
@@ -97,7 +129,7 @@ impl TopicSpec {
             keeps: None,
             replicas: 0,
             debounce: None,
-        }))
+        })
     }
 
     /// Describes a broadcast channel, which has [subscribers](crate::Engine::listen) instead of consumer groups.

@@ -142,6 +142,12 @@ impl VersionedRetention {
         Self { version: u64::from(retention.is_some()), retention: retention.unwrap_or_default() }
     }
 
+    /// The retention of a topic for which none was set.
+    #[cfg(feature = "std")]
+    pub(crate) fn unset(topic: &str) -> Self {
+        Self { version: 0, retention: if key::is_adopted(topic) { Retention::forever() } else { Retention::acked() } }
+    }
+
     /// Parses the stored form, `VERSION ACKED LEN AGE`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');

@@ -20,7 +20,8 @@ pub(crate) fn is_ahead(ms: u64, now_ms: u64) -> bool {
 
 /// When the message in an entry was first stored, by its broker's clock. `now_ms` if that is unknown.
 pub(crate) fn stored_ms(entries: &Entries, index: usize, writer: Writer, now_ms: u64) -> u64 {
-    Times::of(|name| entries.field(index, name), entries.id(index), writer).stored_ms(now_ms).unwrap_or(now_ms)
+    let field = |name: &[u8]| entries.field(index, name).filter(|_| name != b"payload" || !entries.is_foreign(index));
+    Times::of(field, entries.id(index), writer).stored_ms(now_ms).unwrap_or(now_ms)
 }
 
 /// When a message was dead-lettered, given its entry id and its field `dead-ms`. `now_ms` if that is unknown.

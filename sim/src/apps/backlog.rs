@@ -51,6 +51,10 @@ impl Data<'_> {
         match object {
             Object::Stream(stream) => {
                 let topic = key::parse_partition(key).map(|(topic, _)| topic);
+                // The partition of an adopted stream is only a marker.
+                let adopted = topic.and_then(key::adopted_stream).and_then(|key| self.db.peek(key.as_bytes(), self.at));
+                let adopted = adopted.map(|item| &item.object);
+                let stream = if let Some(Object::Stream(adopted)) = adopted { adopted } else { stream };
                 self.unfinished(topic.or(key::parse_retry_stream(key).map(|(topic, ..)| topic))?, stream)
             }
             // An empty string keeps a server's list of requests in place.

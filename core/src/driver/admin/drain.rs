@@ -8,6 +8,7 @@
 //! A message is first copied to another broker and its replicas, and then acknowledged or deleted on the source. An
 //! interruption loses nothing, but the next drain copies the message again under the same message id.
 
+mod adopted;
 mod backlog;
 pub(super) mod container;
 mod courier;
@@ -76,6 +77,8 @@ const SOON_MS: u64 = 60_000;
 ///   new primary to appear. An interruption leaves at most 100 messages on both brokers.
 /// - An oversized message that no broker accepts stays, with the later messages of its key. After 16 such refusals, the
 ///   rest of the topic stays too.
+/// - The entries of an [adopted stream](crate::driver::Client::stream) stay until each of its groups has handled them,
+///   and the broker is empty only once the stream has had no new entry for 20 s. Its retries and dead letters are moved.
 /// - A list is a queue if its first or last element is a message envelope (a UUID `id`, `message` and `from`, or the
 ///   gzip form), or if it is under `imq` or a [given prefix](Self::with_prefix).
 ///
@@ -130,6 +133,8 @@ pub struct Drain {
     has_disconnected: AtomicBool,
     /// Whether the roster may call the broker drained, also because of an earlier drain.
     may_be_recorded: AtomicBool,
+    /// The markers of the streams that are adopted on the other brokers, once they were scanned.
+    peer_markers: Mutex<Option<Vec<key::Key>>>,
     history: Mutex<History>,
     unordered: Mutex<Unordered>,
     unrecognized: Mutex<Vec<String>>,
@@ -272,6 +277,7 @@ impl Drain {
             successor: Mutex::new(None),
             has_disconnected: AtomicBool::new(false),
             may_be_recorded: AtomicBool::new(true),
+            peer_markers: Mutex::new(None),
             history: Mutex::new(History::default()),
             unordered: Mutex::new(Unordered::default()),
             unrecognized: Mutex::new(Vec::new()),
@@ -375,6 +381,7 @@ impl Drain {
             HEARD.saturating_sub(known_for)
         };
         let (inventory, settings) = self.merged_inventory(&broker, now_ms).await?;
+        let unheard = unheard.max(self.until_streams_are_quiet(&broker, &inventory, (since, now_ms)).await?);
         Ok(Drained { unheard, ..self.contents(&broker, inventory, &settings, now_ms).await? })
     }
 

@@ -14,8 +14,8 @@ use crate::driver::client::Error;
 use crate::key::{self, Key};
 use crate::op::PartitionsDiffer;
 use crate::script::Script;
-use crate::topic::MAX_PARTITIONS;
 use crate::topic::partitions::{Count, registrations};
+use crate::topic::{MAX_PARTITIONS, TopicSpec};
 
 /// The result of [`Admin::grow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,8 @@ impl Admin {
     ///
     /// [`Error::Shrinks`] if the topic has more partitions on some broker, and as [`topics`](Self::topics).
     pub async fn grow(&self, topic: &str, partitions: u32) -> Result<Grown, Error> {
-        check(topic)?;
+        // An adopted stream cannot grow.
+        TopicSpec::following(topic).map_err(Error::Name)?;
         let partitions = partitions.clamp(1, MAX_PARTITIONS);
         let mut scope = self.scope(Access::Change).await?;
         let counts = scope.each(|broker| async move { broker.count(topic).await }).await?;

@@ -160,7 +160,10 @@ impl Source {
         let [rank, fields, size, id, item, consumer, idle_ms, deliveries] = parts[..] else { return None };
         let mut entries = EntriesBuilder::new();
         entries.entry(rank, 0, fields).ok()?;
-        let (entries, is_running) = (entries.finish(), self.kind == Kind::Running);
+        let (mut entries, is_running) = (entries.finish(), self.kind == Kind::Running);
+        if self.keys.iter().any(Key::is_adopted) {
+            entries.set_adopted(0);
+        }
         let added = |name| entries.field(0, name).filter(|_| self.writer == Writer::Flota).map(text);
         let first_attempt: u32 = added(b"attempt").and_then(|number| number.parse().ok()).unwrap_or(1);
         let deliveries = u32::try_from(deliveries.as_int()?).unwrap_or(u32::MAX);

@@ -56,6 +56,19 @@ impl Broker {
         until: StreamId,
         count: usize,
     ) -> Result<Vec<Range>, Error> {
+        let mut ranges = self.read_ranges(streams, until, count).await?;
+        for (range, _) in ranges.iter_mut().zip(streams).filter(|(_, (stream, _))| stream.is_adopted()) {
+            range.entries.set_adopted(0);
+        }
+        Ok(ranges)
+    }
+
+    async fn read_ranges(
+        &self,
+        streams: &[(Key, StreamId)],
+        until: StreamId,
+        count: usize,
+    ) -> Result<Vec<Range>, Error> {
         let mut args = alloc::vec![word(count), word(PAGE_BYTES), word(until)];
         args.extend(streams.iter().map(|(_, after)| word(exclusive(*after))));
         let keys: Vec<Key> = streams.iter().map(|(key, _)| key.clone()).collect();

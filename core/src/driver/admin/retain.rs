@@ -25,7 +25,7 @@ pub struct Retained {
 
 impl Admin {
     /// Returns the topic's retention policy on each ready broker. `None` means that no policy was set, which is
-    /// equivalent to [`Retention::acked`].
+    /// equivalent to [`Retention::acked`]. An adopted stream has [`Retention::forever`] in that case.
     ///
     /// # Errors
     ///
@@ -34,7 +34,7 @@ impl Admin {
         check(topic)?;
         let read = |broker: Broker| async move {
             let versioned = broker.versioned_retention(topic).await?;
-            Ok((broker.info.address, (versioned.version > 0).then_some(versioned.retention)))
+            Ok((broker.info.address, (versioned != VersionedRetention::default()).then_some(versioned.retention)))
         };
         self.scope(Access::Read).await?.each(read).await
     }
@@ -76,7 +76,7 @@ impl Broker {
     pub(super) async fn versioned_retention(&self, topic: &str) -> Result<VersionedRetention, Error> {
         let meta = key::meta(topic);
         let read = |reply: &Reply| match reply.view() {
-            nothing if nothing.is_nil() => Some(VersionedRetention::default()),
+            nothing if nothing.is_nil() => Some(VersionedRetention::unset(topic)),
             word => View::as_str(word).and_then(VersionedRetention::parse),
         };
         self.read(words(["HGET", meta.as_str(), "retention"]), read).await

@@ -8,6 +8,7 @@ use futures_core::Stream;
 use super::group::Group;
 use super::sends::Sends;
 use super::{Client, Error, stored};
+use crate::key::is_adopted;
 use crate::op::{Op, Retention, Send, Stored};
 use crate::send::Policy;
 use crate::sync::Arc;
@@ -45,6 +46,31 @@ impl Client {
     #[must_use]
     pub fn topic(&self, name: &str) -> Topic {
         Topic::from_spec(self.clone(), name, TopicSpec::following(name))
+    }
+
+    /// Returns a handle for consuming the existing stream `key`, which another program writes, on every broker.
+    ///
+    /// A [group](Topic::group) that exists on the stream keeps its position, its pending entries and its other workers.
+    /// The body of a job is a JSON object of the entry's fields. The stream is not trimmed unless you set a
+    /// [retention](Topic::retention), and a broker that lacks it gets an empty one.
+    ///
+    /// The key is exact, also in a namespace. Admin calls take the handle's [name](Topic::name), such as `@orders`.
+    /// Sends fail with [`Error::Name`], and so does every operation if the key is [invalid](TopicSpec::adopted).
+    ///
+    /// ```
+    /// # use flota_core::driver::{Client, Error, HandlerResult, Job};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// async fn bill(job: Job) -> HandlerResult {
+    ///     println!("{}", job.text()?); // {"order_id":"91204"}
+    ///     Ok(())
+    /// }
+    /// client.stream("orders").group("workers").run(bill).await
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn stream(&self, key: &str) -> Topic {
+        let spec = TopicSpec::adopted(key);
+        Topic::from_spec(self.clone(), spec.as_ref().map_or(key, |spec| spec.name()), spec.clone())
     }
 }
 
@@ -266,6 +292,9 @@ impl Topic {
 
     fn request(&self, message: Message) -> Result<Send, Error> {
         let topic = self.spec()?;
+        if is_adopted(topic.name()) {
+            return Err(Error::Name(BadName(topic.name().into())));
+        }
         Ok(Send { topic, message, policy: self.policy, wait: self.wait })
     }
 

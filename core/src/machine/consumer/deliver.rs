@@ -8,6 +8,7 @@ use super::streams::{is_retry_stream, partition_of};
 use super::throttle::WAITED_MS;
 use super::{Charge, Consumer, Deliveries, Held, Location};
 use crate::effect::Cx;
+use crate::key::is_adopted;
 use crate::mutant::Mutant;
 use crate::output::{Delivery, Event, Warning};
 use crate::reply::{Entries, StreamId};
@@ -19,14 +20,18 @@ impl Consumer {
     pub(super) fn deliver(
         &mut self,
         at: u32,
-        batch: Entries,
+        mut batch: Entries,
         claimed: Option<&claim::Job>,
         deliveries: &mut Deliveries,
         cx: &mut Cx<'_>,
     ) {
-        let batch = Arc::new(batch);
         let Some(reader) = self.readers.get_mut(at) else { return };
         let streams = reader.streams.numbers_in(&batch);
+        if is_adopted(self.spec.topic.name()) {
+            let partition = |named: &Option<u16>| claimed.map(claim::Job::stream).or(*named) == Some(0);
+            streams.iter().position(partition).into_iter().for_each(|stream| batch.set_adopted(stream));
+        }
+        let batch = Arc::new(batch);
         reader.scan.on_fetched(batch.len());
         let server_ms = reader.session.server_ms(cx.now.mono);
         let mut expired = 0;

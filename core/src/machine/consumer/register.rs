@@ -248,9 +248,14 @@ impl Consumer {
         }
         let wrong = !matches!(reply.view().as_str(), Some("stream" | "none"));
         if reader.streams.on_type_checked(stream, wrong) {
-            let (prefix, key) =
-                reader.streams.key(stream).map_or(("", "a key"), |key| (reader.session.key_prefix(), key.as_str()));
-            let error = alloc::format!("{prefix}{key} is not a stream and is skipped. Delete or rename it");
+            let key = reader.streams.key(stream).map_or("a key", Key::as_str);
+            let error = match key::behind_marker(key.as_bytes()) {
+                Some(key) => alloc::format!("{:?} is not a stream and is skipped. Check the key", key.as_str()),
+                None => {
+                    let prefix = reader.session.key_prefix();
+                    alloc::format!("{prefix}{key} is not a stream and is skipped. Delete or rename it")
+                }
+            };
             let warning =
                 Warning::Refused { broker: reader.session.endpoint().clone(), what: "reading (XREADGROUP)", error };
             cx.event(Event::Warning(warning.into()));

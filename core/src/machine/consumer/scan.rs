@@ -11,7 +11,9 @@ use super::claim::Job;
 use super::{Consumer, Deliveries};
 use crate::command::{Arg, By, Command, Eval};
 use crate::effect::{Cx, TopicTag};
+use crate::key;
 use crate::mutant::Mutant;
+use crate::name::is_consumer_name;
 use crate::reply::{ErrorClass, Reply, View};
 use crate::script::{FREE, Script};
 use crate::time::Mono;
@@ -138,7 +140,7 @@ impl Consumer {
     pub(super) fn on_scanned(&mut self, at: u32, stream: u16, reply: &Reply, deliveries: &Deliveries, cx: &mut Cx<'_>) {
         let claim_idle_ms = u64::try_from(self.spec.claim_idle.as_millis()).unwrap_or(u64::MAX);
         let own = self.name.clone();
-        let exclusive = self.is_exclusive();
+        let (exclusive, is_adopted) = (self.is_exclusive(), key::is_adopted(self.spec.topic.name()));
         let Some(reader) = self.readers.get_mut(at) else { return };
         reader.scan.on_command_ended();
         let is_excused = cx.now.mono < reader.session.excuses_silence_until(self.spec.claim_idle)
@@ -162,6 +164,14 @@ impl Consumer {
             *sum = count.saturating_add(*sum);
             reap |= pending == 0 && name != FREE && name != &*own && idle_ms >= REAP_AFTER_MS;
             if pending == 0 || name == &*own {
+                continue;
+            }
+            // Other programs' workers renew nothing, and one that keeps reading may have given up on an entry. Most of
+            // these claims find nothing, so they raise no alarm.
+            if is_adopted && !is_excused && name != FREE && !is_consumer_name(name) {
+                is_any_busy = true;
+                reader.claims.enqueue(Job::new(stream, name.into(), claim_idle_ms));
+                claims |= u64::try_from(idle_ms).unwrap_or(0) >= claim_idle_ms;
                 continue;
             }
             let min_idle_ms = match name {

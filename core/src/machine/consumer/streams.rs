@@ -91,7 +91,9 @@ impl Streams {
         let mut next = 0;
         let mut find = |name: &[u8]| {
             let matches = |at: &usize| self.0.get(*at).is_some_and(|stream| stream.key.as_str().as_bytes() == name);
-            let found = (0..count).map(|n| (next + n) % count).find(matches)?;
+            // A reply names an adopted stream by its own key.
+            let found =
+                (0..count).map(|n| (next + n) % count).find(matches).or_else(|| self.is_adopted().then_some(0))?;
             next = found + 1;
             u16::try_from(found).ok()
         };
@@ -117,9 +119,10 @@ impl Streams {
     }
 
     /// The streams where the group may list this consumer. They include absent retry streams that were read earlier,
-    /// which may still exist.
+    /// which may still exist, and that of an adopted stream, which tells the script the topic's name.
     pub(super) fn joined(&self) -> impl Iterator<Item = &Key> {
-        self.select(|stream| !stream.absent || stream.was_read()).map(|(key, _)| key)
+        let is_adopted = self.is_adopted();
+        self.select(move |stream| !stream.absent || stream.was_read() || is_adopted).map(|(key, _)| key)
     }
 
     // ---- keys of the wrong type ----
@@ -171,6 +174,10 @@ impl Streams {
         for (stream, number) in self.0.iter_mut().zip(0u16..) {
             stream.absent = is_retry_stream(number);
         }
+    }
+
+    fn is_adopted(&self) -> bool {
+        self.key(0).is_some_and(Key::is_adopted)
     }
 
     fn get(&self, stream: u16) -> Option<&Stream> {

@@ -41,7 +41,7 @@ use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Own, Route, Timer};
 use crate::id::{BrokerId, ConnId, Slab, SubId, Table};
 use crate::mutant::{Mutant, global_count};
-use crate::namespace::Namespace;
+use crate::namespace::{Namespace, redirect};
 use crate::output::{Closed, ClosedReason, Event, Output, Unready, UnreadyReason, Warning};
 use crate::rng::{Purpose, Rng, Seed};
 use crate::time::Mono;
@@ -498,6 +498,7 @@ impl Links {
         if let Some(namespace) = &mut self.namespace {
             conn.expect_names(namespace.add_prefix(&mut command));
         }
+        redirect(&mut command, self.namespace.as_ref().map_or(0, Namespace::len));
         if first && matches!(conn.phase, Phase::Ready | Phase::ExpectProof) {
             cx.timers.arm_no_later(conn.timer, conn.deadline(&cx.config.timing));
         }

@@ -18,6 +18,9 @@ local function entry_bytes(entry)
 end
 -- The fields with evidence of a time. Those of a foreign entry are data, unless Flota added them to a copy.
 local function time_fields(stream, entry)
+  if not (string.find(stream, 'stream:topic:', 1, true) or string.find(stream, 'stream:broadcast:', 1, true)) then
+    return {}                                            -- an adopted stream
+  end
   local f = { payload = false, id = false, origin = false, ['stored-ms'] = false, ['dead-ms'] = false }
   for k = 1, #entry[2], 2 do
     if f[entry[2][k]] == false then f[entry[2][k]] = entry[2][k + 1] end

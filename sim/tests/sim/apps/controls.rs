@@ -16,7 +16,7 @@ use super::SECOND;
 
 /// The change of the fleet that a seed makes.
 #[derive(Clone, Copy, PartialEq)]
-enum Change {
+pub(super) enum Change {
     Join,
     /// With odd quotients of the seed, the broker returns.
     Death,
@@ -26,17 +26,17 @@ enum Change {
 }
 
 impl Change {
-    fn of(seed: u64) -> Self {
+    pub(super) fn of(seed: u64) -> Self {
         [Self::Join, Self::Death, Self::Drain, Self::Failover][seed as usize % 4]
     }
 
     /// Whether the seed's messages can be lost with their broker.
-    fn loses_messages(seed: u64) -> bool {
+    pub(super) fn loses_messages(seed: u64) -> bool {
         Self::of(seed) == Self::Death && (seed / 4).is_multiple_of(2)
     }
 
     /// Makes the change within five seconds.
-    async fn make(seed: u64, env: &Env) {
+    pub(super) async fn make(seed: u64, env: &Env) {
         let (broker, delay) = ((env.random() % 3) as u32, Duration::from_millis(env.random() % 4_000));
         if Self::of(seed) == Self::Drain {
             env.start_broker(3);
@@ -52,7 +52,7 @@ impl Change {
 }
 
 /// Three brokers and a spare one, in a namespace.
-fn fleet(seed: u64) -> Apps {
+pub(super) fn fleet(seed: u64) -> Apps {
     let apps = Apps::new(seed).brokers(3).spare_brokers(1).options(|options| options.namespace("shop"));
     if Change::of(seed) == Change::Failover { apps.replicas() } else { apps }
 }

@@ -1,6 +1,7 @@
 //! Async applications in the simulator. `.ci/apps` also runs these tests in a project outside the checkout, which is built
 //! with `--cfg tokio_unstable`.
 
+mod adopted;
 mod bugs;
 mod controls;
 mod determinism;

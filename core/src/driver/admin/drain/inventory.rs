@@ -98,7 +98,7 @@ async fn topics(
         if key::parse_partition(stream).is_some() {
             topic.partitions.insert(partition);
             topic.lacks_group |= probe.lacks_group;
-            if !probe.versioned.unwrap_or_default().retention.is_acked() {
+            if !probe.versioned.unwrap_or(VersionedRetention::unset(name)).retention.is_acked() {
                 topic.retained.insert(partition, probe.length);
             }
         }

@@ -40,7 +40,8 @@ enum Selection {
 impl Drain {
     /// Moves the messages that will not be consumed here soon to other brokers: the backlog of paused groups and of groups and list
     /// queues without consumers, topics without groups, scheduled messages, retries that are not due, and dead letters. The backlog of a group
-    /// that Flota did not create stays, because its consumers do not read retry streams.
+    /// that Flota did not create stays, because its consumers do not read retry streams. So do the entries of an
+    /// [adopted stream](crate::driver::Client::stream).
     ///
     /// Returns the number of messages moved; call it again until that is 0. One call moves a few thousand messages, or more
     /// on a broker with many keys. The messages of one key go to one broker, in order.
@@ -142,7 +143,7 @@ impl Mover<'_> {
         running.retain(|group| registered.get(group.as_str()) != Some(&true));
         for report in &reports {
             let partition = Partition { topic: name, number: report.partition };
-            if report.groups.is_empty() {
+            if report.groups.is_empty() && !key::is_adopted(name) {
                 self.transfer(Container::Shared { partition, groups: &[], deletes: true }).await?;
             }
             let selected =
@@ -187,7 +188,7 @@ impl Mover<'_> {
         for group in &selected.groups {
             self.take_all(partition, &partition.retry_stream(group), from_ref(group), None).await?;
         }
-        if selected.groups.is_empty() {
+        if selected.groups.is_empty() || key::is_adopted(partition.topic) {
             return Ok(());
         }
         self.take_all(partition, &partition.stream(), &selected.groups, Some(selected)).await

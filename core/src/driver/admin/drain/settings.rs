@@ -47,8 +47,13 @@ impl Drain {
     /// Gives the source the groups, resets and pauses that it has missed, and then takes its inventory.
     pub(super) async fn merged_inventory(&self, source: &Broker, now_ms: u64) -> Result<(Inventory, Settings), Error> {
         let inventory = Inventory::take(source, &self.prefixes, now_ms).await?;
-        let settings = self.read_settings(source, inventory.topics.keys().map(String::as_str).collect()).await?;
-        let mut has_changed = false;
+        let unmarked = self.unmarked_streams(source, &inventory).await?;
+        let names = inventory.topics.keys().chain(&unmarked).map(String::as_str).collect();
+        let settings = self.read_settings(source, names).await?;
+        for name in &unmarked {
+            settings.register(source, name, Count::default(), 0..1).await?;
+        }
+        let mut has_changed = !unmarked.is_empty();
         for (name, topic) in &inventory.topics {
             if topic.lacks_group || settings.topics.get(name).is_some_and(|merged| merged.has_news) {
                 let partitions = topic.partitions.iter().copied();

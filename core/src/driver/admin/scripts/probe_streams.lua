@@ -29,7 +29,8 @@ for i = 1, #KEYS, 3 do
   local length = redis.call('XLEN', KEYS[i])
   local exists = length > 0 or redis.call('EXISTS', KEYS[i]) == 1
   local retention = length > 0 and redis.call('HGET', KEYS[i + 1], 'retention') or ''
-  local lacks = length > 0 and string.find(KEYS[i], ':p:%d+$') and lacks_group(KEYS[i], KEYS[i + 2])
+  local is_partition = string.find(KEYS[i], ':p:%d+$') or not string.find(KEYS[i], 'stream:topic:', 1, true)
+  local lacks = length > 0 and is_partition and lacks_group(KEYS[i], KEYS[i + 2])
   out[#out + 1] = { length, exists and unfinished(KEYS[i]) and 1 or 0, retention, lacks and 1 or 0 }
   if budget <= 0 then break end
 end

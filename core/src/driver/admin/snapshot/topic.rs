@@ -120,7 +120,7 @@ impl<'a> TopicReader<'a> {
             let declared = field("partitionCount").and_then(|count| count.parse::<u32>().ok()).unwrap_or(0);
             Some((
                 declared.min(MAX_PARTITIONS),
-                field("retention").and_then(VersionedRetention::parse).unwrap_or_default(),
+                field("retention").and_then(VersionedRetention::parse).unwrap_or(VersionedRetention::unset(self.topic)),
             ))
         };
         let command = words(["HGETALL", key::meta(self.topic).as_str()]);

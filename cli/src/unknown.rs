@@ -64,6 +64,10 @@ pub(crate) async fn warn_of_empty_queue(fleet: &Fleet, prefix: &str, queue: &str
 pub(crate) async fn find(fleet: &Fleet, topic: &str, group: Option<&str>) -> Option<Unknown> {
     let admin = admin(fleet);
     let Some(groups) = groups_of(&admin, topic).await.ok()? else {
+        if let Some(key) = flota_core::key::adopted_stream(topic) {
+            let (subject, advice) = (format!("the stream {key:?} does not exist"), "check its key and database".into());
+            return Some(Unknown { code: "unknown_topic", subject, advice });
+        }
         let advice = advice(topic, &all(&admin, flota_core::list::PREFIX).await, Some(TopicKind::Topic));
         let subject = format!("topic {topic} does not exist");
         return Some(Unknown { code: "unknown_topic", subject, advice });

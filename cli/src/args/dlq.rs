@@ -5,7 +5,7 @@ use flota_core::driver::Moment;
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::{count, moment, name};
+use super::values::{count, moment, name, topic};
 use super::yes::OptionalYes;
 
 /// List, show, replay or delete dead letters
@@ -59,7 +59,7 @@ pub(crate) enum DlqCommand {
 #[derive(Debug, Args)]
 pub(crate) struct DlqTopicArgs {
     /// The topic name
-    #[arg(value_parser = name)]
+    #[arg(value_parser = topic)]
     pub(crate) topic: String,
     #[command(flatten)]
     pub(crate) fleet: FleetArgs,

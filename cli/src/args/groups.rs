@@ -5,7 +5,7 @@ use flota_core::driver::Position;
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::{name, position};
+use super::values::{name, position, topic};
 use super::yes::OptionalYes;
 
 /// List the consumer groups of a topic, or pause, resume, reset or delete one
@@ -28,7 +28,7 @@ pub(crate) struct GroupsArgs {
     #[command(subcommand)]
     action: Option<Action>,
     /// The topic whose groups to list
-    #[arg(value_parser = name, required = true)]
+    #[arg(value_parser = topic, required = true)]
     topic: Option<String>,
     #[command(flatten)]
     fleet: FleetArgs,
@@ -50,7 +50,7 @@ enum Action {
 struct GroupListArgs {
     /// The topic whose groups to list
     // `flota groups list` has always shown the topic named `list`.
-    #[arg(value_parser = name, default_value = "list", hide_default_value = true)]
+    #[arg(value_parser = topic, default_value = "list", hide_default_value = true)]
     topic: String,
     #[command(flatten)]
     fleet: FleetArgs,
@@ -120,7 +120,7 @@ pub(crate) enum GroupsCommand {
 #[derive(Debug, Args)]
 pub(crate) struct GroupArgs {
     /// The topic name
-    #[arg(value_parser = name)]
+    #[arg(value_parser = topic)]
     pub(crate) topic: String,
     /// The consumer group
     #[arg(value_parser = name)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::{count, name};
+use super::values::{count, name, topic};
 
 /// List the waiting, running and retrying jobs of a topic, or run one now
 ///
@@ -60,7 +60,7 @@ impl JobsArgs {
 #[derive(Debug, Args)]
 pub(crate) struct JobsTopicArgs {
     /// The topic name
-    #[arg(value_parser = name, required = true)]
+    #[arg(value_parser = topic, required = true)]
     topic: Option<String>,
     /// Only the jobs of this group [default: all groups]
     #[arg(short, long, value_parser = name)]

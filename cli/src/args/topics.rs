@@ -8,7 +8,7 @@ use flota_core::op::Retention;
 
 use super::examples;
 use super::fleet::FleetArgs;
-use super::values::{count, name, positive_seconds, topic_or_queue};
+use super::values::{count, name, positive_seconds, topic, topic_or_queue};
 use super::yes::OptionalYes;
 
 /// List topics, channels and list queues with their length and lag
@@ -68,7 +68,7 @@ pub(crate) enum TopicCommand {
 ]))]
 pub(crate) struct DeleteArgs {
     /// The topic to delete
-    #[arg(value_parser = name)]
+    #[arg(value_parser = topic)]
     pub(crate) topic: String,
     /// Confirm the deletion; without this flag, the command only reports what it would delete and exits 2
     #[arg(long)]
@@ -124,7 +124,7 @@ pub(crate) struct GrowArgs {
 ]))]
 pub(crate) struct RetainArgs {
     /// The topic name
-    #[arg(value_parser = name)]
+    #[arg(value_parser = topic)]
     pub(crate) topic: String,
     /// Delete a message once every group has acknowledged it; this is the policy of a new topic
     #[arg(long, conflicts_with = "forever")]

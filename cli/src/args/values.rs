@@ -6,9 +6,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use flota_core::driver::{Moment, Position};
-use flota_core::parse;
 use flota_core::time::Wall;
 use flota_core::topic::is_name;
+use flota_core::{key, parse};
 
 use crate::output::wall_ms;
 use crate::timestamp::utc;
@@ -96,8 +96,20 @@ pub(super) fn name(text: &str) -> Result<String, String> {
     }
 }
 
-/// A topic name, or a list queue name, which may have several parts separated by colons.
+/// A topic name, or `@` and the key of an adopted stream, which may be spelled as listings show it.
+pub(super) fn topic(text: &str) -> Result<String, String> {
+    match text.strip_prefix('@') {
+        Some(_) if key::adopted_stream(text).is_some() => Ok(text.to_string()),
+        Some(key) => super::source::stream(key),
+        None => name(text),
+    }
+}
+
+/// A [`topic`], or a list queue name, which may have several parts separated by colons.
 pub(super) fn topic_or_queue(text: &str) -> Result<String, String> {
+    if text.starts_with('@') {
+        return topic(text);
+    }
     text.split(':').try_for_each(|part| name(part).map(drop)).map(|()| text.to_string())
 }
 

@@ -3,7 +3,8 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left};
+use flota_core::driver::{Admin, Coverage, Drain, DrainPreview, Drained, Error, Left, LeftKind};
+use flota_core::key::adopted_stream;
 use flota_core::op::{OpError, RejectReason};
 use flota_tokio::Endpoint;
 use serde::Serialize;
@@ -293,6 +294,11 @@ fn stuck(args: &DrainArgs, address: &Endpoint, now: &Drained, is_capped: bool) -
         "not_empty",
         format!("the drain is stuck: {} left on {address}", message_count(messages(now), is_capped)),
     );
+    if now.left.iter().all(is_adopted) {
+        return failure.hint(
+            "start workers for these groups, or delete the unused groups; --cancel returns the broker to service",
+        );
+    }
     failure.hint("start consumers for these messages, or run the command again with --move; --cancel returns the broker to service")
 }
 
@@ -311,10 +317,15 @@ fn print_left(now: &Drained) -> Result<(), Failure> {
     output::styled(&table.render(style))
 }
 
+/// Whether the messages are entries of an adopted stream, which a drain does not move.
+fn is_adopted(left: &Left) -> bool {
+    matches!(left.kind, LeftKind::Backlog | LeftKind::Unclaimed) && adopted_stream(&left.topic).is_some()
+}
+
 fn why(left: &Left) -> &'static str {
-    use flota_core::driver::LeftKind;
     match left.kind {
         _ if left.consumed => "being consumed",
+        _ if is_adopted(left) => "no active consumer, and an adopted stream is not moved",
         LeftKind::Backlog => "the group is paused or has no active consumer",
         LeftKind::Unclaimed => "the topic has no group",
         LeftKind::Retries | LeftKind::Scheduled => "not due soon, or no active consumer",

@@ -12,8 +12,8 @@ mod calls;
 mod cold_start;
 mod connect;
 mod consume;
-#[cfg(feature = "monitoring")]
 mod controls;
+#[cfg(feature = "monitoring")]
 mod dash;
 mod decode;
 mod demo;
@@ -53,6 +53,7 @@ mod scheduled;
 mod scraped;
 mod signing;
 mod spread;
+mod streams;
 mod tail;
 mod terminal;
 mod tls;

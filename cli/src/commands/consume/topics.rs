@@ -5,8 +5,9 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use flota_core::key::adopted_stream;
 use flota_core::op::{Order, Retry, Start};
-use flota_tokio::{Group, InvalidSetting, Job, Limit, Pool, Subscription};
+use flota_tokio::{Group, InvalidSetting, Job, Limit, Pool, Subscription, Topic};
 use futures_util::Stream;
 use futures_util::future::{join_all, select_all};
 
@@ -14,6 +15,7 @@ use crate::args::{ConsumeArgs, From, LimitArgs, OrderBy, Per};
 use crate::error::Failure;
 use crate::fleet::Fleet;
 use crate::print_loop::{PREFETCH, max_within};
+use crate::unknown::warn_of_topic;
 
 const CLAIM_PERIOD: Duration = Duration::from_secs(5);
 
@@ -33,7 +35,7 @@ impl Topics {
             if topics[..at].iter().any(|(earlier, _)| earlier == topic) {
                 return Err(Failure::usage(format!("topic {topic} is named twice; give each topic one weight")));
             }
-            let mut group = group(fleet.client.topic(topic).group(&args.group), args)?;
+            let mut group = group(open(fleet, topic, args).await?.group(&args.group), args)?;
             if let Some(limit) = limit(&args.limit) {
                 group = group.limit(limit).map_err(invalid)?;
             }
@@ -72,6 +74,18 @@ impl Topics {
         // An error means that the client has stopped, which releases all messages.
         join_all(self.0.into_iter().map(|jobs| jobs.close(grace))).await;
     }
+}
+
+async fn open(fleet: &Fleet, topic: &str, args: &ConsumeArgs) -> Result<Topic, Failure> {
+    let Some(key) = adopted_stream(topic) else { return Ok(fleet.client.topic(topic)) };
+    if args.dedupe.is_some() {
+        return Err(Failure::usage("--dedupe needs Flota's message ids, which the entries of --stream do not have"));
+    }
+    // Subscribing creates the stream, which would hide a typing error. The consumer itself reports missing brokers.
+    if fleet.wait_for_announced().await.is_ok() {
+        warn_of_topic(fleet, topic).await;
+    }
+    Ok(fleet.client.stream(&key))
 }
 
 fn group(group: Group, args: &ConsumeArgs) -> Result<Group, Failure> {

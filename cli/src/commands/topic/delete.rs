@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flota_core::driver::{Coverage, Error, GroupReport, PartitionReport, TopicReport};
+use flota_core::key::adopted_stream;
 use serde::Serialize;
 
 use crate::args::DeleteArgs;
@@ -74,8 +75,13 @@ async fn remove(marked: &mut PartialAdmin, args: &DeleteArgs) -> Result<(), Fail
     let lost = format!("with {}{dead}", loss.text());
     match had {
         0 => output::line(&format!("topic {topic} did not exist on any available broker")),
-        _ => output::line(&format!("deleted topic {topic} on {}, {lost}", count(had as u64, "broker"))),
+        _ => output::line(&format!("deleted topic {topic} on {}, {lost}{}", count(had as u64, "broker"), kept(topic))),
     }
+}
+
+/// The end of a sentence about the deletion of an adopted stream's topic.
+fn kept(topic: &str) -> String {
+    adopted_stream(topic).map_or(String::new(), |key| format!("; the stream {key:?} keeps its entries and groups"))
 }
 
 async fn dry_run(marked: &mut PartialAdmin, args: &DeleteArgs) -> Result<(), Failure> {
@@ -94,7 +100,12 @@ async fn dry_run(marked: &mut PartialAdmin, args: &DeleteArgs) -> Result<(), Fai
     if args.json {
         return marked.json(&Preview { topic, counts: contents.counts(), loss });
     }
-    output::line(&format!("dry run: topic {topic} would be deleted on {}, with {}", contents.brokers(), loss.text()))?;
+    output::line(&format!(
+        "dry run: topic {topic} would be deleted on {}, with {}{}",
+        contents.brokers(),
+        loss.text(),
+        kept(topic)
+    ))?;
     contents.details().iter().try_for_each(|detail| output::line(&format!("  {}", output::one_line(detail))))?;
     marked.end_read(false)
 }
@@ -106,7 +117,7 @@ async fn would_delete(marked: &mut PartialAdmin, topic: &str) -> Result<Failure,
         return Ok(Failure::usage(format!("topic {topic} has no messages on any available broker"))
             .hint("add --yes to delete any remaining keys of the topic"));
     }
-    let failure = Failure::usage(format!("this would delete topic {topic} on {}", contents.brokers()));
+    let failure = Failure::usage(format!("this would delete topic {topic} on {}{}", contents.brokers(), kept(topic)));
     Ok(contents
         .details()
         .into_iter()
@@ -129,7 +140,15 @@ struct Counts {
 
 impl Contents {
     async fn read(marked: &mut PartialAdmin, topic: &str) -> Result<Self, Error> {
-        let report = marked.admin.topics(Some(topic)).await?.pop().unwrap_or_default();
+        let mut report = marked.admin.topics(Some(topic)).await?.pop().unwrap_or_default();
+        if adopted_stream(topic).is_some() {
+            // Only Flota's own keys are deleted.
+            report.length = 0;
+            for partition in report.brokers.iter_mut().flat_map(|broker| &mut broker.partitions) {
+                partition.length = 0;
+                partition.groups.iter_mut().for_each(|group| (group.pending, group.lag) = (0, 0));
+            }
+        }
         Ok(Self { report, coverage: marked.update() })
     }
 
@@ -143,7 +162,10 @@ impl Contents {
         let largest =
             |partition: &PartitionReport| partition.groups.iter().map(backlog).max().unwrap_or(partition.length);
         let unprocessed = total(self.partitions().map(largest).chain([self.report.scheduled]));
-        Loss::exactly(unprocessed, dry_run).lower_bound_if(self.coverage.lag_is_lower_bound(&self.report.topic, None))
+        // The count of an adopted stream omits the retries that are due.
+        let topic = &self.report.topic;
+        let is_lower_bound = self.coverage.lag_is_lower_bound(topic, None) || adopted_stream(topic).is_some();
+        Loss::exactly(unprocessed, dry_run).lower_bound_if(is_lower_bound)
     }
 
     fn brokers(&self) -> String {

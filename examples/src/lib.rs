@@ -22,6 +22,7 @@ mod pages {
         Deduplication: "../../docs/deduplication.md",
         Diagnostics: "../../docs/diagnostics.md",
         Embedding: "../../docs/embedding.md",
+        ExistingStreams: "../../docs/existing-streams.md",
         GettingStarted: "../../docs/getting-started.md",
         Health: "../../docs/health.md",
         JobStatus: "../../docs/job-status.md",

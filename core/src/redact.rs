@@ -14,7 +14,9 @@ use alloc::string::String;
 #[must_use]
 pub fn redact(text: &str) -> String {
     let (scheme, rest) = text.find("://").map_or(("", text), |at| text.split_at(at + "://".len()));
-    let (login, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, host)| ("***@", host));
+    // The name of an adopted stream starts with `@`.
+    let (login, rest) =
+        rest.rsplit_once('@').filter(|(login, _)| !login.is_empty()).map_or(("", rest), |(_, host)| ("***@", host));
     // A URL that lost its end, for example at a `#` in an env file, has the password where the port would be.
     if !scheme.is_empty()
         && login.is_empty()
@@ -45,6 +47,7 @@ mod tests {
             ("redis://:s3cret@host", "redis://***@host"),
             ("redis://s3cret@host:99999", "redis://***@host:99999"),
             ("redis://app:s3@c/r#et@host/0", "redis://***@host/0"),
+            ("@orders", "@orders"),
             ("app:s3cret@host:6379", "***@host:6379"),
             ("redis://app:s3cret", "redis://app:***"),
             ("redis://app:123456789", "redis://app:***"),

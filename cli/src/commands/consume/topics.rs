@@ -81,6 +81,9 @@ async fn open(fleet: &Fleet, topic: &str, args: &ConsumeArgs) -> Result<Topic, F
     if args.dedupe.is_some() {
         return Err(Failure::usage("--dedupe needs Flota's message ids, which the entries of --stream do not have"));
     }
+    if args.track.is_some() {
+        tracing::warn!("--track records only the entries of {key:?} that have a UUID in the field id");
+    }
     // Subscribing creates the stream, which would hide a typing error. The consumer itself reports missing brokers.
     if fleet.wait_for_announced().await.is_ok() {
         warn_of_topic(fleet, topic).await;

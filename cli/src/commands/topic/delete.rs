@@ -180,6 +180,9 @@ impl Contents {
             *left = total([*left, backlog(group)]);
         }
         let Counts { length, scheduled, dead } = self.counts();
+        if adopted_stream(&self.report.topic).is_some() {
+            return vec![format!("its retries and {}", count(dead, "dead letter"))];
+        }
         let parts = [(length, "message"), (scheduled, "scheduled message"), (dead, "dead letter")];
         let groups = unfinished.iter().map(|(group, left)| match left {
             0 => format!("group {group}: no unprocessed messages"),

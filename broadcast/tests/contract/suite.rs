@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::proxy::Link;
 use crate::recorder::{Recorder, Seen};
-use crate::rig::{Rig, assert_error, eventually, open, open_with, short_timeout, soon, unique_name};
+use crate::rig::{PATIENCE, Rig, assert_error, eventually, open, open_with, short_timeout, soon, unique_name};
 
 /// Declares the suite's tests for a [`Rig`]. `in_process` leaves out those that need a network or a second process.
 macro_rules! contract {
@@ -202,7 +202,9 @@ pub(crate) async fn a_killed_subscriber_leaves_nothing<R: Rig>() {
 
 pub(crate) async fn an_outage_is_a_gap_and_not_a_stop<R: Rig>() {
     let (rig, name) = (R::start().await, unique_name());
-    let channel = open(&rig.url(), &name).await;
+    // A fleet reports a gap if the outage outlasts the timeout, which the default allows on a busy machine.
+    let options = if R::KEEPS_POSITION { Options::new().timeout(PATIENCE) } else { Options::new() };
+    let channel = open_with(&rig.url(), &name, options).await;
     let impatient = open_with(&rig.url(), &name, short_timeout(3)).await;
     let publisher = open(&publisher_url(&rig), &name).await;
     // The subscriber has received nothing yet, so it has no message to resume from.
@@ -217,12 +219,13 @@ pub(crate) async fn an_outage_is_a_gap_and_not_a_stop<R: Rig>() {
 
     rig.set_link(Link::Up);
     recorder.until_connected(true).await;
-    channel.publish("after").await.unwrap();
+    // A fleet is connected once any broker is back, so a message published now could overtake this one.
     if R::KEEPS_POSITION {
         recorder.expect(["during"]).await;
     } else {
         assert_eq!(recorder.next().await, Seen::Gap);
     }
+    channel.publish("after").await.unwrap();
     recorder.expect(["after"]).await;
 
     // The subscription from before the outage is gone too.

@@ -57,7 +57,14 @@ deploy_programs() {
 }
 
 broadcast_programs() {
-  debian_programs cc=build-essential redis-server nats-server rabbitmq-server kcat
+  kafka_build_programs
+  debian_programs redis-server nats-server rabbitmq-server
+}
+
+# librdkafka is compiled from its C source. libssl-dev has no program, so its package name stands in for one.
+kafka_build_programs() {
+  debian_programs cc=build-essential make pkg-config
+  pkg-config --exists openssl || debian_programs libssl-dev
 }
 
 # Usage: cargo_program NAME ARGUMENT...

@@ -158,7 +158,7 @@ impl Service {
 
     /// Like [`call`](Self::call), for a request and a reply with any bytes and headers.
     ///
-    /// The server must [accept binary requests](Self::accept_binary). One of release 0.1.0 ignores headers, and drops a
+    /// The server must [accept binary requests](Self::accept_binary). One of an earlier release ignores headers, and drops a
     /// binary request with a warning, so that the call times out.
     ///
     /// ```

@@ -19,6 +19,8 @@ mod print_loop;
 mod printer;
 mod receipts;
 mod secrets;
+#[cfg(feature = "monitoring")]
+mod server;
 mod signal;
 mod signatures;
 mod sink;

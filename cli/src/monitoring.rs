@@ -2,7 +2,6 @@
 //!
 //! The state is global, like the metrics recorder. Without the flag, the functions that report to it do nothing.
 
-mod connections;
 mod probes;
 
 use std::io;
@@ -17,10 +16,10 @@ use flota_tokio::Client;
 use metrics::{describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
-pub(crate) use self::connections::LimitedListener;
 use self::probes::{Probe, Probes};
 use crate::error::Failure;
 use crate::logs;
+use crate::server::LimitedListener;
 
 const MAX_CONNECTIONS: usize = 64;
 

@@ -23,7 +23,6 @@ mod listings;
 mod messages;
 mod metrics;
 mod poll;
-mod refusal;
 mod replay_all;
 mod routes;
 mod text;
@@ -44,14 +43,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::auth::Auth;
-use self::guard::Hosts;
 use self::listings::Listings;
 use self::poll::{Readings, Sources};
 use crate::args::DashArgs;
 use crate::error::{Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
-use crate::monitoring::LimitedListener;
 use crate::output;
+use crate::server::token::Token;
+use crate::server::{Hosts, LimitedListener, bind, refusal};
 use crate::signal::Signals;
 
 /// A browser opens up to six connections.
@@ -61,18 +60,11 @@ const DEMO_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(args: &DashArgs) -> Outcome {
     let mut signals = Signals::new()?;
-    let auth = args.token_file.as_deref().map(Auth::from_file).transpose()?;
-    if auth.is_none() && !args.listen.ip().to_canonical().is_loopback() {
-        return Err(Failure::usage(format!(
-            "--listen {} is not a loopback address, so it requires --token-file",
-            args.listen
-        ))
-        .hint("run `openssl rand -hex 32 > dash.token` and add `--token-file dash.token`"));
-    }
+    let auth = Token::for_server("dash", args.listen, args.token_file.as_deref())?.map(Auth::new);
     let listener = bind(args.listen).await?;
     let fleet = Fleet::connect(&args.fleet).await?;
     let access =
-        Access { hosts: Hosts::new(&args.allow_host, auth.is_some()), auth, allow_changes: args.allow_changes };
+        Access { hosts: Hosts::new("dash", &args.allow_host, auth.is_some()), auth, allow_changes: args.allow_changes };
     let doctor = fleet.doctor(&args.fleet).expect_brokers(args.expect_brokers.unwrap_or(0));
     let sources = Sources { monitor: fleet.monitor(&args.prefix)?, doctor };
     let mut dashboard = Dashboard::start(listener, &fleet.client, sources, access, args.interval)?;
@@ -91,13 +83,6 @@ pub(crate) async fn run(args: &DashArgs) -> Outcome {
     Ok(end)
 }
 
-async fn bind(address: SocketAddr) -> Result<TcpListener, Failure> {
-    TcpListener::bind(address).await.map_err(|error| {
-        let hint = "choose another address with --listen; port 0 picks a free port";
-        Failure::of_system("bind", format!("cannot listen on {address}"), &error, Some(hint))
-    })
-}
-
 /// A running dashboard. It stops when dropped.
 pub(crate) struct Dashboard {
     address: SocketAddr,
@@ -108,7 +93,7 @@ pub(crate) struct Dashboard {
 impl Dashboard {
     /// Starts a read-only dashboard on a free loopback port.
     pub(crate) async fn for_demo(client: &Client) -> Result<Self, Failure> {
-        let access = Access { hosts: Hosts::new(&[], false), auth: None, allow_changes: false };
+        let access = Access { hosts: Hosts::new("dash", &[], false), auth: None, allow_changes: false };
         let sources = Sources { monitor: client.admin().monitor(), doctor: client.admin().doctor() };
         Self::start(bind((Ipv4Addr::LOCALHOST, 0).into()).await?, client, sources, access, DEMO_INTERVAL)
     }

@@ -1,55 +1,36 @@
-//! The access token, and the browser sessions that it opens.
+//! The browser sessions that the access token opens.
 
 use std::collections::VecDeque;
-use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use subtle::ConstantTimeEq;
 
 use super::refusal::Refusal;
-use crate::error::Failure;
+use crate::server::token::{Token, is_equal};
 
-const SHORTEST_TOKEN: usize = 16;
-const LONGEST_TOKEN: usize = 1_024;
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 /// A sign-in beyond this many ends the oldest session.
 const MOST_SESSIONS: usize = 1_000;
 const COOKIE: &str = "flota_session";
 
 pub(super) struct Auth {
-    token: String,
+    token: Token,
     /// Session ids with their start times, oldest first. Cookies hold these instead of the token, because browsers send a
     /// cookie to every port of a host.
     sessions: Mutex<VecDeque<(String, Instant)>>,
 }
 
 impl Auth {
-    pub(super) fn from_file(path: &Path) -> Result<Self, Failure> {
-        let invalid = |why: &str| {
-            Failure::usage(format!("cannot use the token file {}: {why}", path.display()))
-                .hint("create a token with `openssl rand -hex 32 > FILE`")
-        };
-        let token = crate::input::value_in(path).map_err(|error| invalid(&error.to_string()))?;
-        if token.contains('\0') {
-            return Err(invalid("it is binary, or UTF-16 without a byte order mark").hint("save the file as UTF-8"));
-        }
-        if !(SHORTEST_TOKEN..=LONGEST_TOKEN).contains(&token.len()) {
-            return Err(invalid(&format!("the token must have {SHORTEST_TOKEN} to {LONGEST_TOKEN} characters")));
-        }
-        if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(invalid("the token must be one line of ASCII characters without spaces"));
-        }
-        Ok(Self { token, sessions: Mutex::default() })
+    pub(super) fn new(token: Token) -> Self {
+        Self { token, sessions: Mutex::default() }
     }
 
     /// Whether the request has the token or the cookie of a current session.
     pub(super) fn accepts(&self, headers: &HeaderMap) -> bool {
-        let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
-        if authorization.is_some_and(|(scheme, token)| scheme.eq_ignore_ascii_case("bearer") && self.is_token(token)) {
+        if self.token.is_in(headers) {
             return true;
         }
         let sessions = self.sessions();
@@ -59,7 +40,7 @@ impl Auth {
 
     /// Opens a session, and returns the value of its `Set-Cookie` header.
     pub(super) fn sign_in(&self, token: &str, headers: &HeaderMap) -> Result<String, Refusal> {
-        if !self.is_token(token) {
+        if !self.token.is(token) {
             return Err(Refusal::new(StatusCode::UNAUTHORIZED, "wrong_token", "the token is wrong"));
         }
         let mut random = [0; 32];
@@ -81,10 +62,6 @@ impl Auth {
         cookie("", Duration::ZERO, headers)
     }
 
-    fn is_token(&self, given: &str) -> bool {
-        is_equal(&self.token, given.trim())
-    }
-
     fn sessions(&self) -> MutexGuard<'_, VecDeque<(String, Instant)>> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -103,9 +80,4 @@ fn session_ids(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let cookies = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
     let pairs = cookies.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
     pairs.filter(|(name, _)| name.starts_with(COOKIE)).map(|(_, id)| id).take(32)
-}
-
-/// Compares in constant time for a given length.
-fn is_equal(secret: &str, given: &str) -> bool {
-    secret.as_bytes().ct_eq(given.as_bytes()).into()
 }

@@ -5,22 +5,13 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+pub(super) use crate::server::text::{sentence, shorten};
+
 /// The most bytes of a name. Flota's own names are shorter.
 const NAME_BYTES: usize = 256;
-/// The most bytes of a reason, a finding or an error message.
-const SENTENCE_BYTES: usize = 2_000;
 
 pub(super) fn name(text: &str) -> Cow<'_, str> {
     shorten(text, NAME_BYTES)
-}
-
-pub(super) fn sentence(text: &str) -> Cow<'_, str> {
-    shorten(text, SENTENCE_BYTES)
-}
-
-/// Cuts `text` to at most `limit` bytes, and marks a cut with an ellipsis.
-pub(super) fn shorten(text: &str, limit: usize) -> Cow<'_, str> {
-    if text.len() <= limit { text.into() } else { format!("{}…", prefix(text, limit)).into() }
 }
 
 /// Describes a body, key or header value: its `size`, and up to `limit` bytes as `text` or, if it is binary, as `hex`.
@@ -42,10 +33,6 @@ pub(super) fn payload(bytes: &[u8], limit: usize) -> Value {
         hex
     });
     json!({ "size": size, "truncated": truncated, "hex": hex })
-}
-
-fn prefix(text: &str, limit: usize) -> &str {
-    &text[..(0..=limit).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0)]
 }
 
 #[cfg(test)]

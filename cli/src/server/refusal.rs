@@ -10,34 +10,34 @@ use serde_json::{Value, json};
 use super::text;
 
 /// The result of an API request.
-pub(super) type Reply = Result<Json<Value>, Refusal>;
+pub(crate) type Reply = Result<Json<Value>, Refusal>;
 
 /// A request that failed.
 #[derive(Clone, Debug)]
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     status: StatusCode,
     code: &'static str,
     message: String,
 }
 
 impl Refusal {
-    pub(super) fn new(status: StatusCode, code: &'static str, message: impl AsRef<str>) -> Self {
+    pub(crate) fn new(status: StatusCode, code: &'static str, message: impl AsRef<str>) -> Self {
         Self { status, code, message: text::sentence(message.as_ref()).into() }
     }
 
-    pub(super) fn bad_request(message: impl AsRef<str>) -> Self {
+    pub(crate) fn bad_request(message: impl AsRef<str>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }
 
-    pub(super) fn not_found(message: impl AsRef<str>) -> Self {
+    pub(crate) fn not_found(message: impl AsRef<str>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
-    pub(super) fn unavailable(code: &'static str, message: impl AsRef<str>) -> Self {
+    pub(crate) fn unavailable(code: &'static str, message: impl AsRef<str>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
     }
 
-    pub(super) fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         &self.message
     }
 }

@@ -140,7 +140,8 @@ pub(crate) enum Command {
 impl Command {
     /// Whether the command starts a process for each message or request.
     pub(crate) fn has_exec(&self) -> bool {
-        matches!(self, Self::Serve(_)) || matches!(self, Self::Consume(args) if args.exec.is_some())
+        matches!(self, Self::Serve(args) if args.exec.is_some())
+            || matches!(self, Self::Consume(args) if args.exec.is_some())
     }
 
     /// The address of `--metrics`.

@@ -13,6 +13,7 @@ mod guard;
 mod history;
 pub(crate) mod init;
 mod relay;
+mod timeouts;
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -27,6 +28,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Buf;
 use flota_core::driver::{Job, Request};
+use flota_tokio::Payload;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStdin, Command};
@@ -39,6 +41,8 @@ pub(crate) use self::exit::{Ending, Exit};
 use self::guard::Guard;
 use self::history::History;
 use self::relay::{OnStall, Relay};
+#[cfg(feature = "http")]
+pub(crate) use self::timeouts::Timeouts;
 use crate::error::Failure;
 use crate::input::body_limit;
 use crate::output::one_line;
@@ -59,7 +63,7 @@ const SHIELD: &str = "trap '[ $? = 0 ] || exit 143' TERM; trap '[ $? = 0 ] || ex
 /// How long after a command's signal the worker may get its own.
 const SIGNAL_SPREAD: Duration = Duration::from_secs(1);
 /// The most bytes of a job's result.
-const RESULT_BYTES: usize = 64 << 10;
+pub(crate) const RESULT_BYTES: usize = 64 << 10;
 /// The time between the tries of an [`Exit::Suspect`].
 const SUSPECT_PAUSE: Duration = Duration::from_millis(250);
 
@@ -152,6 +156,7 @@ impl Exec {
         let mut printed = Vec::new();
         let exit = self.supervise(self.command(job, broker), run, &mut printed).await?;
         if self.has_results && matches!(exit, Exit::Done) {
+            printed.pop_if(|last| *last == b'\n');
             // The result fits.
             let _ = job.set_result(result_of(printed, job.id()));
         }
@@ -159,13 +164,16 @@ impl Exec {
     }
 
     /// Runs the command for one request and returns its output. Cancelling kills the command and its descendants.
-    pub(crate) async fn answer(&self, request: &Request) -> Result<String, Exit> {
+    pub(crate) async fn answer(&self, request: &Request) -> Result<Payload, Exit> {
         let mut command = self.shell();
         command.env("FLOTA_SERVICE", request.service());
         if let Some(content_type) = request.content_type() {
             set(&mut command, "FLOTA_CONTENT_TYPE", content_type.as_bytes());
         }
-        let body = request.body().as_bytes();
+        for (name, value) in request.headers() {
+            set(&mut command, &variable_of(name), value.as_bytes());
+        }
+        let body = request.bytes();
         let run = Run { message: hash((request.sent_at(), body)), body, is_request: true, began: Instant::now() };
         let mut printed = Vec::new();
         match self.supervise(command, run, &mut printed).await {
@@ -173,8 +181,11 @@ impl Exec {
                 Err(failed(format!("the reply is larger than {} bytes", body_limit())))
             }
             Ok(Exit::Done) => {
-                printed.truncate(printed.strip_suffix(b"\n").map_or(printed.len(), <[u8]>::len));
-                String::from_utf8(printed).map_err(|_| failed("the command's output is not UTF-8".to_string()))
+                // The last byte of binary data is not a line end.
+                if std::str::from_utf8(&printed).is_ok() {
+                    printed.pop_if(|last| *last == b'\n');
+                }
+                Ok(printed.into())
             }
             Ok(exit) => Err(exit),
             Err(failure) => Err(failed(failure.in_one_line())),
@@ -244,7 +255,7 @@ impl Exec {
         };
         let (status, (printed, last_line)) = tokio::join!(wait, copy);
         let timed_out = status.is_none() && answer.len() <= answer_limit();
-        crate::monitoring::on_command_ended(timed_out, self.timeout);
+        crate::monitoring::on_handler_ended(timed_out, self.timeout);
         printed.map_err(|error| output_failure(&error))?;
         if matches!(status, Some(Ok(status)) if !status.success()) && inherits_stdout && STDOUT.is_closed() {
             return Err(output_failure(&io::ErrorKind::BrokenPipe.into()));
@@ -335,9 +346,8 @@ pub(crate) fn output_failure(error: &io::Error) -> Failure {
     )
 }
 
-/// A command's output without its final newline, cut to the size of a result.
-fn result_of(mut printed: Vec<u8>, id: &str) -> Vec<u8> {
-    printed.pop_if(|last| *last == b'\n');
+/// A handler's output, cut to the size of a result.
+pub(crate) fn result_of(mut printed: Vec<u8>, id: &str) -> Vec<u8> {
     if printed.len() > RESULT_BYTES {
         tracing::warn!(code = "result_truncated", "the result of {} is the first 64 KiB of its output", one_line(id));
         printed.truncate(RESULT_BYTES);
@@ -359,7 +369,7 @@ fn start_failure(error: &io::Error) -> Failure {
 }
 
 /// Raises the soft limit on open files as far as the commands need and the hard limit allows.
-fn raise_file_limit(concurrency: u32) {
+pub(crate) fn raise_file_limit(concurrency: u32) {
     // Three pipes and a process descriptor per command, and a reserve for broker connections.
     let needed = 4 * u64::from(concurrency) + 256;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -393,7 +403,7 @@ fn failed(reason: String) -> Exit {
     Exit::Failed(Ending::because(reason))
 }
 
-fn hash(message: impl Hash) -> u64 {
+pub(crate) fn hash(message: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     message.hash(&mut hasher);
     hasher.finish()

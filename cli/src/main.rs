@@ -5,6 +5,8 @@ mod commands;
 mod error;
 mod exec;
 mod fleet;
+#[cfg(feature = "http")]
+mod http_headers;
 mod idle;
 mod input;
 mod interfaces;
@@ -15,6 +17,8 @@ mod loss;
 mod monitoring;
 mod output;
 mod partial;
+#[cfg_attr(not(feature = "http"), path = "post/absent.rs")]
+mod post;
 mod print_loop;
 mod printer;
 mod receipts;
@@ -29,6 +33,7 @@ mod terminal;
 mod timestamp;
 mod unknown;
 mod variables;
+mod verdict;
 
 use std::ffi::OsString;
 use std::future::Future;

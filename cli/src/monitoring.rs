@@ -16,7 +16,7 @@ use flota_tokio::Client;
 use metrics::{describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
-use self::probes::{Probe, Probes};
+pub(crate) use self::probes::{Probe, Probes};
 use crate::error::Failure;
 use crate::logs;
 use crate::server::LimitedListener;
@@ -56,9 +56,23 @@ pub(crate) fn on_shutdown() {
     PROBES.get().into_iter().for_each(Probes::on_shutdown);
 }
 
-/// Records the end of a command of `--exec`, whose `timeout` the client does not see.
-pub(crate) fn on_command_ended(timed_out: bool, timeout: Duration) {
-    PROBES.get().into_iter().for_each(|probes| probes.on_command_ended(timed_out, timeout));
+/// Records the end of a handler of `--exec` or `--post`, whose `timeout` the client does not see.
+pub(crate) fn on_handler_ended(timed_out: bool, timeout: Duration) {
+    PROBES.get().into_iter().for_each(|probes| probes.on_handler_ended(timed_out, timeout));
+}
+
+/// Records why the application of `--post` cannot be reached, or that it can.
+#[cfg(feature = "http")]
+pub(crate) fn on_application(problem: Option<String>) {
+    if let Some(probes) = PROBES.get() {
+        probes.on_application(problem);
+    }
+}
+
+/// Whether `--metrics` was given.
+#[cfg(feature = "http")]
+pub(crate) fn is_on() -> bool {
+    PROBES.get().is_some()
 }
 
 /// Sets a gauge of the command itself.

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 
 use super::controls::{LimitArgs, PriorityArgs};
 use super::examples;
@@ -98,10 +98,10 @@ pub(crate) enum From {
     Now,
 }
 
-/// Consume a topic: print each message, or run a command for it
+/// Consume a topic: print each message, run a command for it, or post it to a URL
 ///
-/// Without --exec, a message is acknowledged once it is written to standard output. To take only some messages, use
-/// --max instead of `| head`.
+/// Without --exec or --post, a message is acknowledged once it is written to standard output. To take only some
+/// messages, use --max instead of `| head`.
 ///
 /// With --exec, CMD runs in `sh -c` with the message body on standard input. Exit status 0 acknowledges the message;
 /// any other status schedules a retry with exponential backoff. If CMD cannot start, the consumer releases the message
@@ -111,11 +111,18 @@ pub(crate) enum From {
 /// CMD gets these environment variables: FLOTA_ID, FLOTA_ENTRY, FLOTA_TOPIC, FLOTA_GROUP, FLOTA_BROKER,
 /// FLOTA_PARTITION, FLOTA_ATTEMPT, FLOTA_DELIVERIES, FLOTA_KEY (if the message has a key), FLOTA_FENCE (with
 /// --partitioned) and one FLOTA_HEADER_NAME for each header. Broker credentials are removed from its environment.
+///
+/// With --post, the response is the verdict: 2xx acknowledges the message, 422 dead-letters it, 429 or 503 with
+/// Retry-After postpones it, and any other status schedules a retry. While the application is down, messages wait and
+/// use no attempts. Each request has headers such as Flota-Id, Flota-Attempt, Flota-Key and Flota-Header-NAME, with
+/// percent-encoded values.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("handler").args(["exec", "post"])))]
 #[command(after_help = examples(&[
     ("Print messages until you press Ctrl-C", "flota consume orders --group billing"),
     ("Print the backlog as JSON, then exit", "flota consume orders --group audit --json --idle 2s"),
     ("Run a script for each message, eight at a time", "flota consume orders -g billing --exec ./bill.sh --concurrency 8"),
+    ("Post each message to an application", "flota consume orders -g billing --post http://127.0.0.1:3000/jobs"),
     ("Call an API at most ten times a second in all workers", "flota consume orders -g billing --exec ./bill.sh --limit api --limit-rate 10"),
     ("Handle nine urgent messages for each bulk one", "flota consume urgent -g mail --exec ./mail.sh --weight 9 --also bulk=1"),
     ("Postpone a message whose script exits with 75", "flota consume orders -g billing --exec ./bill.sh --snooze-exit 75"),
@@ -167,11 +174,14 @@ pub(crate) struct ConsumeArgs {
     /// Run this shell command for each message, with the body on standard input [default: print the body]
     #[arg(long, value_name = "CMD")]
     pub(crate) exec: Option<OsString>,
-    /// The maximum number of --exec commands that run at once
-    #[arg(long, value_name = "N", default_value_t = 1, requires = "exec", value_parser = count::<u32>(1..))]
+    /// Send each message to this http:// or https:// URL in a POST request [default: print the body]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["snooze_exit", "snooze_for", "reject_exit"])]
+    pub(crate) post: Option<String>,
+    /// The maximum number of --exec commands or --post requests at once
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "handler", value_parser = count::<u32>(1..))]
     pub(crate) concurrency: u32,
-    /// Kill a command and its descendants after DURATION, and retry the message
-    #[arg(long, value_name = "DURATION", default_value = "25s", requires = "exec", value_parser = positive_seconds)]
+    /// Kill a command and its descendants, or abort a request, after DURATION, and retry the message
+    #[arg(long, value_name = "DURATION", default_value = "25s", requires = "handler", value_parser = positive_seconds)]
     pub(crate) handler_timeout: Duration,
     /// Postpone the message without using a delivery if the command exits with STATUS, such as 75 [default: none]
     #[arg(long, value_name = "STATUS", requires = "exec", value_parser = count::<u8>(1..=125))]
@@ -184,7 +194,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "STATUS", requires = "exec", value_parser = count::<u8>(1..=125))]
     pub(crate) reject_exit: Option<u8>,
     /// Record each job's state for DURATION, such as 1h, and obey `flota job cancel`; the first 64 KiB of the command's
-    /// standard output are also the job's result [default: off]
+    /// standard output or of the response are also the job's result [default: off]
     #[arg(long, value_name = "DURATION", value_parser = positive_seconds)]
     pub(crate) track: Option<Duration>,
     /// Print one JSON object per message
@@ -203,7 +213,7 @@ pub(crate) struct ConsumeArgs {
 impl ConsumeArgs {
     /// Whether messages go to a handler instead of standard output.
     pub(crate) fn has_handler(&self) -> bool {
-        self.exec.is_some()
+        self.exec.is_some() || self.post.is_some()
     }
 }
 

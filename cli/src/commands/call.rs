@@ -1,12 +1,15 @@
 //! `flota call`: sends one request to a service and prints the reply.
 
+use std::collections::BTreeMap;
+use std::os::unix::ffi::OsStrExt;
+
 use flota_core::op::NotSent;
-use flota_tokio::{Answer, CallError, Content, Error};
+use flota_tokio::{CallError, Error, Payload};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::args::CallArgs;
-use crate::commands::send::{blocked, not_utf8};
+use crate::commands::send::blocked;
 use crate::error::{End, Failure, Outcome};
 use crate::fleet::{CLOSE, Fleet};
 use crate::signal::Signals;
@@ -15,18 +18,18 @@ use crate::{input, output};
 
 pub(crate) async fn run(args: &CallArgs) -> Outcome {
     let mut signals = Signals::new()?;
-    let content = Content { body: request(args)?, content_type: args.content_type.clone() };
+    let request = request(args)?;
     let fleet = Fleet::connect(&args.fleet).await?;
     // Compatible mode works with servers that do not use Flota, and costs nothing extra for a single call.
     let service = fleet.client.service(&args.service).timeout(args.timeout).compatible();
     let begun = Instant::now();
     let answer = tokio::select! {
         end = signals.next() => return Ok(end),
-        answer = service.call(content) => answer,
+        answer = service.call_bytes(request) => answer,
         missed = fleet.wait_timed_out() => missed.map(|()| Err(Error::Call(CallError::NotSent(NotSent::NoBroker))))?,
     };
     let outcome = match answer {
-        Ok(answer) => print(&answer, args.json).map(|()| End::Done),
+        Ok(answer) => print(&answer, args).map(|()| End::Done),
         Err(Error::Call(error @ (CallError::NotSent(NotSent::NoBroker) | CallError::Refused(_)))) => {
             Err(match (blocked(&fleet, "call", &format!("cannot call {}", args.service)).await?, error) {
                 (Some(failure), CallError::NotSent(_)) => failure,
@@ -41,32 +44,41 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
     outcome
 }
 
-/// Reads the request body, which must be UTF-8.
-fn request(args: &CallArgs) -> Result<String, Failure> {
-    let not_utf8 = || not_utf8("the request");
-    match &args.body {
-        Some(body) if body != "-" => body.to_str().map(String::from).ok_or_else(not_utf8),
-        _ => String::from_utf8(input::all_text(std::io::stdin().lock(), input::body_limit())?).map_err(|_| not_utf8()),
-    }
+fn request(args: &CallArgs) -> Result<Payload, Failure> {
+    let (stdin, limit) = (std::io::stdin().lock(), input::body_limit());
+    let request = Payload::new(match &args.body {
+        Some(body) if body != "-" => body.as_bytes().to_vec(),
+        _ if args.raw => input::all(stdin, limit)?,
+        _ => input::all_text(stdin, limit)?,
+    });
+    let request = args.content_type.iter().fold(request, Payload::with_content_type);
+    Ok(args.headers.iter().fold(request, |request, (name, value)| request.with_header(name, value)))
 }
 
-fn print(answer: &Answer, json: bool) -> Result<(), Failure> {
+fn print(reply: &Payload, args: &CallArgs) -> Result<(), Failure> {
     /// A reply, as `--json` writes it.
     #[derive(Serialize)]
     struct Line<'a> {
-        body: &'a str,
+        body: output::Bytes<'a>,
         #[serde(skip_serializing_if = "Option::is_none")]
         content_type: Option<&'a str>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        headers: BTreeMap<&'a str, output::Bytes<'a>>,
         server: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
         think_ms: Option<u128>,
     }
-    let Answer { content: Content { body, content_type }, server, think_time } = answer;
-    if !json {
-        return output::line(body);
+    if !args.json {
+        let text = std::str::from_utf8(reply.body()).ok().filter(|_| !args.raw);
+        return text.map_or_else(|| output::write(reply.body()), output::line);
     }
-    let think_ms = think_time.map(|time| time.as_millis());
-    output::json(&Line { body, content_type: content_type.as_deref(), server, think_ms })
+    output::json(&Line {
+        body: output::Bytes(reply.body()),
+        content_type: reply.content_type(),
+        headers: output::headers(reply.headers().map(|(name, value)| (name, value.as_bytes()))),
+        server: reply.server(),
+        think_ms: reply.think_time().map(|time| time.as_millis()),
+    })
 }
 
 fn failure(error: &Error, args: &CallArgs) -> Failure {
@@ -76,7 +88,7 @@ fn failure(error: &Error, args: &CallArgs) -> Failure {
         Error::Call(CallError::Timeout(_)) => {
             let serve = suggest::command("serve", &[service]);
             Failure::new("no_answer", message)
-                .hint(format!("check that a server is running ({serve} with --exec), or increase --timeout"))
+                .hint(format!("check that a server is running ({serve} with --exec or --post), or increase --timeout"))
         }
         Error::Call(CallError::Failed(_)) => Failure::new("failed", message),
         Error::ServiceName(_) => Failure::usage(message),

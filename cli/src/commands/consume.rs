@@ -1,18 +1,20 @@
-//! `flota consume`: prints the messages of a topic, or runs a command for each.
+//! `flota consume`: prints the messages of a topic, or runs a handler for each.
 
+mod handler;
 mod topics;
 mod worker;
 
 use std::collections::BTreeMap;
 
 use flota_core::driver::Job;
+use futures_util::future::OptionFuture;
 use serde::Serialize;
 
+use self::handler::Handler;
 use self::topics::Topics;
 use self::worker::Worker;
 use crate::args::ConsumeArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::exec::{Exec, Output};
 use crate::fleet::{Addresses, Fleet};
 use crate::output;
 use crate::print_loop::{Printed, Source, print_messages};
@@ -25,23 +27,18 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
         return Err(Failure::usage(format!("--snooze-exit and --reject-exit are both {code}")));
     }
     let mut signals = Signals::new()?;
-    let output = if args.json { Output::Stderr } else { Output::Stdout };
-    let exec = args.exec.as_ref().map(|script| Exec::new(script, args.handler_timeout, args.concurrency, output));
-    let exec = exec.transpose()?;
     let options = args.fleet.options()?.max_poll_interval(args.handler_timeout.saturating_add(SETTLE));
     let fleet = Fleet::connect_as(options).await?;
-    let jobs = Topics::subscribe(&fleet, args).await?;
+    let handler = Handler::of(args, fleet.client.namespace())?;
+    let jobs = Some(Topics::subscribe(&fleet, args).await?);
     let mut consumer =
         Consumer { jobs, addresses: Addresses::of(&fleet.client), receipts: Receipts::new(), json: args.json };
-    if let Some(exec) = exec {
-        let exec = exec.in_namespace(fleet.client.namespace());
-        let exec = if args.track.is_some() { exec.with_results() } else { exec };
-        let exec = exec.with_key_file(args.fleet.connection.announce_key_file.as_deref());
-        return Worker::new(args, exec).run(&fleet, consumer, &mut signals).await;
+    if let Some(handler) = handler {
+        return Worker::new(args, handler).run(&fleet, consumer, &mut signals).await;
     }
     let mut printer = Printer::default();
     let outcome = print_messages(&fleet, args.max, args.idle, &mut signals, &mut printer, &mut consumer).await;
-    let closed = settled(consumer.jobs.close(SETTLE), &mut signals).await;
+    let closed = settled(OptionFuture::from(consumer.jobs.map(|jobs| jobs.close(SETTLE))), &mut signals).await;
     consumer.receipts.close(&fleet).await;
     printer.report_unread(&outcome).await;
     outcome.map(|end| if end == End::Done { closed } else { end })
@@ -49,7 +46,8 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
 
 /// One member of the group.
 struct Consumer {
-    jobs: Topics,
+    /// `None` after the consumer has left the group.
+    jobs: Option<Topics>,
     addresses: Addresses,
     receipts: Receipts,
     json: bool,
@@ -59,15 +57,15 @@ impl Source for Consumer {
     type Message = Job;
 
     async fn ready(&mut self) {
-        self.jobs.ready().await;
+        OptionFuture::from(self.jobs.as_mut().map(Topics::ready)).await;
     }
 
     async fn next(&mut self) -> Option<Job> {
-        self.jobs.next().await
+        self.jobs.as_mut()?.next().await
     }
 
     fn has_waiting(&self) -> bool {
-        self.jobs.has_waiting()
+        self.jobs.as_ref().is_some_and(Topics::has_waiting)
     }
 
     fn line(&mut self, job: &Job) -> Option<Vec<u8>> {
@@ -106,6 +104,8 @@ struct Line<'a> {
     headers: BTreeMap<&'a str, output::Bytes<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     exit: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<u16>,
 }
 
 impl<'a> Line<'a> {
@@ -124,6 +124,7 @@ impl<'a> Line<'a> {
             key: job.key().map(output::Bytes),
             headers: output::headers(job.headers()),
             exit: None,
+            status: None,
         }
     }
 }

@@ -17,8 +17,8 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::bodies::Format;
 use self::bodies::{Bodies, Place};
-pub(crate) use self::bodies::{Format, not_utf8};
 use self::ids::Ids;
 use self::tally::Tally;
 pub(crate) use self::tally::blocked;

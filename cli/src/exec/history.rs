@@ -4,18 +4,14 @@ use std::time::{Duration, Instant};
 
 use super::blame::{Blame, Fault, Run};
 use super::exit::{Ending, Exit};
+use super::timeouts::Timeouts;
 use crate::error::Failure;
-
-/// The timeouts that lead to a warning, and the shortest time between two warnings.
-const TIMEOUTS: u32 = 3;
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct History {
     blame: Blame,
     unable: Option<Unable>,
-    unreported_timeouts: u32,
-    warned_at: Option<Instant>,
+    timeouts: Timeouts,
 }
 
 /// The current series of commands that could not start.
@@ -29,7 +25,7 @@ struct Unable {
 
 impl History {
     pub(super) fn new(script: String) -> Self {
-        Self { blame: Blame::new(script), unable: None, unreported_timeouts: 0, warned_at: None }
+        Self { blame: Blame::new(script), unable: None, timeouts: Timeouts::default() }
     }
 
     pub(super) fn on_started(&mut self, run: Run<'_>) {
@@ -65,16 +61,7 @@ impl History {
     }
 
     pub(super) fn on_timeout(&mut self, timeout: Duration) {
-        self.unreported_timeouts += 1;
-        if self.unreported_timeouts >= TIMEOUTS && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
-            self.warned_at = Some(Instant::now());
-            tracing::warn!(
-                code = "handler_timeouts",
-                "{} commands were killed after {timeout:?}; check the services that the command calls, raise \
-                 --handler-timeout, or lower --concurrency if commands wait for one another",
-                std::mem::take(&mut self.unreported_timeouts)
-            );
-        }
+        self.timeouts.record("commands were killed", timeout);
     }
 
     /// Fails if no command could start for `patience`.

@@ -16,6 +16,6 @@ pub(crate) fn watch(_: &Client) {}
 
 pub(crate) fn on_shutdown() {}
 
-pub(crate) fn on_command_ended(_: bool, _: Duration) {}
+pub(crate) fn on_handler_ended(_: bool, _: Duration) {}
 
 pub(crate) fn set_gauge(_: &'static str, _: &'static str, _: u64) {}

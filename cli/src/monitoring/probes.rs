@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 /// A driver task that does not answer within this time is blocked.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The consecutive timeouts after which the commands of `--exec` count as stuck, as for the library's handlers.
+/// The consecutive timeouts after which the handlers of `--exec` or `--post` count as stuck, as for the library's handlers.
 const TIMEOUTS: u32 = 3;
 /// Added to the commands' timeout. With no further timeout in that time, the worker may be merely idle.
 const MARGIN: Duration = Duration::from_secs(5);
@@ -17,19 +17,21 @@ const MARGIN: Duration = Duration::from_secs(5);
 const MAX_REASONS: usize = 20;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Probe {
+pub(crate) enum Probe {
     Liveness,
     Readiness,
 }
 
 #[derive(Default)]
-pub(super) struct Probes(Mutex<State>);
+pub(crate) struct Probes(Mutex<State>);
 
 #[derive(Clone, Default)]
 struct State {
     clients: Vec<Client>,
     is_shutting_down: bool,
     timeouts: Option<Timeouts>,
+    /// Why the application of `--post` cannot be reached.
+    application_problem: Option<String>,
 }
 
 /// The commands that timed out since the last one that ended by itself.
@@ -41,27 +43,32 @@ struct Timeouts {
 }
 
 /// `Display` gives the status, followed by one line per reason.
-pub(super) struct Report {
+pub(crate) struct Report {
     status: HealthStatus,
     reasons: Vec<String>,
 }
 
 impl Probes {
-    pub(super) fn watch(&self, client: &Client) {
+    pub(crate) fn watch(&self, client: &Client) {
         self.state().clients.push(client.clone());
     }
 
-    pub(super) fn on_shutdown(&self) {
+    pub(crate) fn on_shutdown(&self) {
         self.state().is_shutting_down = true;
     }
 
-    pub(super) fn on_command_ended(&self, timed_out: bool, timeout: Duration) {
+    pub(crate) fn on_handler_ended(&self, timed_out: bool, timeout: Duration) {
         let mut state = self.state();
         let count = state.timeouts.map_or(1, |timeouts| timeouts.count.saturating_add(1));
         state.timeouts = timed_out.then(|| Timeouts { count, last: Instant::now(), timeout });
     }
 
-    pub(super) async fn report(&self) -> Report {
+    #[cfg(feature = "http")]
+    pub(crate) fn on_application(&self, problem: Option<String>) {
+        self.state().application_problem = problem;
+    }
+
+    pub(crate) async fn report(&self) -> Report {
         let state = self.state().clone();
         let mut report = Report { status: HealthStatus::Healthy, reasons: Vec::new() };
         if state.is_shutting_down {
@@ -70,6 +77,9 @@ impl Probes {
         }
         if state.clients.is_empty() {
             report.add(HealthStatus::NotReady, ["starting: the command has not started to connect".into()]);
+        }
+        if let Some(problem) = &state.application_problem {
+            report.add(HealthStatus::NotReady, [format!("application_down: {problem}")]);
         }
         report.add_timeouts(state.timeouts);
         for client in &state.clients {
@@ -89,7 +99,7 @@ impl Probes {
 }
 
 impl Report {
-    pub(super) fn passes(&self, probe: Probe) -> bool {
+    pub(crate) fn passes(&self, probe: Probe) -> bool {
         match probe {
             Probe::Liveness => self.status < HealthStatus::Failed,
             Probe::Readiness => self.status < HealthStatus::NotReady,
@@ -102,8 +112,8 @@ impl Report {
             && last.elapsed() <= timeout.saturating_add(MARGIN)
         {
             let reason = format!(
-                "handlers_stuck: the last {count} commands were killed after {timeout:?}; check the services that the \
-                 command calls, raise --handler-timeout, or lower --concurrency"
+                "handlers_stuck: the last {count} handlers timed out after {timeout:?}; check the services that the \
+                 handler calls, raise --handler-timeout, or lower --concurrency"
             );
             self.add(HealthStatus::NotReady, [reason]);
         }

@@ -1,4 +1,7 @@
-//! `flota consume --exec`: runs a command for each message.
+//! `flota consume` with a handler: runs it for each message, and settles the message.
+//!
+//! When a message finds the application of `--post` down, the worker leaves the group until the application is back. Other
+//! workers then get its prefetched messages, partitions and permits, and it resumes without a pause to wait out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,36 +9,42 @@ use std::time::Duration;
 use flota_core::driver::{Job, Receipt};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
+use super::handler::{Handled, Handler};
+use super::topics::Topics;
 use super::{Consumer, Line};
 use crate::args::ConsumeArgs;
 use crate::error::{End, Failure, Outcome};
-use crate::exec::{Ending, Exec, Exit, output_failure};
+use crate::exec::output_failure;
 use crate::fleet::Fleet;
 use crate::print_loop::next_unless_idle;
 use crate::receipts::{LastFailure, Receipts, SETTLE};
 use crate::signal::Signals;
 use crate::sink::STDOUT;
 use crate::suggest;
+use crate::verdict::Verdict;
 use crate::{output, printer};
 
-/// With `--idle` or `--max`, the worker exits if no command could start for at least this long.
+/// With `--idle` or `--max`, the worker exits if no handler could start for at least this long.
 const GIVE_UP: Duration = Duration::from_secs(3);
+/// Added to the grace period in an outage. Interrupted messages wait for the application, and are then posted one by one.
+const OUTAGE_GRACE: Duration = Duration::from_secs(3_600);
 
-/// The running commands of one consumer.
+/// The running handlers of one consumer.
 pub(super) struct Worker<'a> {
     args: &'a ConsumeArgs,
-    handler: Arc<Handler>,
-    tasks: JoinSet<Handled>,
+    shared: Arc<Shared>,
+    tasks: JoinSet<Settled>,
+    /// The subscriptions that are closing.
+    leaving: JoinSet<()>,
 }
 
 impl<'a> Worker<'a> {
-    pub(super) fn new(args: &'a ConsumeArgs, exec: Exec) -> Self {
-        let &ConsumeArgs { max_deliveries, snooze_exit, snooze_for, reject_exit, json, .. } = args;
-        let (is_ordered, kill) = (args.order.is_some(), watch::Sender::new(false));
-        let handler = Handler { exec, max_deliveries, snooze_exit, snooze_for, reject_exit, json, is_ordered, kill };
-        Self { args, handler: Arc::new(handler), tasks: JoinSet::new() }
+    pub(super) fn new(args: &'a ConsumeArgs, handler: Handler) -> Self {
+        let &ConsumeArgs { max_deliveries, json, .. } = args;
+        let shared = Arc::new(Shared { handler, max_deliveries, json, kill: watch::Sender::new(false) });
+        Self { args, shared, tasks: JoinSet::new(), leaving: JoinSet::new() }
     }
 
     pub(super) async fn run(mut self, fleet: &Fleet, mut consumer: Consumer, signals: &mut Signals) -> Outcome {
@@ -46,107 +55,135 @@ impl<'a> Worker<'a> {
 
     async fn work(&mut self, fleet: &Fleet, consumer: &mut Consumer, signals: &mut Signals) -> Outcome {
         let mut wanted = self.args.max.unwrap_or(u64::MAX);
+        let (shared, patience) = (Arc::clone(&self.shared), self.args.idle.map(|idle| idle.max(GIVE_UP)));
+        let (handler, prints) = (&shared.handler, self.args.json || self.args.post.is_none());
         let closed = printer::closed();
         tokio::pin!(closed);
         while wanted > 0 || !self.tasks.is_empty() {
-            let room = wanted > 0 && self.tasks.len() < self.args.concurrency as usize;
-            let idle = self.args.idle.filter(|_| self.tasks.is_empty());
+            let (is_member, is_busy) = (consumer.jobs.is_some(), !self.tasks.is_empty());
+            let room = is_member && wanted > 0 && self.tasks.len() < self.args.concurrency as usize;
+            let idle = self.args.idle.filter(|_| !is_busy);
             tokio::select! {
                 biased;
                 end = signals.next() => return Ok(end),
-                Some(handled) = self.tasks.join_next() => {
-                    let is_released = record(handled, &mut consumer.receipts)?;
-                    wanted = wanted.saturating_add(is_released.into());
+                () = handler.until_down(), if is_member && is_busy => {
+                    self.leave(consumer, self.args.handler_timeout.saturating_add(OUTAGE_GRACE));
+                }
+                Some(settled) = self.tasks.join_next() => {
+                    let is_unhandled = record(settled, &mut consumer.receipts)?;
+                    wanted = wanted.saturating_add(is_unhandled.into());
                     if self.args.idle.is_some() || self.args.max.is_some() {
-                        self.handler.exec.check_able(GIVE_UP.max(self.args.idle.unwrap_or_default()))?;
+                        handler.check_able(patience.unwrap_or(GIVE_UP))?;
                     }
                 }
                 // A reader may leave once it has the output of the last message.
-                error = &mut closed => return if wanted > 0 { Err(output_failure(&error)) } else { Ok(End::Done) },
+                error = &mut closed, if prints => return if wanted > 0 { Err(output_failure(&error)) } else { Ok(End::Done) },
+                up = may_rejoin(&mut self.leaving, handler, patience), if !is_member && !is_busy => {
+                    up?;
+                    tokio::select! {
+                        end = signals.next() => return Ok(end),
+                        jobs = Topics::subscribe(fleet, self.args) => consumer.jobs = Some(jobs?),
+                    }
+                }
                 job = next_unless_idle(consumer, fleet, idle), if room => {
-                    let Some(job) = job? else { return self.handler.exec.check_able(Duration::ZERO).map(|()| End::Done) };
-                    if STDOUT.is_closed() {
+                    let Some(job) = job? else { return handler.check_at_end().await.map(|()| End::Done) };
+                    if prints && STDOUT.is_closed() {
                         drop(job.release());
                         return Err(output_failure(&std::io::ErrorKind::BrokenPipe.into()));
                     }
                     wanted -= 1;
                     let broker = consumer.addresses.of_broker(job.broker());
-                    self.tasks.spawn(Arc::clone(&self.handler).handle(job, broker));
+                    self.tasks.spawn(Arc::clone(&shared).handle(job, broker));
                 }
             }
         }
         Ok(End::Done)
     }
 
-    /// Releases prefetched messages and lets running commands finish. A further signal kills them.
-    async fn close(mut self, fleet: &Fleet, consumer: Consumer, signals: &mut Signals) -> Outcome {
-        let Consumer { jobs, mut receipts, .. } = consumer;
+    /// Releases prefetched messages and lets running handlers finish. A further signal stops them.
+    async fn close(mut self, fleet: &Fleet, mut consumer: Consumer, signals: &mut Signals) -> Outcome {
         // Only a command that waits for a stalled reader lasts this long.
         let grace = self.args.handler_timeout + SETTLE;
         let deadline = Instant::now() + grace;
-        let left_group = tokio::spawn(jobs.close(grace + SETTLE));
-        let (mut end, mut result) = (End::Done, Ok(()));
+        self.leave(&mut consumer, grace + SETTLE);
+        let (mut receipts, mut end, mut result) = (consumer.receipts, End::Done, Ok(()));
         while !self.tasks.is_empty() {
-            let killed = *self.handler.kill.borrow();
+            let killed = *self.shared.kill.borrow();
             tokio::select! {
-                Some(handled) = self.tasks.join_next() => result = result.and(record(handled, &mut receipts).map(drop)),
+                Some(settled) = self.tasks.join_next() => result = result.and(record(settled, &mut receipts).map(drop)),
                 () = signals.next_deliberate() => {
                     end = End::Interrupted;
-                    self.handler.kill.send_replace(true);
+                    self.shared.kill.send_replace(true);
                 }
                 () = sleep_until(deadline), if !killed => {
-                    self.handler.kill.send_replace(true);
+                    self.shared.kill.send_replace(true);
                 }
             }
         }
         if end == End::Done {
-            end = crate::receipts::settled(left_group, signals).await;
+            end = crate::receipts::settled(left(&mut self.leaving), signals).await;
         }
         receipts.close(fleet).await;
         result.map(|()| end)
     }
+
+    /// Starts to close the subscriptions. Running handlers can still settle their messages within `grace`.
+    fn leave(&mut self, consumer: &mut Consumer, grace: Duration) {
+        if let Some(jobs) = consumer.jobs.take() {
+            self.leaving.spawn(jobs.close(grace));
+        }
+    }
 }
 
-/// Returns whether the command could not start.
-fn record(handled: Result<Handled, JoinError>, receipts: &mut Receipts) -> Result<bool, Failure> {
-    let Handled { broker, id, receipt, last_failure, is_released, result } =
-        handled.map_err(|error| Failure::new("internal", error.to_string()))?;
+/// Waits until the old subscriptions have closed, or wait only for an unavailable broker, and the application is up.
+async fn may_rejoin(leaving: &mut JoinSet<()>, handler: &Handler, patience: Option<Duration>) -> Result<(), Failure> {
+    let _ = timeout(SETTLE, left(leaving)).await;
+    handler.until_up(patience).await
+}
+
+async fn left(leaving: &mut JoinSet<()>) {
+    while leaving.join_next().await.is_some() {}
+}
+
+/// Returns whether the handler could not run.
+fn record(settled: Result<Settled, JoinError>, receipts: &mut Receipts) -> Result<bool, Failure> {
+    let Settled { broker, id, receipt, last_failure, is_unhandled, result } =
+        settled.map_err(|error| Failure::new("internal", error.to_string()))?;
     receipts.track_failure(broker, id, receipt, last_failure);
-    result.map(|()| is_released)
+    result.map(|()| is_unhandled)
 }
 
-struct Handler {
-    exec: Exec,
+/// The state that the tasks of all messages share.
+struct Shared {
+    handler: Handler,
     max_deliveries: u32,
-    snooze_exit: Option<u8>,
-    snooze_for: Duration,
-    reject_exit: Option<u8>,
     json: bool,
-    is_ordered: bool,
-    /// Set to kill the running commands.
+    /// Set to stop the running handlers.
     kill: watch::Sender<bool>,
 }
 
 /// A settled message.
-struct Handled {
+struct Settled {
     broker: String,
     id: String,
     receipt: Receipt,
     last_failure: Option<LastFailure>,
-    /// The command could not start, so the message does not count towards `--max`.
-    is_released: bool,
+    /// The handler could not run, so the message does not count towards `--max`.
+    is_unhandled: bool,
     /// An error stops the worker.
     result: Result<(), Failure>,
 }
 
-impl Handler {
-    async fn handle(self: Arc<Self>, job: Job, broker: String) -> Handled {
-        let mut exit = None;
+impl Shared {
+    async fn handle(self: Arc<Self>, job: Job, broker: String) -> Settled {
+        let mut verdict = Verdict::Unfinished;
         let run = async {
-            let code = exit.insert(self.exec.run(&job, &broker).await?).code();
-            if self.json {
+            let Handled { verdict: given, exit, status } = self.handler.run(&job, &broker).await?;
+            verdict = given;
+            // A message that only waits for the application gets no line.
+            if self.json && (exit.is_some() || verdict != Verdict::Release) {
                 // Printed before the message is settled: a repeated line is better than a missing one.
-                let line = output::to_json(&Line { exit: code, ..Line::new(&job, &broker) });
+                let line = output::to_json(&Line { exit, status, ..Line::new(&job, &broker) });
                 STDOUT.write(line.into_bytes()).await.map_err(|error| output_failure(&error))?;
             }
             Ok(())
@@ -159,30 +196,27 @@ impl Handler {
         };
         // Other programs may write entries without an id.
         let id = if job.id().is_empty() { format!("entry {}", job.entry()) } else { output::one_line(job.id()) };
-        let is_released = matches!(exit, Some(Exit::Unable(_) | Exit::Suspect(_)));
-        let (receipt, last_failure) = self.settle(job, &id, exit);
-        Handled { broker, id, receipt, last_failure, is_released, result }
+        let is_unhandled = verdict.is_unhandled();
+        let (receipt, last_failure) = self.settle(job, &id, verdict);
+        Settled { broker, id, receipt, last_failure, is_unhandled, result }
     }
 
-    /// `exit` is `None` if the worker killed the command or lost its output.
-    fn settle(&self, job: Job, id: &str, exit: Option<Exit>) -> (Receipt, Option<LastFailure>) {
-        let has_code = |ending: &Ending, code: Option<u8>| code.is_some_and(|code| ending.code == Some(code.into()));
+    fn settle(&self, job: Job, id: &str, verdict: Verdict) -> (Receipt, Option<LastFailure>) {
         let see = || match job.id() {
             "" => suggest::command("dlq list", &[job.topic()]),
             id => suggest::command("dlq show", &[job.topic(), id]),
         };
-        let receipt = match exit {
-            Some(Exit::Done) => job.done(),
-            Some(Exit::Failed(ending) | Exit::Interrupted(ending)) if has_code(&ending, self.snooze_exit) => {
-                let after = ending.duration().unwrap_or(self.snooze_for);
+        let receipt = match verdict {
+            Verdict::Done => job.done(),
+            Verdict::Snooze(after) => {
                 tracing::info!("{id} is snoozed for {}", humantime::format_duration(after));
                 job.snooze(after)
             }
-            Some(Exit::Failed(ending) | Exit::Interrupted(ending)) if has_code(&ending, self.reject_exit) => {
-                tracing::warn!(code = "dead_lettered", "{id} is rejected: {}; see {}", ending.reason, see());
-                job.reject(ending.reason)
+            Verdict::Reject(reason) => {
+                tracing::warn!(code = "dead_lettered", "{id} is rejected: {reason}; see {}", see());
+                job.reject(reason)
             }
-            Some(Exit::Failed(Ending { reason, .. })) => {
+            Verdict::Retry(reason) => {
                 let (limit, if_retried) = (self.max_deliveries, format!("{id} will be retried: {reason}"));
                 if job.attempt() >= limit {
                     let deliveries = if limit == 1 { "delivery" } else { "deliveries" };
@@ -192,14 +226,13 @@ impl Handler {
                 tracing::warn!(code = "handler_failed", "{if_retried}");
                 job.retry(reason)
             }
-            Some(Exit::Unable(ending)) => job.release_and_pause(ending.reason),
-            Some(Exit::Suspect(_)) if self.is_ordered => job.release(),
-            // A released message would come back before any other could show that the command still works.
-            Some(Exit::Suspect(_)) => job.snooze(Duration::ZERO),
+            Verdict::Pause(reason) => job.release_and_pause(reason),
+            Verdict::Release => job.release(),
+            Verdict::Requeue => job.snooze(Duration::ZERO),
             // The client reports why, and acknowledges the message if it was cancelled.
-            None if job.is_cancelled() => job.release(),
+            Verdict::Unfinished if job.is_cancelled() => job.release(),
             // The message is not at fault, so this delivery does not count.
-            Some(Exit::Interrupted(_)) | None => {
+            Verdict::Unfinished => {
                 tracing::warn!("{id} is unfinished and will be delivered again: the worker is stopping");
                 job.release()
             }

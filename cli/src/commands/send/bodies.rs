@@ -138,7 +138,7 @@ impl Bodies {
 }
 
 /// The error for binary data where only text can be sent.
-pub(crate) fn not_utf8(subject: &str) -> Failure {
+fn not_utf8(subject: &str) -> Failure {
     Failure::usage(format!("{subject} is not UTF-8, and this command sends only text"))
         .hint("convert text with `iconv -f ENCODING -t UTF-8`, or encode binary data as base64")
 }

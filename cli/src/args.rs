@@ -11,6 +11,7 @@ mod dlq;
 mod doctor;
 mod drain_on_stop;
 mod fleet;
+mod gateway;
 mod groups;
 mod help;
 mod jobs;
@@ -40,6 +41,7 @@ pub(crate) use self::dash::DashArgs;
 pub(crate) use self::dlq::{DlqArgs, DlqCommand, DlqFilterArgs, DlqIdArgs, DlqListArgs, DlqReplayArgs, DlqTopicArgs};
 pub(crate) use self::doctor::DoctorArgs;
 pub(crate) use self::fleet::{ConnectionArgs, FleetArgs, Urls, with_discover_joined};
+pub(crate) use self::gateway::GatewayArgs;
 pub(crate) use self::groups::{GroupArgs, GroupsArgs, GroupsCommand};
 pub(crate) use self::help::examples;
 pub(crate) use self::jobs::{JobsArgs, JobsCommand, JobsListArgs, JobsRunArgs, State};
@@ -111,6 +113,7 @@ pub(crate) enum Command {
     Subscribe(SubscribeArgs),
     Call(CallArgs),
     Serve(ServeArgs),
+    Gateway(GatewayArgs),
     Push(PushArgs),
     Pop(PopArgs),
     Clear(ClearArgs),
@@ -152,6 +155,7 @@ impl Command {
             Self::Consume(args) => args.monitoring.metrics,
             Self::Tail(args) => args.monitoring.metrics,
             Self::Serve(args) => args.monitoring.metrics,
+            Self::Gateway(args) => args.monitoring.metrics,
             Self::Pop(args) => args.monitoring.metrics,
             Self::Subscribe(args) => args.monitoring.metrics,
             Self::Announce(args) => args.monitoring.metrics,
@@ -174,6 +178,7 @@ impl Command {
             Self::Clear(args) => args.json,
             Self::Call(args) => args.json,
             Self::Serve(args) => args.json,
+            Self::Gateway(args) => args.json,
             Self::Publish(args) => args.json,
             Self::Subscribe(args) => args.json,
             Self::Topics(args) => args.json,

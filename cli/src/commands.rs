@@ -12,6 +12,8 @@ pub(crate) mod dev;
 pub(crate) mod dlq;
 pub(crate) mod doctor;
 pub(crate) mod drain;
+#[cfg_attr(not(feature = "http"), path = "commands/gateway/disabled.rs")]
+pub(crate) mod gateway;
 pub(crate) mod groups;
 pub(crate) mod job;
 pub(crate) mod jobs;

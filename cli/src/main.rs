@@ -43,6 +43,7 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
+use tokio::runtime::{Builder, Runtime};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
@@ -114,12 +115,14 @@ fn run(command: &Command) -> Outcome {
         Command::Announce(args) => in_runtime(announce::run(args)),
         Command::Watch(args) => in_runtime(watch::run(args)),
         Command::Send(args) => in_runtime(send::run(args)),
+        Command::Consume(args) if args.post.is_some() => on_one_thread(consume::run(args)),
         Command::Consume(args) => in_runtime(consume::run(args)),
         Command::Push(args) => in_runtime(push::run(args)),
         Command::Pop(args) => in_runtime(pop::run(args)),
         Command::Clear(args) => in_runtime(clear::run(args)),
         Command::Call(args) => in_runtime(call::run(args)),
         Command::Serve(args) => in_runtime(serve::run(args)),
+        Command::Gateway(args) => on_one_thread(commands::gateway::run(args)),
         Command::Publish(args) => in_runtime(publish::run(args)),
         Command::Subscribe(args) => in_runtime(subscribe::run(args)),
         Command::Demo(args) => in_runtime(demo::run(args)),
@@ -145,15 +148,24 @@ fn run(command: &Command) -> Outcome {
 
 /// Runs a command on this thread. The client's I/O task runs on a worker thread, so a slow terminal does not block it.
 fn in_runtime(command: impl Future<Output = Outcome>) -> Outcome {
+    block_on(Builder::new_multi_thread().worker_threads(2), command)
+}
+
+/// Runs a command that never blocks, and the client's I/O task, on this thread. That saves two wake-ups per message.
+fn on_one_thread(command: impl Future<Output = Outcome>) -> Outcome {
+    block_on(&mut Builder::new_current_thread(), command)
+}
+
+fn block_on(builder: &mut Builder, command: impl Future<Output = Outcome>) -> Outcome {
     check_descriptors()?;
-    let runtime = start_runtime()?;
+    let runtime = start_runtime(builder)?;
     let outcome = runtime.block_on(command);
     // Do not wait for a thread that is still blocked on standard input.
     runtime.shutdown_background();
     outcome
 }
 
-fn start_runtime() -> Result<tokio::runtime::Runtime, Failure> {
+fn start_runtime(builder: &mut Builder) -> Result<Runtime, Failure> {
     // tokio panics if it cannot start a thread, and unwinding would wait forever for those that it has started.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {
@@ -161,7 +173,7 @@ fn start_runtime() -> Result<tokio::runtime::Runtime, Failure> {
         sink::STDERR.flush(LOG_FLUSH);
         std::process::exit(1);
     }));
-    let built = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let built = builder.enable_all().build();
     std::panic::set_hook(hook);
     built.map_err(|error| Failure::io("cannot start the runtime", &error))
 }

@@ -1,5 +1,6 @@
 //! The parts that the command's HTTP servers share: the listener, the guards and the form of errors.
 
+mod activity;
 mod connections;
 mod hosts;
 pub(crate) mod refusal;
@@ -12,6 +13,8 @@ use tokio::net::TcpListener;
 
 pub(crate) use self::connections::LimitedListener;
 pub(crate) use self::hosts::Hosts;
+#[cfg(feature = "http")]
+pub(crate) use self::{activity::Activity, connections::Connection};
 use crate::error::Failure;
 
 /// Binds the address of `--listen`.

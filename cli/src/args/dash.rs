@@ -61,7 +61,7 @@ pub(crate) struct DashArgs {
     pub(crate) fleet: FleetArgs,
 }
 
-fn host(text: &str) -> Result<String, &'static str> {
+pub(super) fn host(text: &str) -> Result<String, &'static str> {
     let is_host = !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_:[]".contains(&b));
     if is_host {
         Ok(text.to_ascii_lowercase())

@@ -16,17 +16,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
+use super::activity::Activity;
+
 /// Descriptors that are kept for connections, so that probes are answered while the process has no others.
 const RESERVED: usize = 4;
 /// The pause after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A listener that closes its oldest connection when it has more than `limit`.
+/// A listener that closes its oldest connection when it has more than `limit`, except those that are marked as busy.
 pub(crate) struct LimitedListener {
     listener: TcpListener,
     limit: usize,
     /// Dropping a sender closes its connection.
-    open: VecDeque<oneshot::Sender<()>>,
+    open: VecDeque<(oneshot::Sender<()>, Arc<Activity>)>,
     reserve: Reserve,
 }
 
@@ -34,6 +36,8 @@ pub(crate) struct Connection {
     stream: TcpStream,
     /// `None` once the listener has closed the connection.
     evicted: Option<oneshot::Receiver<()>>,
+    #[cfg(feature = "http")]
+    activity: Arc<Activity>,
     /// Dropped after `stream`, so that the reserve gets that descriptor before a broker connection takes it.
     _reserve: Reserve,
 }
@@ -47,6 +51,18 @@ impl LimitedListener {
         let reserve = Reserve::default();
         reserve.refill();
         Self { listener, limit, open: VecDeque::new(), reserve }
+    }
+
+    /// Stops listening. The connections stay open until the result is dropped.
+    #[cfg(feature = "http")]
+    pub(crate) fn close(self) -> impl Sized {
+        self.open
+    }
+
+    fn evict(&mut self) {
+        if let Some(at) = self.open.iter().position(|(_, activity)| !activity.is_busy()) {
+            self.open.remove(at);
+        }
     }
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
@@ -70,22 +86,32 @@ impl Listener for LimitedListener {
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         let (stream, peer) = loop {
             let accepted = poll_fn(|cx| self.poll_accept(cx)).await;
-            self.open.retain(|connection| !connection.is_closed());
+            self.open.retain(|(connection, _)| !connection.is_closed());
             match accepted {
                 Ok(accepted) => break accepted,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
                 // Idle clients hold the whole reserve.
-                Err(error) if out_of_descriptors(&error).is_some() => drop(self.open.pop_front()),
+                Err(error) if out_of_descriptors(&error).is_some() => self.evict(),
                 Err(_) => {}
             }
             tokio::time::sleep(PAUSE).await;
         };
-        if self.open.len() == self.limit {
-            self.open.pop_front();
+        if self.open.len() >= self.limit {
+            self.evict();
         }
         let (sender, evicted) = oneshot::channel();
-        self.open.push_back(sender);
-        (Connection { stream, evicted: Some(evicted), _reserve: self.reserve.clone() }, peer)
+        let activity = Arc::<Activity>::default();
+        self.open.push_back((sender, Arc::clone(&activity)));
+        (
+            Connection {
+                stream,
+                evicted: Some(evicted),
+                #[cfg(feature = "http")]
+                activity,
+                _reserve: self.reserve.clone(),
+            },
+            peer,
+        )
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -112,6 +138,18 @@ impl Drop for Reserve {
 }
 
 impl Connection {
+    #[cfg(feature = "http")]
+    pub(crate) fn activity(&self) -> Arc<Activity> {
+        Arc::clone(&self.activity)
+    }
+
+    /// Without this, the body of a response can wait for the acknowledgement of its head.
+    #[cfg(feature = "http")]
+    pub(crate) fn set_nodelay(&self) {
+        // This fails only if the connection is already closed.
+        let _ = self.stream.set_nodelay(true);
+    }
+
     /// The stream, unless the connection was evicted. An eviction wakes the task.
     fn stream(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
         self.evicted.take_if(|evicted| Pin::new(evicted).poll(cx).is_ready());

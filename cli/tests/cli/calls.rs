@@ -37,3 +37,19 @@ fn an_unanswered_call_fails_with_no_answer_and_a_hint() {
     let said = run(&["call", "no name", "x", "--broker", &redis.address()], b"");
     assert_eq!(said.code(), 2, "{}", said.err);
 }
+
+#[test]
+fn calls_carry_binary_data_and_headers() {
+    require_redis!();
+    let redis = Redis::start();
+    let at = redis.address();
+    let _server = Running::start(&["serve", "s", "--broker", &at, "--exec", r#"printf %s "$FLOTA_HEADER_A_B"; cat"#]);
+    let call = |args: &[&str], input: &[u8]| {
+        run(&[&["call", "s", "--timeout", "1m", "--broker", &at], args].concat(), input).succeeded()
+    };
+    assert_eq!(call(&["--header", "a-b=ä"], b"\xff\0\n").out, b"\xc3\xa4\xff\0\n");
+    assert_eq!(call(&["--json"], b"\xff\0").json()[0]["body"]["base64"], "/wA=");
+    assert_eq!(call(&[], b"\xff\xfea\0").out, b"a\n");
+    assert_eq!(call(&["--raw"], b"\xff\xfea\0").out, b"\xff\xfea\0");
+    assert_eq!(call(&["--raw", "text"], b"").out, b"text");
+}

@@ -28,6 +28,8 @@ mod exclusive;
 mod failover;
 mod foreign;
 mod groups;
+#[cfg(feature = "http")]
+mod http;
 mod input;
 mod jobs;
 #[cfg(target_os = "linux")]

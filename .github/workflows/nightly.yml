@@ -22,7 +22,7 @@ jobs:
       matrix:
         steps:
           - tools broadcast timing stall
-          - tools image kubernetes announcer bench
+          - tools image kubernetes announcer http bench
           - features combinations costs mutants loom memory
           - fuzz
           - sweep

@@ -22,6 +22,8 @@ export default [
     languageOptions: { globals: globals.browser },
     rules: { 'no-restricted-properties': ['error', ...markupSinks] },
   },
+  // .ci/http runs eslint in examples/http.
+  { files: ['*.mjs'], languageOptions: { globals: globals.node } },
   // The tests also have functions that run in the page.
   { files: ['tests/**'], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 ];

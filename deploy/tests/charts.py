@@ -7,6 +7,7 @@ import support
 from cluster import CHART, Cluster
 
 EXAMPLE = support.ROOT / "deploy/examples/service.yaml"
+SIDECAR = support.ROOT / "deploy/examples/sidecar.yaml"
 RESTRICTED = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
 _namespaces = (f"test-{number}" for number in itertools.count())
 

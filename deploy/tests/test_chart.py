@@ -3,7 +3,7 @@
 import json
 import tomllib
 
-from charts import EXAMPLE, ChartTestCase, broker_pod, component, dashboard_pod, every, one
+from charts import EXAMPLE, SIDECAR, ChartTestCase, broker_pod, component, dashboard_pod, every, one
 from cluster import CHART, CommandError
 from support import ROOT
 
@@ -301,6 +301,18 @@ class ChartTest(ChartTestCase):
         broker = broker_pod(objects)
         self.assertIn(tuple(variables(broker)["FLOTA_SELECTOR"].split("=")), pod["metadata"]["labels"].items())
         self.assertEqual(pod["spec"]["containers"][0]["image"], broker["spec"]["containers"][0]["image"])
+
+    def test_the_sidecar_example_matches_the_chart(self):
+        objects = self.render()
+        template = one(self.dry_run(SIDECAR.read_text()), "Deployment")["spec"]["template"]
+        pod = {"apiVersion": "v1", "kind": "Pod"} | template
+        pod["metadata"]["name"] = "example"
+        self.assert_pod_is_admitted(pod)
+        gateway, consumer = pod["spec"]["initContainers"]
+        self.assertEqual({gateway["image"], consumer["image"]}, {broker_pod(objects)["spec"]["containers"][0]["image"]})
+        (service,) = (it for it in every(objects, "Service") if it["spec"].get("clusterIP") == "None")
+        address = f"{service['metadata']['name']}:{service['spec']['ports'][0]['port']}"
+        self.assertIn({"name": "FLOTA_BROKERS", "value": address}, consumer["env"])
 
     def test_the_chart_has_the_workspace_version_and_passes_lint(self):
         version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]

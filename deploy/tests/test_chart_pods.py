@@ -7,10 +7,11 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import textwrap
 from pathlib import Path
 
-from charts import EXAMPLE, ChartTestCase, broker_pod, dashboard_pod, one
+from charts import EXAMPLE, SIDECAR, ChartTestCase, broker_pod, dashboard_pod, one
 from prometheus import SCALING_QUERY, Prometheus
 from support import FLOTA, ROOT, environment, free_port, json_lines, redis, wait_for
 
@@ -152,6 +153,29 @@ class PodTest(ChartTestCase):
         by_name = {"Host": f"flota-dashboard.{self.namespace}.svc:{port}"}
         self.assertEqual(pod.get(endpoint["path"], **by_name, Authorization=f"Bearer {token}")[0], 200)
         self.assertEqual(pod.get(endpoint["path"], **by_name)[0], 401)
+
+    def test_the_sidecars_connect_an_application_to_the_fleet(self):
+        service = self.service_from(self.install({}))
+        broker, _ = self.start_broker()
+        port, gateway_port, text = free_port(), free_port(), SIDECAR.read_text()
+        addresses = {":3000": f":{port}", ":8640": f":{gateway_port}", "flota:6379": f"{broker.ip}:{self.port}"}
+        for written, local in (addresses | {":9465": ":9464"}).items():
+            text = text.replace(written, local)
+        pod = one(self.dry_run(text), "Deployment")["spec"]["template"]
+        specs = (pod["spec"] | {"containers": [sidecar]} for sidecar in pod["spec"]["initContainers"])
+        gateway, consumer = (LocalPod(self, pod | {"spec": spec}) for spec in specs)
+        del consumer.env["FLOTA_DISCOVER"]
+        logs = gateway.start().stderr, consumer.start().stderr
+        self.assert_runs(service, "flota", "send", "orders", '{"order": 7}')
+        wait_for(lambda: "application_down" in consumer.get("/readyz")[1], logs[1])
+        self.assertEqual(consumer.probes(), ["livenessProbe"])
+
+        settings = {"PORT": port, "GATEWAY_URL": f"http://127.0.0.1:{gateway_port}"}
+        self.start(sys.executable, ROOT / "examples/http/worker.py", env=settings)
+        invoice = self.assert_runs(service, "flota", "consume", "invoices", "-g", "test", "--max", "1", "--idle", "1m")
+        self.assertEqual(invoice, '{"order": 7}\n', [log() for log in logs])
+        self.assertEqual(consumer.probes(), ["readinessProbe", "livenessProbe"])
+        self.assertEqual(gateway.get("/healthz")[0], 200)
 
     def test_the_example_consumes_from_a_broker_with_the_list_only_role(self):
         notes = self.install({"rbac": {"watch": False}, "serverConfig": "appendfsync always"})

@@ -7,6 +7,7 @@ mod crowd;
 mod e2e;
 mod fleet;
 mod hearing;
+mod http;
 mod plot;
 mod producers;
 mod publish;
@@ -43,6 +44,11 @@ enum Command {
   flota-benches controls --rows binding,loose --rounds 1
   flota-benches controls --json > benches/results/controls.jsonl")]
     Controls(controls::Options),
+    /// Measure `flota consume --post` and `flota gateway` against bare HTTP loops, and their memory behind a slow peer
+    #[command(after_help = "Examples:
+  flota-benches http --rows post,gateway --rounds 1
+  flota-benches http --json > benches/results/http.jsonl")]
+    Http(http::Options),
     /// Measure throughput and latency against NATS JetStream (needs nats-server)
     #[command(after_help = "Examples:
   flota-benches nats --rows send --rounds 1
@@ -84,6 +90,7 @@ fn main() -> Outcome<()> {
         Command::Fleet(options) => fleet::run(&options),
         Command::Crowd(options) => crowd::run(&options),
         Command::Controls(options) => controls::run(&options),
+        Command::Http(options) => http::run(&options),
         Command::Nats(options) => e2e::nats::run(&options),
         Command::Scale(options) => scale::run(&options),
         Command::Tls(options) => e2e::tls::run(&options),

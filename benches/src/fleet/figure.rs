@@ -44,6 +44,8 @@ pub(crate) enum Unit {
     Micros,
     /// Seconds of CPU time against elapsed seconds, so the ratio is a share of one core.
     CoreSeconds,
+    /// Resident memory.
+    Mebibytes,
     /// Redis commands.
     Commands,
     /// Redis commands against the messages that caused them.
@@ -119,6 +121,7 @@ impl Figure {
             Unit::Micros if amount < 100.0 => format!("{amount:.1} µs"),
             Unit::Micros => format!("{} µs", thousands(amount)),
             Unit::CoreSeconds => format!("{amount:.2} s"),
+            Unit::Mebibytes => format!("{amount:.1} MiB"),
             Unit::Commands => format!("{amount:.1}"),
             Unit::CommandsPerMessage => thousands(amount),
             Unit::CommandsPerWorker => format!("{}/s", thousands(amount)),

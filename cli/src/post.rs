@@ -43,8 +43,9 @@ pub(crate) struct Post {
 }
 
 /// One message or request, in the form in which it is posted.
-struct Delivery {
-    headers: HeaderMap,
+struct Delivery<'a> {
+    /// Builds the headers for each try, which is cheaper than keeping a copy.
+    headers: &'a (dyn Fn() -> Result<HeaderMap, String> + Sync),
     body: Bytes,
     /// The most bytes of the response body that are of use.
     limit: usize,
@@ -75,10 +76,7 @@ impl Post {
 
     /// Posts one message, and returns the verdict and the response's status. Cancelling closes the connection.
     pub(crate) async fn run(&self, job: &Job, broker: &str) -> (Verdict, Option<u16>) {
-        let mut headers = headers_of(job, broker);
-        if let Err(reason) = http_headers::write(&mut headers, job.headers()) {
-            return (Verdict::Retry(reason), None);
-        }
+        let headers = &|| headers_of(job, broker);
         let delivery = Delivery { headers, body: job.body_bytes(), limit: RESULT_BYTES, hold: HOLD_MESSAGE };
         match self.deliver(&delivery, || hash((job.id(), job.body()))).await {
             Ok(response) => {
@@ -97,11 +95,11 @@ impl Post {
 
     /// Posts one request, and returns the reply or the error for its caller. `None` if the application is down.
     pub(crate) async fn answer(&self, request: &Request) -> Option<Result<Payload, String>> {
-        let mut headers = HeaderMap::new();
-        headers.insert("flota-service", encode(request.service().as_bytes()));
-        if let Err(reason) = http_headers::write_call(&mut headers, request.content_type(), request.headers()) {
-            return Some(Err(reason));
-        }
+        let headers = &|| {
+            let mut headers = HeaderMap::new();
+            headers.insert("flota-service", encode(request.service().as_bytes()));
+            http_headers::write_call(&mut headers, request.content_type(), request.headers()).map(|()| headers)
+        };
         let (body, limit) = (Bytes::copy_from_slice(request.bytes()), body_limit() as usize);
         let delivery = Delivery { headers, body, limit, hold: HOLD_REQUEST };
         match self.deliver(&delivery, || hash((request.sent_at(), request.bytes()))).await {
@@ -128,7 +126,7 @@ impl Post {
     }
 
     /// Repeats the request while its connection is lost, until the message itself must be the cause. `message` identifies it.
-    async fn deliver(&self, delivery: &Delivery, message: impl Fn() -> u64) -> Result<Response, Unanswered> {
+    async fn deliver(&self, delivery: &Delivery<'_>, message: impl Fn() -> u64) -> Result<Response, Unanswered> {
         let mut standing = self.losses.standing(&message);
         for _ in 0..TRIES {
             match self.send(delivery, standing).await {
@@ -138,7 +136,7 @@ impl Post {
                     }
                     return Ok(response);
                 }
-                Err(Fault::Timeout(reason)) => return Err(Unanswered::Failed(reason)),
+                Err(Fault::Failed(reason)) => return Err(Unanswered::Failed(reason)),
                 Err(_) if self.stop.is_requested() => break,
                 Err(Fault::Lost(cause)) => {
                     tracing::info!("a request was interrupted: {cause}");
@@ -159,7 +157,7 @@ impl Post {
         Err(Unanswered::Down)
     }
 
-    async fn send(&self, delivery: &Delivery, standing: Standing) -> Result<Response, Fault> {
+    async fn send(&self, delivery: &Delivery<'_>, standing: Standing) -> Result<Response, Fault> {
         if standing >= Standing::Suspect {
             let _alone = self.turn.write().await;
             self.application.probe(true).await.map_err(|_| Fault::Down)?;
@@ -170,7 +168,7 @@ impl Post {
     }
 }
 
-fn headers_of(job: &Job, broker: &str) -> HeaderMap {
+fn headers_of(job: &Job, broker: &str) -> Result<HeaderMap, String> {
     const ID: HeaderName = HeaderName::from_static("flota-id");
     const ENTRY: HeaderName = HeaderName::from_static("flota-entry");
     const TOPIC: HeaderName = HeaderName::from_static("flota-topic");
@@ -179,7 +177,7 @@ fn headers_of(job: &Job, broker: &str) -> HeaderMap {
     const PARTITION: HeaderName = HeaderName::from_static("flota-partition");
     const ATTEMPT: HeaderName = HeaderName::from_static("flota-attempt");
     const FENCE: HeaderName = HeaderName::from_static("flota-fence");
-    let mut headers = HeaderMap::with_capacity(12);
+    let mut headers = HeaderMap::with_capacity(16);
     // Other programs may write entries without an id.
     if !job.id().is_empty() {
         headers.insert(ID, encode(job.id().as_bytes()));
@@ -192,5 +190,5 @@ fn headers_of(job: &Job, broker: &str) -> HeaderMap {
     headers.insert(ATTEMPT, job.attempt().into());
     headers.extend(job.key().map(|key| (KEY, encode(key))));
     headers.extend(job.fence().map(|fence| (FENCE, HeaderValue::from(fence.token.0))));
-    headers
+    http_headers::write(&mut headers, job.headers()).map(|()| headers)
 }

@@ -73,7 +73,8 @@ pub(super) enum Fault {
     Down,
     /// The connection broke, or did not carry HTTP.
     Lost(String),
-    Timeout(String),
+    /// The request timed out, or its headers do not fit into HTTP.
+    Failed(String),
 }
 
 impl Application {
@@ -100,11 +101,11 @@ impl Application {
         Ok(application)
     }
 
-    pub(super) async fn send(&self, delivery: &Delivery, reuse: Reuse) -> Result<Response, Fault> {
+    pub(super) async fn send(&self, delivery: &Delivery<'_>, reuse: Reuse) -> Result<Response, Fault> {
         let mut request = Request::new(Full::new(delivery.body.clone()));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.url.uri();
-        *request.headers_mut() = delivery.headers.clone();
+        *request.headers_mut() = (delivery.headers)().map_err(Fault::Failed)?;
         self.url.add_headers(request.headers_mut());
         // hyper omits the length of an empty body, which some servers refuse.
         request.headers_mut().insert(hyper::header::CONTENT_LENGTH, delivery.body.len().into());
@@ -123,7 +124,7 @@ impl Application {
         monitoring::on_handler_ended(result.is_err(), self.timeout);
         result.unwrap_or_else(|_| {
             self.timeouts.lock().unwrap_or_else(PoisonError::into_inner).record("requests were aborted", self.timeout);
-            Err(Fault::Timeout(format!("no complete response after {} s", self.timeout.as_secs_f64())))
+            Err(Fault::Failed(format!("no complete response after {} s", self.timeout.as_secs_f64())))
         })
     }
 

@@ -151,7 +151,7 @@ impl Drop for Progress {
 /// Escapes all control characters, including newlines, so that untrusted text stays on one line and cannot control the
 /// terminal.
 pub(crate) fn one_line(text: &str) -> String {
-    text.chars().fold(String::new(), |mut line, c| {
+    text.chars().fold(String::with_capacity(text.len()), |mut line, c| {
         terminal::push_escaped(&mut line, c);
         line
     })

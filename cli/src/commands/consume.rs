@@ -1,5 +1,6 @@
 //! `flota consume`: prints the messages of a topic, or runs a handler for each.
 
+mod acks;
 mod handler;
 mod topics;
 mod worker;

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::acks::Acks;
 use super::handler::{Handled, Handler};
 use super::topics::Topics;
 use super::{Consumer, Line};
@@ -35,7 +36,8 @@ const OUTAGE_GRACE: Duration = Duration::from_secs(3_600);
 pub(super) struct Worker<'a> {
     args: &'a ConsumeArgs,
     shared: Arc<Shared>,
-    tasks: JoinSet<Settled>,
+    tasks: JoinSet<Finished>,
+    acks: Acks,
     /// The subscriptions that are closing.
     leaving: JoinSet<()>,
 }
@@ -44,7 +46,7 @@ impl<'a> Worker<'a> {
     pub(super) fn new(args: &'a ConsumeArgs, handler: Handler) -> Self {
         let &ConsumeArgs { max_deliveries, json, .. } = args;
         let shared = Arc::new(Shared { handler, max_deliveries, json, kill: watch::Sender::new(false) });
-        Self { args, shared, tasks: JoinSet::new(), leaving: JoinSet::new() }
+        Self { args, shared, tasks: JoinSet::new(), acks: Acks::new(), leaving: JoinSet::new() }
     }
 
     pub(super) async fn run(mut self, fleet: &Fleet, mut consumer: Consumer, signals: &mut Signals) -> Outcome {
@@ -62,15 +64,16 @@ impl<'a> Worker<'a> {
         while wanted > 0 || !self.tasks.is_empty() {
             let (is_member, is_busy) = (consumer.jobs.is_some(), !self.tasks.is_empty());
             let room = is_member && wanted > 0 && self.tasks.len() < self.args.concurrency as usize;
-            let idle = self.args.idle.filter(|_| !is_busy);
+            let (idle, has_acks) = (self.args.idle.filter(|_| !is_busy), !self.acks.is_empty());
             tokio::select! {
                 biased;
                 end = signals.next() => return Ok(end),
                 () = handler.until_down(), if is_member && is_busy => {
                     self.leave(consumer, self.args.handler_timeout.saturating_add(OUTAGE_GRACE));
                 }
-                Some(settled) = self.tasks.join_next() => {
-                    let is_unhandled = record(settled, &mut consumer.receipts)?;
+                () = self.acks.due(), if has_acks => self.acks.flush(&mut consumer.receipts),
+                Some(finished) = self.tasks.join_next() => {
+                    let is_unhandled = self.record(finished, &mut consumer.receipts)?;
                     wanted = wanted.saturating_add(is_unhandled.into());
                     if self.args.idle.is_some() || self.args.max.is_some() {
                         handler.check_able(patience.unwrap_or(GIVE_UP))?;
@@ -95,6 +98,8 @@ impl<'a> Worker<'a> {
                     let broker = consumer.addresses.of_broker(job.broker());
                     self.tasks.spawn(Arc::clone(&shared).handle(job, broker));
                 }
+                // The next message may depend on the acknowledgements, for credit or for its turn in an order.
+                () = std::future::ready(()), if has_acks && room => self.acks.flush(&mut consumer.receipts),
             }
         }
         Ok(End::Done)
@@ -110,7 +115,10 @@ impl<'a> Worker<'a> {
         while !self.tasks.is_empty() {
             let killed = *self.shared.kill.borrow();
             tokio::select! {
-                Some(settled) = self.tasks.join_next() => result = result.and(record(settled, &mut receipts).map(drop)),
+                Some(finished) = self.tasks.join_next() => {
+                    result = result.and(self.record(finished, &mut receipts).map(drop));
+                    self.acks.flush(&mut receipts);
+                }
                 () = signals.next_deliberate() => {
                     end = End::Interrupted;
                     self.shared.kill.send_replace(true);
@@ -129,9 +137,21 @@ impl<'a> Worker<'a> {
 
     /// Starts to close the subscriptions. Running handlers can still settle their messages within `grace`.
     fn leave(&mut self, consumer: &mut Consumer, grace: Duration) {
+        self.acks.flush(&mut consumer.receipts);
         if let Some(jobs) = consumer.jobs.take() {
             self.leaving.spawn(jobs.close(grace));
         }
+    }
+
+    /// Returns whether the handler could not run.
+    fn record(&mut self, finished: Result<Finished, JoinError>, receipts: &mut Receipts) -> Result<bool, Failure> {
+        let Finished { broker, id, state, is_unhandled, result } =
+            finished.map_err(|error| Failure::new("internal", error.to_string()))?;
+        match state {
+            State::Done(job) => self.acks.push(job, broker, id),
+            State::Settled(receipt, last_failure) => receipts.track_failure(broker, id, receipt, last_failure),
+        }
+        result.map(|()| is_unhandled)
     }
 }
 
@@ -145,14 +165,6 @@ async fn left(leaving: &mut JoinSet<()>) {
     while leaving.join_next().await.is_some() {}
 }
 
-/// Returns whether the handler could not run.
-fn record(settled: Result<Settled, JoinError>, receipts: &mut Receipts) -> Result<bool, Failure> {
-    let Settled { broker, id, receipt, last_failure, is_unhandled, result } =
-        settled.map_err(|error| Failure::new("internal", error.to_string()))?;
-    receipts.track_failure(broker, id, receipt, last_failure);
-    result.map(|()| is_unhandled)
-}
-
 /// The state that the tasks of all messages share.
 struct Shared {
     handler: Handler,
@@ -162,12 +174,17 @@ struct Shared {
     kill: watch::Sender<bool>,
 }
 
-/// A settled message.
-struct Settled {
+enum State {
+    /// The application has handled the message, and its acknowledgement may wait for others.
+    Done(Job),
+    Settled(Receipt, Option<LastFailure>),
+}
+
+/// A message whose handler has ended.
+struct Finished {
     broker: String,
     id: String,
-    receipt: Receipt,
-    last_failure: Option<LastFailure>,
+    state: State,
     /// The handler could not run, so the message does not count towards `--max`.
     is_unhandled: bool,
     /// An error stops the worker.
@@ -175,7 +192,7 @@ struct Settled {
 }
 
 impl Shared {
-    async fn handle(self: Arc<Self>, job: Job, broker: String) -> Settled {
+    async fn handle(self: Arc<Self>, job: Job, broker: String) -> Finished {
         let mut verdict = Verdict::Unfinished;
         let run = async {
             let Handled { verdict: given, exit, status } = self.handler.run(&job, &broker).await?;
@@ -197,16 +214,16 @@ impl Shared {
         // Other programs may write entries without an id.
         let id = if job.id().is_empty() { format!("entry {}", job.entry()) } else { output::one_line(job.id()) };
         let is_unhandled = verdict.is_unhandled();
-        let (receipt, last_failure) = self.settle(job, &id, verdict);
-        Settled { broker, id, receipt, last_failure, is_unhandled, result }
+        Finished { broker, state: self.settle(job, &id, verdict), id, is_unhandled, result }
     }
 
-    fn settle(&self, job: Job, id: &str, verdict: Verdict) -> (Receipt, Option<LastFailure>) {
+    fn settle(&self, job: Job, id: &str, verdict: Verdict) -> State {
         let see = || match job.id() {
             "" => suggest::command("dlq list", &[job.topic()]),
             id => suggest::command("dlq show", &[job.topic(), id]),
         };
         let receipt = match verdict {
+            Verdict::Done if matches!(self.handler, Handler::Post(_)) => return State::Done(job),
             Verdict::Done => job.done(),
             Verdict::Snooze(after) => {
                 tracing::info!("{id} is snoozed for {}", humantime::format_duration(after));
@@ -221,7 +238,7 @@ impl Shared {
                 if job.attempt() >= limit {
                     let deliveries = if limit == 1 { "delivery" } else { "deliveries" };
                     let if_dead = format!("{id} is a dead letter after {limit} {deliveries}: {reason}; see {}", see());
-                    return (job.retry(reason), Some(LastFailure { if_dead, if_retried }));
+                    return State::Settled(job.retry(reason), Some(LastFailure { if_dead, if_retried }));
                 }
                 tracing::warn!(code = "handler_failed", "{if_retried}");
                 job.retry(reason)
@@ -237,6 +254,6 @@ impl Shared {
                 job.release()
             }
         };
-        (receipt, None)
+        State::Settled(receipt, None)
     }
 }

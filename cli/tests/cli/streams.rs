@@ -71,7 +71,7 @@ fn retries_dead_letters_and_replays_keep_the_body_and_leave_the_stream_alone() {
     assert_eq!((bodies(&failed), &failed[1]["attempt"]), (vec![body.clone(); 2], &json!(2)));
     // Commands take the key itself after `@` too.
     let dead = flota(&[&server], &["dlq", "list", &format!("@{KEY}"), "--json"]).succeeded().json();
-    assert_eq!(bodies(&dead), [body.clone()]);
+    assert_eq!(bodies(&dead), std::slice::from_ref(&body));
     flota(&[&server], &["dlq", "replay", TOPIC, "--all"]).succeeded();
     assert_eq!(bodies(&consume(&[&server], 1, &[])), [body]);
     assert_eq!(server.count(&["XLEN", KEY]), 1);
@@ -111,7 +111,7 @@ fn a_drain_waits_for_the_entries_of_a_broker_that_no_consumer_has_met() {
     assert_eq!((known.count(&["XLEN", KEY]), new.count(&["XLEN", KEY])), (1, 1));
 
     // The dead letter is moved, and an entry after the mark shows a producer that ignores the drain.
-    assert_eq!(bodies(&consume(&fleet, 1, &["--exec", "false", "--max-deliveries", "1"])), [body.clone()]);
+    assert_eq!(bodies(&consume(&fleet, 1, &["--exec", "false", "--max-deliveries", "1"])), std::slice::from_ref(&body));
     add(&new, 2);
     consume(&fleet, 1, &[]);
     let drain = with(&fleet, &["drain", &address, "--move"], Running::start);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use flota_core::driver::app::{Client, Command, Job, Reject};
+use flota_core::driver::app::{Client, Command, HandlerResult, Job, Reject};
 use flota_sim::apps::{Apps, Env, check};
 use tokio::time::sleep;
 
@@ -21,10 +21,11 @@ fn adopting(seed: u64) -> Apps {
             sleep(SECOND / 4).await;
             let number: u32 = job.text()?.trim_start_matches(r#"{"payload":""#).trim_end_matches(r#""}"#).parse()?;
             match number % 10 {
-                0 => Err(Reject(number.to_string()).into()),
-                5 if job.attempt() == 1 => Err("try again".into()),
-                _ => Ok::<_, Box<dyn std::error::Error + Send + Sync>>(log.add(number)),
+                0 => return Err(Reject(number.to_string()).into()),
+                5 if job.attempt() == 1 => return Err("try again".into()),
+                _ => log.add(number),
             }
+            HandlerResult::Ok(())
         };
         client.stream(KEY).group("workers").concurrency(1).run(&handle).await
     };

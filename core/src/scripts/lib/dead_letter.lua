@@ -1,5 +1,5 @@
--- The fields of the dead letter for the entry `id`, whose fields are `fields`. `dlq` is the key of the dead letters, and
--- the other arguments are the texts of the `dead-` fields. Needs lib/fold.lua.
+-- The fields of the dead letter for the entry `id`, whose fields are `fields`. `dlq` is the key of the dead letters,
+-- and the other arguments are the texts of the `dead-` fields. Needs lib/fold.lua.
 local function dead_letter(dlq, id, fields, group, partition, reason, attempts, deliveries)
   local origin, letter, has = id, {}, {}
   local function add(name, value) letter[#letter + 1] = name; letter[#letter + 1] = value end

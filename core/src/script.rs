@@ -231,7 +231,7 @@ impl Script {
             Self::CallRecover => "b6fa0f9ca844287ae2c38983ead849e73c1abeb9",
             Self::CallTake => "3dd098331d2a09c7f68f972d6e85f32aad01d75f",
             Self::Cancel => "4624270bf163e7f94508de537cfda8d8ea756e88",
-            Self::Claim => "56f5455f34bf26f37786ceb8b498b4b83d8e451d",
+            Self::Claim => "6abdd38f1459f0f1efad18bb4d64f64de868c6ad",
             Self::Dead => "b269d1b6e117a545c5ffcaa8e03329d503b6d1c5",
             Self::Due => "fbeacfaeb38492a3c233b329b74928fcfa53fd7b",
             Self::Ensure => "8d113ec776a767d281b3a8d2304610b9eb81e48d",

@@ -13,9 +13,14 @@ local list = (from == '' or from == '@none') and redis.call('XPENDING', KEYS[1],
 local cursor = #list == page and '(' .. list[page][1] or ''
 local got, dead, lost, room, ordered = {}, {}, {}, tonumber(ARGV[11]), ARGV[12] == '1'
 local bytes, stamp = 0, stamper(KEYS[2], 'dead-ms')
+local is_adopted = not string.find(KEYS[1], 'stream:topic:', 1, true)
+local FLOTA_NAME = '%.' .. string.rep('%x', 16) .. '%.%d+$'
 for i, p in ipairs(list) do
   if bytes > 8388608 then cursor = '(' .. list[i - 1][1]; break end    -- keeps the reply within the client's limits
   local id, n = p[1], math.min(p[4], 2147483647)                       -- XNACK FATAL sets the largest count
+  if is_adopted and not string.find(p[2], '^@') and not string.find(p[2], FLOTA_NAME) then
+    n = math.min(n, tonumber(ARGV[9]) - 1)                             -- another program's deliveries leave one attempt
+  end
   if not hand[id] and math.max(p[3], 0) >= tonumber(ARGV[6]) and (from ~= '@none' or p[2] == '') then
     local e = redis.call('XRANGE', KEYS[1], id, id)[1]
     for k = 1, e and #e[2] or 0 do bytes = bytes + #e[2][k] + 32 end

@@ -43,6 +43,7 @@ fn a_group_is_taken_over_beside_its_old_worker() {
     server.ask(&["XGROUP", "CREATE", KEY, "workers", "0"]);
     server.ask(&["XREADGROUP", "GROUP", "workers", "old", "COUNT", "3", "STREAMS", KEY, ">"]);
     server.ask(&["XACK", KEY, "workers", &ids[0]]);
+    server.ask(&["XCLAIM", KEY, "workers", "old", "0", &ids[1], "RETRYCOUNT", "50"]);
     // The old worker is alive, but will never acknowledge its two entries.
     let read_own = || drop(server.ask(&["XREADGROUP", "GROUP", "workers", "old", "STREAMS", KEY, "9999999999999-0"]));
     let got = std::thread::scope(|scope| {
@@ -118,6 +119,31 @@ fn a_drain_waits_for_the_entries_of_a_broker_that_no_consumer_has_met() {
     drain.until_said("still adds entries");
     drain.ended_after(std::time::Duration::from_secs(20)).succeeded();
     assert_eq!(bodies(&flota(&[&known], &["dlq", "list", TOPIC, "--json"]).succeeded().json()), [body]);
+}
+
+#[test]
+fn a_group_with_a_running_old_worker_is_in_use() {
+    require_redis!();
+    let server = Redis::start();
+    add(&server, 0);
+    server.ask(&["XGROUP", "CREATE", KEY, "audit", "0"]);
+    server.ask(&["XREADGROUP", "GROUP", "audit", "old", "STREAMS", KEY, ">"]);
+    let refused = flota(&[&server], &["groups", "delete", TOPIC, "audit", "--yes"]);
+    assert!(refused.code() == 1 && refused.err.contains("--force"), "{refused:?}");
+    assert!(!flota(&[&server], &["groups", TOPIC]).succeeded().text().contains("disconnected"));
+}
+
+#[test]
+fn a_user_who_may_not_read_the_stream_gets_the_other_topics_and_a_warning() {
+    require_redis!();
+    let server = Redis::start();
+    add(&server, 0);
+    consume(&[&server], 1, &[]);
+    flota(&[&server], &["send", "t", "x"]).succeeded();
+    server.ask(&["ACL", "SETUSER", "ops", "on", ">secret", "~shop:*", "+@all"]);
+    let url = format!("redis://ops:secret@{}", server.address());
+    let listed = run(&["topics", "--json", "--namespace", "shop", "--broker", &url], b"").succeeded();
+    assert!(listed.json().len() == 1 && listed.err.contains("stream_forbidden"), "{listed:?}");
 }
 
 #[test]

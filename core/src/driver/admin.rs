@@ -2,6 +2,7 @@
 //!
 //! Every call gets its brokers from `scope`. Brokers are queried concurrently. Snapshots pipeline their commands.
 
+mod adopted;
 mod coverage;
 mod dead;
 mod doctor;
@@ -136,6 +137,10 @@ impl Admin {
         let mut found: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
         for (name, partition) in keys.iter().filter_map(|key| key::parse_partition(key)) {
             found.entry(name.into()).or_default().insert(partition);
+        }
+        if topic.is_none() {
+            let forbidden = broker.forbidden_streams(&keys).await?;
+            found.retain(|name, _| !forbidden.contains(name));
         }
         for name in broker.topics_with_scheduled(topic).await? {
             found.entry(name).or_default();

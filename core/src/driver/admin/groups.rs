@@ -10,6 +10,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::adopted::is_other_worker;
 use super::parse::{self, Group, pairs};
 use super::{Access, Admin, Broker, PAGE, Scope, check, words};
 use crate::command::{Arg, By, Command, Eval};
@@ -259,13 +260,19 @@ impl Admin {
         group: Option<&str>,
         force: bool,
     ) -> Result<(), Error> {
+        const LATELY_MS: u64 = 60_000;
         if force {
             return Ok(());
         }
         let readers = |broker: Broker| async move {
             match broker.readers(topic).await? {
+                Some(readers) if key::is_adopted(topic) => {
+                    let others = self.consumers_where(&broker, topic, |name, idle| is_other_worker(topic, name, idle));
+                    Ok([readers, others.await?].concat())
+                }
                 Some(readers) => Ok(readers),
-                None => self.lately_there(&broker, topic).await,
+                // The broker denies `CLIENT LIST`.
+                None => self.consumers_where(&broker, topic, |_, idle_ms| idle_ms < LATELY_MS).await,
             }
         };
         let readers = scope.each(readers).await?.into_iter().flatten();
@@ -276,14 +283,18 @@ impl Admin {
         Err(Error::InUse(Box::new(InUse { topic: topic.into(), consumers: consumers.into_iter().collect() })))
     }
 
-    /// The consumers that were active in the last minute. A fallback for brokers that deny `CLIENT LIST`.
-    async fn lately_there(&self, broker: &Broker, topic: &str) -> Result<Vec<(String, String)>, Error> {
-        const LATELY_MS: u64 = 60_000;
+    /// The group and name of each consumer that `is_wanted` accepts by its name and idle time in milliseconds.
+    async fn consumers_where(
+        &self,
+        broker: &Broker,
+        topic: &str,
+        is_wanted: impl Fn(&str, u64) -> bool,
+    ) -> Result<Vec<(String, String)>, Error> {
         let mut found = Vec::new();
         for partition in self.partitions(broker, Some(topic)).await?.remove(topic).unwrap_or_default() {
             for group in broker.groups(topic, partition).await? {
                 let holders = broker.consumers(&key::partition(topic, partition), &group.name).await?;
-                let there = holders.into_iter().filter(|(_, _, idle_ms)| *idle_ms < LATELY_MS);
+                let there = holders.into_iter().filter(|(name, _, idle_ms)| is_wanted(name, *idle_ms));
                 found.extend(there.map(|(name, ..)| (group.name.clone(), name)));
             }
         }

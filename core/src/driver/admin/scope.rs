@@ -41,6 +41,8 @@ pub(in crate::driver) struct Shared {
     pub(super) has_awaited_roster: AtomicBool,
     /// Brokers whose current outage has been reported, so that polling does not repeat the warning.
     reported: Mutex<BTreeSet<BrokerId>>,
+    /// The markers of the adopted streams whose refusal has been reported.
+    pub(super) forbidden_streams: Mutex<BTreeSet<String>>,
 }
 
 impl Shared {
@@ -49,10 +51,21 @@ impl Shared {
         let namespace = options.settings().namespace.as_deref().map(|name| name.trim_end_matches(':').into());
         let (send_init, connect) = (config.timing.send_init, config.timing.connect);
         let (user, certificates) = (super::doctor::configured_user(options), Arc::new(Certificates::new()));
-        let reported = Mutex::new(BTreeSet::new());
+        let (reported, forbidden_streams) = (Mutex::new(BTreeSet::new()), Mutex::new(BTreeSet::new()));
         let mutant = Mutant::ALL.iter().copied().find(|mutant| config.is_mutant(*mutant));
         let (options, has_awaited_roster) = (options.clone(), AtomicBool::new(false));
-        Self { send_init, connect, namespace, user, certificates, mutant, options, has_awaited_roster, reported }
+        Self {
+            send_init,
+            connect,
+            namespace,
+            user,
+            certificates,
+            mutant,
+            options,
+            has_awaited_roster,
+            reported,
+            forbidden_streams,
+        }
     }
 
     pub(in crate::driver) fn certificates(&self) -> Arc<Certificates> {

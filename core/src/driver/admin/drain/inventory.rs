@@ -54,6 +54,8 @@ impl Inventory {
     pub(super) async fn take(broker: &Broker, prefixes: &[String], now_ms: u64) -> Result<Self, Error> {
         let (mut sets, scans) = broker.scan("*", "zset").await?;
         let streams = broker.keys("stream:topic:*", "stream").await?;
+        // This names the key that would make the next step fail.
+        broker.forbidden_streams(&streams).await?;
         let mut topics = topics(broker, &streams, &sets).await?;
         // The server lists the connection of a consumer whose machine has vanished until its keepalive fails.
         let mut connections = broker.connections().await?;

@@ -76,6 +76,8 @@ impl TopicKeys {
                 topics.entry(topic.into()).or_insert_with(scanned);
             }
         }
+        let forbidden = broker.forbidden_streams(streams).await?;
+        topics.retain(|name, _| !forbidden.contains(name));
         let prefix = key::delay_index("");
         for index in broker.keys(key::delay_index("*").as_str(), "zset").await? {
             // Bucket keys share the prefix, but their remainder contains a colon and so is not a valid name.

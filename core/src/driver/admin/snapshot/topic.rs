@@ -8,6 +8,7 @@ use super::inventory::TopicKeys;
 use super::model::{PartitionGroupSnapshot, PartitionSnapshot, ShardSnapshot, TopicKind};
 use super::reader::Reader;
 use super::shard::{Shard, Waiting};
+use crate::driver::admin::adopted::is_other_worker;
 use crate::driver::admin::paging::Lag;
 use crate::driver::admin::parse::{self, Group};
 use crate::driver::admin::pipeline::try_all;
@@ -251,7 +252,8 @@ impl<'a> TopicReader<'a> {
         }
         if group.consumers > 0 && !self.counts_only {
             for (name, pending, idle_ms) in self.broker.consumers(&stream.key, &group.name).await? {
-                reading.consumers.push(ConsumerStatus { name, connected: 0, pending, idle_ms: Some(idle_ms) });
+                let connected = is_other_worker(self.topic, &name, idle_ms).into();
+                reading.consumers.push(ConsumerStatus { name, connected, pending, idle_ms: Some(idle_ms) });
             }
         }
         let figures = &mut reading.figures;

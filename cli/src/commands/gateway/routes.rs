@@ -5,7 +5,7 @@ use bytes::Bytes;
 use flota_tokio::Client;
 use futures_util::future::join_all;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, EXPECT, HeaderMap, HeaderValue, RETRY_AFTER};
+use hyper::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE, EXPECT, HeaderMap, HeaderValue, RETRY_AFTER};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use percent_encoding::percent_decode_str;
@@ -83,6 +83,7 @@ impl Routes {
             }
             (Some(Route::Post { kind, name, is_batch }), &Method::POST) => {
                 let share = allowed.and_then(|()| self.budget.admit())?;
+                check_nothing_is_dropped(head)?;
                 let body = body::read(incoming, self.max_body, &share).await?;
                 let name = percent_decode_str(name).decode_utf8_lossy();
                 if is_batch {
@@ -176,6 +177,19 @@ impl<'a> Route<'a> {
             _ => None,
         }
     }
+}
+
+/// Refuses the parts of a request that a message has no place for.
+fn check_nothing_is_dropped(head: &Parts) -> Result<(), Refusal> {
+    if head.uri.query().is_some_and(|query| !query.is_empty()) {
+        return Err(Refusal::bad_request("a query is not supported; use headers such as Flota-Key and Flota-Delay"));
+    }
+    if head.headers.get_all(CONTENT_ENCODING).iter().any(|value| !value.as_bytes().eq_ignore_ascii_case(b"identity")) {
+        let message =
+            "Content-Encoding is not supported; to store a compressed body, use Flota-Header-Content-Encoding";
+        return Err(Refusal::bad_request(message));
+    }
+    Ok(())
 }
 
 fn json(status: StatusCode, body: Bytes) -> Response {

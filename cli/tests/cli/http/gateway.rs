@@ -88,6 +88,8 @@ fn options_apply_and_bad_input_stores_nothing() {
     for (path, header) in [
         ("/topics/a:b", "A: b"),
         ("/topics/t", "Flota-Delay: soon"),
+        ("/topics/t?delay=1h", "A: b"),
+        ("/topics/t", "Content-Encoding: gzip"),
         ("/topics/t", "Flota-Dealy: 1s"),
         ("/topics/t", "Flota-Key: a\r\nFlota-Key: b"),
         ("/topics/t", "Flota-Header-: x"),

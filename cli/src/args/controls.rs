@@ -9,7 +9,7 @@ use flota_core::topic::MessageId;
 use super::examples;
 use super::fleet::FleetArgs;
 use super::metrics::MetricsArgs;
-use super::values::{count, name, positive_seconds, rate, seconds};
+use super::values::{count, name, positive_seconds, rate, seconds, topic};
 
 /// The limit that `consume` shares with other workers.
 #[derive(Debug, Args)]
@@ -114,7 +114,7 @@ impl JobCommand {
 #[derive(Debug, Args)]
 pub(crate) struct JobIdArgs {
     /// The topic name
-    #[arg(value_parser = name)]
+    #[arg(value_parser = topic)]
     pub(crate) topic: String,
     /// The message id, as shown by `flota send --print-ids` or `flota jobs`
     #[arg(value_parser = message_id)]

@@ -33,7 +33,11 @@ pub(crate) async fn run(args: &DrainArgs) -> Outcome {
         fleet.wait_for_all().await?;
         let admin = fleet.client.admin();
         let address = &args.address;
-        let fail = |why| Failure::new("drain", format!("cannot drain {address}: {why}"));
+        let fail = |why| match why {
+            // Its text has the prefix already.
+            Error::LastBroker(_) => Failure::new("drain", why.to_string()),
+            _ => Failure::new("drain", format!("cannot drain {address}: {why}")),
+        };
         if args.cancel {
             let was = admin.cancel_drain(address).await.map_err(fail)?;
             fleet.client.close(CLOSE).await?;
@@ -296,7 +300,7 @@ fn stuck(args: &DrainArgs, address: &Endpoint, now: &Drained, is_capped: bool) -
     );
     if now.left.iter().all(is_adopted) {
         return failure.hint(
-            "start workers for these groups, or delete the unused groups; --cancel returns the broker to service",
+            "start workers for these groups, or remove unused ones with XGROUP DESTROY; --cancel returns the broker to service",
         );
     }
     failure.hint("start consumers for these messages, or run the command again with --move; --cancel returns the broker to service")

@@ -230,6 +230,9 @@ async fn change(marked: &mut PartialAdmin, command: &GroupsCommand) -> Result<()
         GroupsCommand::Pause(_) => {
             let was_changed = admin.pause_group(topic, group).await;
             let was_changed = was_changed.map_err(|why| refused(&format!("pause group {group}"), &why))?;
+            if flota_core::key::adopted_stream(topic).is_some() {
+                tracing::warn!("a pause stops only Flota's consumers, and not the other workers of the stream");
+            }
             let outcome = if was_changed {
                 "is paused; its consumers stop fetching within about 6 seconds"
             } else {

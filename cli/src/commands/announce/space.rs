@@ -94,7 +94,12 @@ async fn log_warnings(mut diagnostics: Diagnostics) {
     while let Some(diagnostic) = diagnostics.next().await {
         let is_ours = matches!(
             diagnostic.code(),
-            "drain_target_failed" | "drain_message_refused" | "drain_peer_missed" | "drain_two_primaries"
+            "drain_target_failed"
+                | "drain_message_refused"
+                | "drain_peer_missed"
+                | "drain_two_primaries"
+                | "drain_stream_written"
+                | "stream_forbidden"
         );
         if is_ours && logged.insert(diagnostic.message().to_string()) {
             let remedy = diagnostic.remedy().map(|remedy| format!("; {remedy}")).unwrap_or_default();

@@ -81,7 +81,9 @@ async fn remove(marked: &mut PartialAdmin, args: &DeleteArgs) -> Result<(), Fail
 
 /// The end of a sentence about the deletion of an adopted stream's topic.
 fn kept(topic: &str) -> String {
-    adopted_stream(topic).map_or(String::new(), |key| format!("; the stream {key:?} keeps its entries and groups"))
+    adopted_stream(topic).map_or(String::new(), |key| {
+        format!("; the stream {key:?} keeps its entries and groups, but drains no longer wait for it")
+    })
 }
 
 async fn dry_run(marked: &mut PartialAdmin, args: &DeleteArgs) -> Result<(), Failure> {

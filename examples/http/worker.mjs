@@ -12,7 +12,7 @@ const GATEWAY = process.env.GATEWAY_URL ?? 'http://127.0.0.1:8640';
 
 /**
  * Returns the verdict: 204 acknowledges the message, 422 dead-letters it, and 503 postpones it.
- * @param {string} id the message id, which is the same in every attempt
+ * @param {string} id the message id, which is the same in every attempt, or empty for an entry of another program
  * @param {string} body
  * @returns {Promise<number>}
  */
@@ -28,7 +28,7 @@ async function bill(id, body) {
     const response = await fetch(`${GATEWAY}/topics/invoices`, {
       method: 'POST',
       // A repeated order yields an invoice with the same id, which consumers with --dedupe skip.
-      headers: { 'Content-Type': 'application/json', 'Flota-Unique': id },
+      headers: { 'Content-Type': 'application/json', ...(id && { 'Flota-Unique': id }) },
       body: JSON.stringify({ order }),
       signal: AbortSignal.timeout(20_000),
     });

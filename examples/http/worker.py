@@ -25,7 +25,8 @@ def bill(message_id: str, body: bytes) -> int:
     except (ValueError, KeyError, TypeError):
         return 422
     # A repeated order yields an invoice with the same id, which consumers with --dedupe skip.
-    headers = {"Content-Type": "application/json", "Flota-Unique": message_id}
+    # An entry of another program may have no id.
+    headers = {"Content-Type": "application/json"} | ({"Flota-Unique": message_id} if message_id else {})
     try:
         with closing(HTTPConnection(GATEWAY, timeout=20)) as gateway:
             gateway.request("POST", "/topics/invoices", json.dumps({"order": order}), headers)

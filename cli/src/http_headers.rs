@@ -63,7 +63,7 @@ pub(crate) fn write<'a>(
     http.try_entry(CONTENT_TYPE).map_err(|_| too_large())?.or_try_insert(BINARY).map(drop).map_err(|_| too_large())
 }
 
-/// Like [`write`], for the text headers and the separate content type of a call.
+/// Like [`write()`], for the text headers and the separate content type of a call.
 pub(crate) fn write_call<'a>(
     http: &mut HeaderMap,
     content_type: Option<&'a str>,
@@ -73,7 +73,7 @@ pub(crate) fn write_call<'a>(
     write(http, all.map(|(name, value)| (name, value.as_bytes())))
 }
 
-/// The reverse of [`write`]. An invalid trace context is ignored, as its standard requires.
+/// The reverse of [`write()`]. An invalid trace context is ignored, as its standard requires.
 pub(crate) fn read(http: &HeaderMap) -> Result<Vec<(String, Bytes)>, String> {
     let has_trace = http.get(TRACEPARENT).is_some_and(|parent| is_traceparent(parent.as_bytes()));
     let standard = [CONTENT_TYPE, TRACEPARENT, TRACESTATE].into_iter().take(if has_trace { 3 } else { 1 });

@@ -46,15 +46,10 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
     /// Tries to remove each fault while the others move to the next broker. A fault may be needed only because it
     /// changes which broker gets a message.
     pub(super) fn fewer_faults_elsewhere(&mut self) {
-        let brokers = self.best.brokers.len() as u32;
-        let next = |broker: &mut u32| *broker = (*broker + 1) % brokers.max(1);
         for gone in (0..self.best.faults.len()).rev() {
             self.attempt(|plan| {
                 plan.faults.remove(gone);
-                plan.faults.iter_mut().for_each(|fault| match &mut fault.what {
-                    Trouble::Partition { brokers, .. } => brokers.iter_mut().for_each(next),
-                    other => other.broker_mut().into_iter().for_each(next),
-                });
+                move_faults_to_next_broker(plan);
             });
         }
     }
@@ -68,6 +63,15 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         }
         for service in (0..self.best.services.len() as u32).rev() {
             if self.attempt(|plan| without_service(plan, service)) {
+                continue;
+            }
+            // The number of services affects which broker gets a message.
+            let is_removed = self.best.services.len() > 1
+                && self.attempt(|plan| {
+                    without_service(plan, service);
+                    move_faults_to_next_broker(plan);
+                });
+            if is_removed {
                 continue;
             }
             // Try again with its messages sent by another service.
@@ -130,4 +134,13 @@ fn moves_up(host: &mut u32, gone: u32) -> bool {
         return true;
     }
     *host < gone
+}
+
+fn move_faults_to_next_broker(plan: &mut Plan) {
+    let brokers = plan.brokers.len() as u32;
+    let next = |broker: &mut u32| *broker = (*broker + 1) % brokers.max(1);
+    plan.faults.iter_mut().for_each(|fault| match &mut fault.what {
+        Trouble::Partition { brokers, .. } => brokers.iter_mut().for_each(next),
+        other => other.broker_mut().into_iter().for_each(next),
+    });
 }

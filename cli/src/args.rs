@@ -7,6 +7,7 @@ mod broadcast;
 mod brokers;
 mod controls;
 mod dash;
+pub(crate) mod demo;
 mod dlq;
 mod doctor;
 mod drain_on_stop;
@@ -53,7 +54,6 @@ pub(crate) use self::scheduled::{ScheduledArgs, ScheduledCancelArgs, ScheduledCo
 pub(crate) use self::services::{CallArgs, ServeArgs};
 pub(crate) use self::topics::{DeleteArgs, GrowArgs, RetainArgs, TopicArgs, TopicCommand, TopicsArgs};
 pub(crate) use self::values::count;
-use crate::commands::demo;
 
 /// Use a fleet of plain Redis or Valkey servers as one message layer
 ///

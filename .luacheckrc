@@ -13,4 +13,4 @@ codes = true
 -- The scripts that follow a library file use its names.
 files['core/src/scripts/lib'] = { ignore = { '211' } }
 -- The model broker sets up the environment of scripts, with all of Lua.
-files['sim'] = { std = '+lua51' }
+files['model'] = { std = '+lua51' }

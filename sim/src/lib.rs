@@ -42,12 +42,9 @@
 
 #[cfg(feature = "apps")]
 pub mod apps;
-pub mod broker;
 pub mod clock;
 mod dense;
 pub mod draw;
-#[cfg(feature = "embedded")]
-pub mod embedded;
 pub mod fidelity;
 mod fleeting;
 pub mod invariants;
@@ -64,9 +61,11 @@ pub mod seen;
 pub mod shrink;
 pub mod sim;
 pub mod trial;
-pub mod wire;
 pub mod world;
 
+#[cfg(feature = "embedded")]
+pub use flota_model::embedded;
+pub use flota_model::{broker, wire};
 pub use plan::Plan;
 pub use report::Report;
 pub use sim::{Job, Run, Sim, Verdict};

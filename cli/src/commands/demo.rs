@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flota_sim::embedded::{Fsync, Options};
+use flota_model::embedded::{Fsync, Options};
 use flota_tokio::connect_with;
 use serde::Serialize;
 use tokio::sync::Notify;

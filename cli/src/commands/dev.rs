@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use flota_core::announce::Transport;
 use flota_core::config::Announce;
-use flota_sim::embedded::{Embedded, Options};
+use flota_model::embedded::{Embedded, Options};
 use flota_tokio::Client;
 use serde::Serialize;
 

@@ -40,7 +40,7 @@ fn published_crates() -> Vec<PathBuf> {
         fs::read_to_string(folder.join("Cargo.toml")).is_ok_and(|manifest| !manifest.contains("publish = false"))
     };
     let crates: Vec<PathBuf> = entries(&workspace).into_iter().filter(is_published).collect();
-    assert_eq!(crates.len(), 6, "{crates:?}");
+    assert_eq!(crates.len(), 7, "{crates:?}");
     crates
 }
 

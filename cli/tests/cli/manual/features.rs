@@ -13,6 +13,7 @@ fn each_feature_table_lists_the_features_of_its_crate() {
             &["runtime-async-std/README.md", "runtime-async-std/src/lib.rs", "docs/configuration.md"],
         ),
         ("runtime-tokio", &["runtime-tokio/README.md", "runtime-tokio/src/lib.rs", "docs/configuration.md"]),
+        ("model", &["model/README.md", "model/src/lib.rs"]),
         ("sim", &["sim/README.md", "sim/src/lib.rs"]),
     ] {
         let manifest = read(&format!("{folder}/Cargo.toml"));

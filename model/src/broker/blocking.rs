@@ -43,7 +43,8 @@ impl Broker {
 
     /// Runs a `WAIT` whose outcome the caller knows: the connection gets `reply` after `blocks_us`. The model has no
     /// replicas of its own, so [`execute`](Self::execute) does not know the command.
-    pub(crate) fn wait_for_replicas(
+    #[doc(hidden)]
+    pub fn wait_for_replicas(
         &mut self,
         at: ServerTime,
         client: ClientId,
@@ -66,7 +67,8 @@ impl Broker {
     }
 
     /// A number that increases with every change to the data.
-    pub(crate) fn write_count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn write_count(&self) -> u64 {
         self.db.dirty
     }
 

@@ -472,7 +472,7 @@ fn list_take_stops_at_the_reply_size_limit() {
     assert_eq!(shown(&ask(&mut broker, &["LRANGE", "h1", "0", "-1"])), "['large' '1']");
 }
 
-/// Not a promise: `cargo test --release -p flota-sim -- --ignored --nocapture cost` shows the cost of a small script.
+/// Not a promise: `cargo test --release -p flota-model -- --ignored --nocapture cost` shows the cost of a small script.
 #[test]
 #[ignore = "a measurement"]
 #[allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "measures real time")]

@@ -34,7 +34,7 @@ pub struct OwnedClient {
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let flota = flota_sim::embedded::client().await?;
+/// let flota = flota_model::embedded::client().await?;
 /// let orders = flota.topic("orders");
 /// orders.send("4 apples").await?;
 ///
@@ -110,7 +110,7 @@ impl Fleet {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let flota = flota_sim::embedded::client().await?;
+    /// let flota = flota_model::embedded::client().await?;
     /// let orders = flota.topic("orders");
     /// orders.send("4 apples").await?;
     ///

@@ -22,6 +22,8 @@
 //! - In scripts: MessagePack other than strings and arrays of strings, RESP3 replies other than numbers, `#!lua` flags,
 //!   and languages other than Lua. Time stands still during a script, although it advances on servers before 7.2.
 
+// Hidden items serve `flota-sim`, which requires the same version of this crate. They are not part of the API.
+
 mod blocking;
 mod call;
 mod client;
@@ -101,17 +103,18 @@ pub struct Condition {
 
 /// What `INFO` reports about replication. The model does not replicate; its caller does.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReplicationInfo {
+#[doc(hidden)]
+pub struct ReplicationInfo {
     /// `master_replid`.
-    pub(crate) id: u64,
+    pub id: u64,
     /// `master_replid2` and `second_repl_offset`.
-    pub(crate) predecessor: Option<(u64, u64)>,
-    pub(crate) offset: u64,
-    pub(crate) has_backlog: bool,
+    pub predecessor: Option<(u64, u64)>,
+    pub offset: u64,
+    pub has_backlog: bool,
     /// The acknowledged offset of each connected replica.
-    pub(crate) replicas: [Option<u64>; 2],
+    pub replicas: [Option<u64>; 2],
     /// `sync_full`.
-    pub(crate) syncs: u64,
+    pub syncs: u64,
 }
 
 /// One modelled server: its data, connections and script cache.
@@ -236,21 +239,24 @@ impl Broker {
     }
 
     /// The idle time that the `timeout` setting applies to, counted in whole seconds of the clock as a server does.
-    pub(crate) fn idle_seconds(&self, at: ServerTime, client: ClientId) -> u64 {
+    #[doc(hidden)]
+    pub fn idle_seconds(&self, at: ServerTime, client: ClientId) -> u64 {
         let client = self.clients.get(&client).filter(|client| client.blocked.is_none() && client.channels.is_empty());
         let since = client.map_or(at, |client| client.last_seen);
         (at.0 / 1_000_000).saturating_sub(since.0 / 1_000_000)
     }
 
     /// Restarts a connection's idle time, as a reply does.
-    pub(crate) fn touch(&mut self, at: ServerTime, client: ClientId) {
+    #[doc(hidden)]
+    pub fn touch(&mut self, at: ServerTime, client: ClientId) {
         if let Some(client) = self.clients.get_mut(&client) {
             client.last_seen = at;
         }
     }
 
     /// The name that a connection has set.
-    pub(crate) fn client_name(&self, client: ClientId) -> Option<&[u8]> {
+    #[doc(hidden)]
+    pub fn client_name(&self, client: ClientId) -> Option<&[u8]> {
         self.clients.get(&client).map(|client| client.name.as_ref())
     }
 
@@ -272,7 +278,8 @@ impl Broker {
     }
 
     /// `total_commands_processed`, which includes the commands that scripts call.
-    pub(crate) fn commands_processed(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn commands_processed(&self) -> u64 {
         self.commands_processed
     }
 
@@ -315,12 +322,14 @@ impl Broker {
         }
     }
 
-    pub(crate) fn set_replication(&mut self, info: ReplicationInfo) {
+    #[doc(hidden)]
+    pub fn set_replication(&mut self, info: ReplicationInfo) {
         self.replication = Some(info);
     }
 
     /// Deletes all data without recording or logging it. Call it only while no client is connected.
-    pub(crate) fn discard_data(&mut self) {
+    #[doc(hidden)]
+    pub fn discard_data(&mut self) {
         self.db.items.clear();
         self.db.dirty += 1;
     }

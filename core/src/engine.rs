@@ -80,7 +80,7 @@ use crate::reply::Reply;
 use crate::rng::Seed;
 use crate::stats::Stats;
 use crate::time::{Mono, Now};
-use crate::timers::{TimerSlot, Timers};
+use crate::timers::Timers;
 
 /// A number that identifies one run of a process. It is part of connection and consumer names, so choose a random value
 /// at every start: two runs with the same value would be mistaken for one consumer.
@@ -132,8 +132,8 @@ struct Brokers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Life {
     Running,
-    /// Shutting down until this timer fires or all work has finished.
-    Stopping(TimerSlot),
+    /// Shutting down until the time is up or all work has finished.
+    Stopping(shutdown::Shutdown),
     Stopped,
 }
 

@@ -227,6 +227,7 @@ mutants! {
     ConnTimerLeaked, "conn-timer-leaked", [41], "a closed connection leaves its timer behind";
     StopNever, "stop-never", [42], "a shutdown has no deadline and waits for replies that never come";
     StopsAtOnce, "stops-at-once", [42], "a shutdown skips its grace period";
+    StopFailsBacklog, "stop-fails-backlog", [79], "a shutdown fails the sends and calls that wait for a broker at once";
     WaitAfterStop, "wait-after-stop", [42], "a stopped engine still returns a deadline";
     GlobalCounter, "global-counter", [43], "a process-wide counter affects the connect timeout";
     // ---- the driver ----
@@ -373,7 +374,7 @@ mod tests {
     #[test]
     fn every_invariant_has_a_mutant() {
         let proved: BTreeSet<u8> = Mutant::ALL.iter().map(|mutant| mutant.invariants()[0]).collect();
-        let all: BTreeSet<u8> = (1..=78).collect();
+        let all: BTreeSet<u8> = (1..=79).collect();
         assert_eq!(proved, all);
     }
 }

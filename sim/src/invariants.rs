@@ -201,6 +201,7 @@ pub const ALL: &[(u8, &str, &str)] = &[
         "own failures only",
         "a broken worker, a stop or an outage dead-letters no good message, and a poison message still is",
     ),
+    (79, "grace period", "a shutdown ends no accepted send before its grace period is over"),
 ];
 
 /// Returns an invariant's short name, or `unnamed` for an unknown number.

@@ -60,6 +60,8 @@ pub(crate) enum Message {
     VerifySends { begin: bool, ticket: Ticket },
     /// Answered with `Verified`, whether or not a check is under way.
     SendReport(Ticket),
+    /// A call of `send_all` has more messages to submit, until it drops the receipt. It gets no result.
+    Batch(Ticket),
     /// Releases the queued deliveries. Answered with `Unsubscribed` once no delivery is in flight.
     Unsubscribe { queue: Arc<Queue>, grace: Duration, ticket: Option<Ticket> },
     /// Answered with `Subscribed` once new messages are certain to be received, or with `Rejected`. Messages go to the

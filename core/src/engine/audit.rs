@@ -103,7 +103,9 @@ impl Engine {
             Timer::Broadcast(broker) => self.broadcasts.owns_timer(broker, slot),
             Timer::Announce => self.announcer.as_ref().is_some_and(|announcer| announcer.owns_timer(slot)),
             Timer::Stalls => self.stalls.owns_timer(slot),
-            Timer::Shutdown => matches!(self.life, Life::Stopping(of) if of == slot) || self.life == Life::Stopped,
+            Timer::Shutdown => {
+                matches!(self.life, Life::Stopping(of) if of.owns_timer(slot)) || self.life == Life::Stopped
+            }
         }
     }
 

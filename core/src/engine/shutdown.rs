@@ -8,14 +8,40 @@ use crate::id::BrokerId;
 use crate::mutant::Mutant;
 use crate::output::{Event, Output};
 use crate::time::{Mono, Now};
+use crate::timers::TimerSlot;
 
-/// The time that consumers have to flush settlements after the grace period.
+/// The time after the grace period for flushing settlements, and for the replies to commands in flight.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The progress of a shutdown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Shutdown {
+    timer: TimerSlot,
+    grace_end: Mono,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// Accepted operations go on as before the shutdown.
+    Sending,
+    /// All have finished, and the producer checks that no failover has overtaken them.
+    Verifying,
+    /// The grace period is over.
+    Flushing,
+}
+
+impl Shutdown {
+    #[cfg(any(test, feature = "mutants"))]
+    pub(super) fn owns_timer(self, slot: TimerSlot) -> bool {
+        self.timer == slot
+    }
+}
+
 impl Engine {
-    /// Starts a graceful shutdown. The engine rejects new work, stops its subscriptions, and gives work in flight
-    /// `grace` to finish, plus up to 3 s to flush settlements. Keep driving the engine until [`Event::Stopped`]
-    /// arrives.
+    /// Starts a graceful shutdown. The engine rejects new work, stops its subscriptions, and gives deliveries and accepted
+    /// operations `grace` to finish. Sends and calls that still wait for a broker then fail, and settlements and commands in
+    /// flight get up to 3 s more. Keep driving the engine until [`Event::Stopped`] arrives.
     pub fn shutdown(&mut self, now: Now, grace: Duration) {
         self.shutdown_by(now, now.mono.max(self.now.mono) + grace);
     }
@@ -27,20 +53,21 @@ impl Engine {
                 return;
             }
             let grace = until.since(now.mono);
-            let slot = engine.timers.register(Timer::Shutdown);
-            // Handlers may use the whole grace period, and their settlements are flushed after it.
-            if !engine.config.is_mutant(Mutant::StopNever) {
-                engine.timers.arm(slot, (until + FLUSH_TIMEOUT).max(now.mono));
-            }
-            engine.life = Life::Stopping(slot);
+            let timer = engine.timers.register(Timer::Shutdown);
+            engine.timers.arm(timer, until.max(now.mono));
+            engine.life = Life::Stopping(Shutdown { timer, grace_end: until, phase: Phase::Sending });
+            engine.caller.close();
             let (producer, mut cx) = engine.lend_producer();
-            producer.stop(&mut cx);
+            producer.close();
+            // Shortens the wait for the successor of an unreachable primary.
+            producer.verify_sends(&mut cx);
+            if grace.is_zero() || engine.config.is_mutant(Mutant::StopFailsBacklog) {
+                engine.end_grace();
+            }
             let (consumers, mut cx) = engine.lend_consumers();
             consumers.stop(grace, &mut cx);
             let (lists, mut cx) = engine.lend_lists();
             lists.stop(grace, &mut cx);
-            let (caller, mut cx) = engine.lend_caller();
-            caller.stop(&mut cx);
             let (servers, mut cx) = engine.lend_servers();
             servers.stop(grace, &mut cx);
             let (broadcasts, mut cx) = engine.lend_broadcasts();
@@ -56,18 +83,44 @@ impl Engine {
         self.life == Life::Stopped
     }
 
+    pub(super) fn on_shutdown_timer(&mut self) {
+        match self.life {
+            Life::Stopping(Shutdown { phase: Phase::Flushing, .. }) => self.finish(),
+            _ => self.end_grace(),
+        }
+    }
+
     pub(super) fn finish_if_idle(&mut self) {
+        let Life::Stopping(shutdown) = &mut self.life else { return };
+        let phase = shutdown.phase;
+        if phase == Phase::Sending && !self.producer.has_unresolved() {
+            shutdown.phase = Phase::Verifying;
+            let (producer, mut cx) = self.lend_producer();
+            producer.verify_sends(&mut cx);
+        }
         let no_subscriptions = self.consumers.is_empty() && self.lists.is_empty() && self.servers.is_empty();
         let is_idle = self.producer.is_idle() && self.caller.is_idle() && no_subscriptions;
-        if is_idle || self.config.is_mutant(Mutant::StopsAtOnce) {
+        let is_done = is_idle && (phase == Phase::Flushing || !self.producer.is_verifying(self.now.mono));
+        if is_done || self.config.is_mutant(Mutant::StopsAtOnce) {
+            self.end_grace();
             self.finish();
         }
     }
 
-    pub(super) fn finish(&mut self) {
-        if self.life == Life::Stopped {
-            return;
+    fn end_grace(&mut self) {
+        let Life::Stopping(shutdown) = &mut self.life else { return };
+        shutdown.phase = Phase::Flushing;
+        self.timers.arm(shutdown.timer, (shutdown.grace_end + FLUSH_TIMEOUT).max(self.now.mono));
+        if self.config.is_mutant(Mutant::StopNever) {
+            self.timers.disarm(shutdown.timer);
         }
+        let (producer, mut cx) = self.lend_producer();
+        producer.end_grace(&mut cx);
+        let (caller, mut cx) = self.lend_caller();
+        caller.end_grace(&mut cx);
+    }
+
+    fn finish(&mut self) {
         let all: alloc::vec::Vec<BrokerId> = self.brokers.fleet.iter().map(|(id, _)| id).collect();
         for broker in all {
             let (links, mut cx) = self.lend_links();

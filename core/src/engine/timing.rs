@@ -109,7 +109,7 @@ impl Engine {
                 let (stalls, mut cx) = self.lend_stalls();
                 stalls.on_timer(&mut cx);
             }
-            Timer::Shutdown => self.finish(),
+            Timer::Shutdown => self.on_shutdown_timer(),
         }
     }
 

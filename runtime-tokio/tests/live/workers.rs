@@ -1,5 +1,6 @@
 //! Workers share a backlog, survive a failed broker, finish on close and report failures.
 
+mod closing;
 mod runners;
 mod trouble;
 

@@ -65,6 +65,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("a request was served again", "a request was redelivered"),
     ("a send gave up", "a send failed for lack of a broker"),
     ("a send waited and was placed", "a send waited for a broker and was then written"),
+    ("a send was stored during a shutdown", "a send was stored during a shutdown"),
     ("a short delay in a crowd was prompt", "a short delay in a crowd was prompt"),
     ("a slow broker got a small share", "a slow broker got a small share"),
     ("a store was cloned", "a store was cloned"),

@@ -19,6 +19,7 @@ mod ears;
 mod engine;
 mod exclusive;
 mod fleet;
+mod grace;
 mod hands;
 mod hygiene;
 mod keeping;
@@ -189,6 +190,7 @@ fn oracles(plan: &Plan, has_replicas: bool) -> Vec<Box<dyn Oracle>> {
         return vec![
             Box::new(producer::Producer::new(plan)),
             Box::new(hygiene::Housekeeping::default()),
+            Box::new(grace::Grace::default()),
             Box::new(leftovers::Leftovers),
             Box::new(fleet::Fleet::new(plan)),
             Box::new(operating::Operating::default()),
@@ -200,6 +202,7 @@ fn oracles(plan: &Plan, has_replicas: bool) -> Vec<Box<dyn Oracle>> {
         Box::new(schedule::Scheduling::new(plan)),
         Box::new(progress::Progress::new(plan)),
         Box::new(hygiene::Housekeeping::default()),
+        Box::new(grace::Grace::default()),
         Box::new(keeping::Keeping::default()),
         Box::new(leftovers::Leftovers),
         Box::new(fleet::Fleet::new(plan)),

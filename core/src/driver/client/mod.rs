@@ -216,8 +216,11 @@ impl Client {
     /// 1. Consumers stop fetching and release prefetched messages. Running handlers have `grace` to finish, and can
     ///    still send, push, publish and call.
     /// 2. Services stop after the handlers of topics and lists, which may call them.
-    /// 3. Sends that a failover may have lost are [sent again](Self::verify_sends).
-    /// 4. New operations are refused. Those in progress have the rest of `grace` plus 3 s.
+    /// 3. Calls of [`send_all`](super::Topic::send_all) that have begun submit their remaining messages.
+    /// 4. New operations are refused, and so are sends that still wait for room in a full backlog. Accepted operations
+    ///    have the rest of `grace`, also to find a broker. Sends that a failover may have lost are
+    ///    [sent again](Self::verify_sends).
+    /// 5. Operations that a broker has yet to confirm get 3 s more.
     ///
     /// Keep polling each [`Run`](super::Run) meanwhile, because its handlers run inside it. It then resolves with
     /// [`Error::Stopped`]; use its [`Stopper`](super::Stopper) first to get `Ok`.

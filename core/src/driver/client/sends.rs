@@ -107,7 +107,15 @@ impl Client {
 
     async fn store_in_order(&self, ops: impl Iterator<Item = Result<Op, Error>>) -> Vec<Result<Stored, Error>> {
         let (mut ops, mut window, mut results) = (ops.enumerate().fuse(), Window::new(self), Vec::new());
-        while let Some((index, result)) = poll_fn(|cx| window.poll_next(cx, |_| Poll::Ready(ops.next()))).await {
+        let mut delays_close = None;
+        let mut poll_next = |cx: &mut Context<'_>| {
+            let next = window.poll_next(cx, |_| Poll::Ready(ops.next()));
+            if window.is_full || window.next.is_some() {
+                delays_close.get_or_insert_with(|| self.inbox().push_with_ticket(Message::Batch));
+            }
+            next
+        };
+        while let Some((index, result)) = poll_fn(&mut poll_next).await {
             if let Some(placeholder) = results.get_mut(index) {
                 *placeholder = result;
             } else {

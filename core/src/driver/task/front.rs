@@ -73,6 +73,8 @@ pub(super) struct Front {
     metrics: Metrics,
     completions: Completions<Completion>,
     fleet_changed: bool,
+    /// The calls of `send_all` that may have more messages to submit.
+    batches: Vec<Ticket>,
     closing: Option<Closing>,
     stopped: bool,
     /// The number of times that the driver has been polled.
@@ -115,6 +117,7 @@ impl Front {
             metrics: Metrics::new(options.settings().metrics),
             completions: Completions::new(),
             fleet_changed: true,
+            batches: Vec::new(),
             closing: None,
             stopped: false,
             turns: 0,
@@ -226,6 +229,7 @@ impl Front {
                 };
                 self.completions.push(ticket, Completion::Inspected(Box::new(inspection)));
             }
+            Message::Batch(ticket) => self.on_batch(ticket),
             Message::Close { grace, ticket } => self.close(grace, Some(ticket)),
         }
     }

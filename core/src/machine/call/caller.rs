@@ -422,9 +422,13 @@ impl Caller {
 
     // ---- shutdown ----
 
-    /// Refuses new calls and fails those that wait for a broker. Calls that were sent may still get a reply.
-    pub(crate) fn stop(&mut self, cx: &mut Cx<'_>) {
+    /// Refuses new calls. Accepted ones go on as before.
+    pub(crate) fn close(&mut self) {
         self.stopping = true;
+    }
+
+    /// Fails the calls that wait for a broker. Calls that were sent may still get a reply.
+    pub(crate) fn end_grace(&mut self, cx: &mut Cx<'_>) {
         while self.has_waiting() {
             if let Some(id) = self.waiting.pop_front() {
                 self.finish(id, Err(CallError::NotSent(NotSent::Stopping)), cx);
@@ -436,7 +440,7 @@ impl Caller {
         self.calls.is_empty()
     }
 
-    /// Fails all open calls at the end of the grace period.
+    /// Fails all open calls at the end of the shutdown.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         let open: Vec<CallId> = self.calls.keys().collect();
         open.into_iter().for_each(|id| self.fail_ambiguous(id, cx));

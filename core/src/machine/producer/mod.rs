@@ -92,7 +92,10 @@ pub(crate) struct Producer {
     resends: Resends,
     registry: Registry,
     ids: Rng,
-    stopping: bool,
+    /// New operations are rejected.
+    is_closed: bool,
+    /// The grace period of the shutdown has ended, so no message waits for a broker.
+    is_grace_over: bool,
 }
 
 #[derive(Debug)]
@@ -205,7 +208,8 @@ impl Producer {
             resends: Resends::default(),
             registry: Registry::default(),
             ids: Rng::new(seed, Purpose::MessageIds),
-            stopping: false,
+            is_closed: false,
+            is_grace_over: false,
         }
     }
 
@@ -279,7 +283,7 @@ impl Producer {
 
     /// Accepts a call and sends it.
     pub(crate) fn submit_call(&mut self, call: Box<Call>, cx: &mut Cx<'_>) -> Result<OpId, Rejected<Op>> {
-        if self.stopping {
+        if self.is_closed {
             return Err(Rejected { why: RejectReason::Stopping, given: Op::Call(call) });
         }
         let op = self.ops.insert(Pending::Call(call.broker));
@@ -465,9 +469,14 @@ impl Producer {
         cx.timers.disarm(self.timer);
     }
 
-    /// Starts shutdown: rejects new operations and fails the waiting ones. In-flight operations may still finish.
-    pub(crate) fn stop(&mut self, cx: &mut Cx<'_>) {
-        self.stopping = true;
+    /// Rejects new operations. Accepted ones go on as before.
+    pub(crate) fn close(&mut self) {
+        self.is_closed = true;
+    }
+
+    /// Fails the messages that wait for a broker. Operations in flight may still finish.
+    pub(crate) fn end_grace(&mut self, cx: &mut Cx<'_>) {
+        self.is_grace_over = true;
         self.release_all_keys();
         while let Some((op, _)) = self.next_waiting() {
             self.fail(op, NotSent::Stopping, cx);
@@ -475,11 +484,16 @@ impl Producer {
         self.stop_replicated(cx);
     }
 
+    /// Whether the application waits for a result. It does not wait for resends.
+    pub(crate) fn has_unresolved(&self) -> bool {
+        self.ops.len() > self.resends.open().0
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.ops.is_empty()
     }
 
-    /// Fails all remaining operations at the end of the shutdown grace period.
+    /// Fails all remaining operations at the end of the shutdown.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
         self.abandon_replicated(cx);
         let open: Vec<OpId> = self.ops.keys().collect();
@@ -509,7 +523,7 @@ impl Producer {
 
     /// Checks the size and backlog limits. `body` is the size of the body, and `len` also includes the attributes.
     fn admit_body(&self, body: usize, len: usize, limits: &Limits) -> Result<(), RejectReason> {
-        if self.stopping {
+        if self.is_closed {
             return Err(RejectReason::Stopping);
         }
         if body > limits.body_bytes as usize {

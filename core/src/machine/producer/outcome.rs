@@ -121,8 +121,8 @@ impl Producer {
 
     pub(super) fn requeue(&mut self, op: OpId, cx: &mut Cx<'_>) {
         let Some(Pending::Send(sending)) = self.ops.get_mut(op) else { return };
-        if self.stopping || sending.deadline <= cx.now.mono {
-            let why = if self.stopping { NotSent::Stopping } else { NotSent::NoBroker };
+        if self.is_grace_over || sending.deadline <= cx.now.mono {
+            let why = if self.is_grace_over { NotSent::Stopping } else { NotSent::NoBroker };
             return self.fail(op, why, cx);
         }
         sending.queued = true;
@@ -138,7 +138,7 @@ impl Producer {
         if self.fail_if_expired(op, cx) {
             return;
         }
-        if !self.stopping {
+        if !self.is_grace_over {
             if !self.unassign(op) {
                 self.push_requeued(op);
             }

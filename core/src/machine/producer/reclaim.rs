@@ -79,7 +79,7 @@ impl Producer {
 
     fn continue_pass(&mut self, broker: BrokerId, pass: Pass, cx: &mut Cx<'_>) {
         let trim = pass.streams.last().map(|stream| self.reclaim_command(stream));
-        let command = trim.or_else(|| pass.cursor.as_deref().map(scan)).filter(|_| !self.stopping);
+        let command = trim.or_else(|| pass.cursor.as_deref().map(scan)).filter(|_| !self.is_grace_over);
         let Some(reclaim) = self.brokers.get_mut(broker).map(|contact| &mut contact.reclaim) else { return };
         if let Some(command) = command {
             reclaim.pass = Some(pass);

@@ -13,7 +13,7 @@ use crate::driver::message::Completion;
 use crate::engine::Engine;
 use crate::time::{Mono, Now};
 
-/// How often the check of the sends is looked at, because it can end without any input.
+/// How often the batches are looked at, because they end without a message.
 const RECHECK: Duration = Duration::from_millis(100);
 
 pub(super) struct Closing {
@@ -33,12 +33,12 @@ enum Stage {
     Consumers(Mono),
     /// Handlers of services.
     Services(Mono),
-    /// The check that no failover has overtaken the confirmed sends, which is repeated at `next`.
-    Sends {
+    /// Calls of `send_all` that have more messages to submit. They are looked at again at `next`.
+    Batches {
         until: Mono,
         next: Mono,
     },
-    /// Operations under way. New ones are refused.
+    /// Accepted operations, and the check that no failover has overtaken the sends. New operations are refused.
     Engine,
 }
 
@@ -51,7 +51,7 @@ impl Closing {
     pub(super) fn deadline(&self) -> Option<Mono> {
         match self.stage {
             Stage::Consumers(until) | Stage::Services(until) => Some(until),
-            Stage::Sends { next, .. } => Some(next),
+            Stage::Batches { next, .. } => Some(next),
             Stage::Start | Stage::Engine => None,
         }
     }
@@ -71,6 +71,15 @@ impl Front {
 
     pub(super) fn report_sends(&mut self, engine: &Engine, ticket: Ticket) {
         self.completions.push(ticket, Completion::Verified(Some(SendReport::new(engine.doubtful_sends()))));
+    }
+
+    /// Makes closing wait until the receipt of `ticket` is dropped. A batch that begins during that wait does not extend it.
+    pub(super) fn on_batch(&mut self, ticket: Ticket) {
+        if !self.closing.as_ref().is_some_and(|closing| matches!(closing.stage, Stage::Batches { .. } | Stage::Engine))
+        {
+            self.batches.retain(|ticket| !self.inbox.free_abandoned(*ticket));
+            self.batches.push(ticket);
+        }
     }
 
     /// Requests closing. The first request sets the grace period.
@@ -103,15 +112,15 @@ impl Front {
         {
             self.note_interrupted(engine.messages_in_flight() + engine.requests_in_flight() + self.lingering.settled());
             self.listeners.iter_mut().for_each(|(_, state)| state.queue.end());
-            engine.verify_sends(now);
-            stage = Stage::Sends { until, next: now.mono };
+            stage = Stage::Batches { until, next: now.mono };
         }
-        if let Stage::Sends { until, next } = stage {
-            if until <= now.mono || !engine.is_verifying_sends(now.mono) {
+        if let Stage::Batches { until, next } = stage {
+            self.batches.retain(|ticket| !self.inbox.free_abandoned(*ticket));
+            if until <= now.mono || self.batches.is_empty() {
                 engine.shutdown_by(now, until);
                 stage = Stage::Engine;
             } else if next <= now.mono {
-                stage = Stage::Sends { until, next: until.min(now.mono + RECHECK) };
+                stage = Stage::Batches { until, next: until.min(now.mono + RECHECK) };
             }
         }
         self.closing.iter_mut().for_each(|closing| closing.stage = stage);

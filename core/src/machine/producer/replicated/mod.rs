@@ -249,7 +249,7 @@ impl Producer {
             Session::default()
         });
         if session.is_blocked() {
-            if sending.key_hash.is_none() || self.stopping {
+            if sending.key_hash.is_none() || self.is_grace_over {
                 return self.place_again(op, cx);
             }
             if sending.deadline <= cx.now.mono {

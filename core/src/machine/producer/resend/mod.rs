@@ -418,7 +418,6 @@ impl Producer {
     }
 }
 
-#[cfg(feature = "std")]
 impl Producer {
     /// Starts checking that no failover has overtaken the sends that are confirmed so far.
     pub(crate) fn verify_sends(&mut self, cx: &mut Cx<'_>) {
@@ -445,6 +444,7 @@ impl Producer {
     }
 
     /// The numbers of repeated and of possibly lost sends since the start.
+    #[cfg(feature = "std")]
     pub(crate) fn doubtful_sends(&self) -> (u64, u64) {
         self.resends.reports.totals()
     }

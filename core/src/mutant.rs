@@ -213,6 +213,9 @@ mutants! {
     DrainSkipsWait, "drain-skips-wait", [74], "a drain writes to a primary that may have been replaced, and does not wait for replicas";
     DrainTrustsSource, "drain-trusts-source", [74], "a drain ignores the groups that only other brokers know";
     DrainForgetsAttempt, "drain-forgets-attempt", [75], "a moved message loses its delivery count";
+    DrainForgetsDueTime, "drain-forgets-due-time", [75], "a moved message that is scheduled becomes due at once";
+    DrainForgetsExpiry, "drain-forgets-expiry", [75], "a moved message no longer expires";
+    DrainForgetsHandled, "drain-forgets-handled", [75], "a drain does not copy the records with which groups deduplicate";
     DrainSkipsReorder, "drain-skips-reorder", [75], "a drain leaves a key's newer messages before the moved ones";
     MarkIgnored, "mark-ignored", [63], "producers ignore that a broker is draining";
     PausedReads, "paused-reads", [64], "a paused group keeps reading";

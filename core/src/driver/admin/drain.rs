@@ -356,7 +356,9 @@ impl Drain {
         if !copied.iter().any(Result::is_ok) {
             copied.into_iter().collect::<Result<(), Error>>()?;
         }
-        records::copy_records(source, targets).await?;
+        if !self.is_mutant(Mutant::DrainForgetsHandled) {
+            records::copy_records(source, targets).await?;
+        }
         tracked::copy_marks(source, targets, &inventory.marks).await?;
         tracked::copy_records(source, targets).await?;
         join_all(targets.iter().map(|target| target.confirm(self)).collect()).await.into_iter().collect()

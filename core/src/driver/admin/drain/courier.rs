@@ -15,6 +15,7 @@ use crate::driver::admin::scope::{cause, is_outage};
 use crate::driver::admin::{parse, words};
 use crate::driver::client::Error;
 use crate::key;
+use crate::mutant::Mutant;
 use crate::op::OpError;
 
 /// After this many refused oversized messages of one topic or queue, the targets are assumed to be full.
@@ -245,7 +246,14 @@ impl<'a> Courier<'a> {
         let (target, name) = (self.targets.at(index), self.current.name);
         let partition = items.first().map_or(0, |first| self.partition_on(index, container, first));
         let mut copies: Vec<Item> = items.iter().map(|item| item.shifted(target.offset_ms)).collect();
-        let result = container.write(&target.broker, (partition, target.offset_ms), &mut copies).await;
+        if self.drain.is_mutant(Mutant::DrainForgetsExpiry) {
+            copies
+                .iter_mut()
+                .filter(|copy| copy.number("expires").is_some())
+                .for_each(|copy| copy.set("expires", "+86400000".into()));
+        }
+        let offset_ms = if self.drain.is_mutant(Mutant::DrainForgetsDueTime) { -86_400_000 } else { target.offset_ms };
+        let result = container.write(&target.broker, (partition, offset_ms), &mut copies).await;
         let keys = || items.iter().filter_map(Item::key);
         // A write without a reply may have been executed.
         if matches!(result, Ok(_) | Err(Error::Op(OpError::Ambiguous(_)))) {

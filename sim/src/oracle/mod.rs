@@ -153,6 +153,15 @@ impl Verdict {
     pub(crate) fn mark(&mut self, name: &'static str) {
         self.marks.hit(name);
     }
+
+    /// Counts a check that is skipped if `applies`, and returns `applies`. Reports list the count with the marks, but no
+    /// scenario has to reach it. `name` starts with "exempt from" and the invariant's number.
+    pub(crate) fn exempts(&mut self, applies: bool, name: &'static str) -> bool {
+        if applies {
+            self.marks.hit(name);
+        }
+        applies
+    }
 }
 
 /// Coverage counters: how often runs reached each rare situation, called a mark.

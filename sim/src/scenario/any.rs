@@ -83,21 +83,19 @@ pub enum AnyScenario {
     /// Up to three of 2 to 4 brokers are drained, and a failover leaves two primaries for up to 10 s. Groups are
     /// running, paused, absent, created while a broker is down, or created after the drains.
     ///
-    /// Invariants 74 and 75 apply in addition to those of [`Scenario::Operator`], with these exemptions:
+    /// Invariants 74 and 75 apply in addition to those of [`Scenario::Operator`], with these exemptions, which a run
+    /// counts among its marks:
     ///
     /// - A drained broker confirms no further send (74), without exception.
     /// - A replaced primary confirms no send after 3 s (74), except while its successor has a fault.
     /// - Every group handles every confirmed message (74), except:
-    ///   - a message that expired, or whose broker was full before it knew the group;
+    ///   - a message that expired or was dead-lettered, or whose broker was full before it knew the group;
     ///   - an older message, if the group was created after the drains began and the topic has other groups;
     ///   - a send that a failover discarded before every replica had confirmed it, if its producer reported
     ///     `sends_possibly_lost` or ended.
-    /// - Attempt numbers continue (75), except for a message that was stored twice, or whose last delivery a failover
-    ///   may have undone.
-    /// - A handled id is not handled again (75), except:
-    ///   - in a delivery during a failover, an outage or a restart, or in the 4 s after one;
-    ///   - if several brokers are drained, an id that is first handled between the last second of a drain and the stop
-    ///     of its server.
+    /// - Attempt numbers continue (75), except for a message that was stored twice, or whose last delivery came after a
+    ///   drain began, was released by a shutdown or may have been undone by a failover.
+    /// - A handled id is not handled again (75), except during a failover, an outage or a restart, or in the 4 s after one.
     /// - A key's order holds (75), except:
     ///   - in a group that was resumed or received messages during the drains;
     ///   - for a resent message whose first copy has expired;

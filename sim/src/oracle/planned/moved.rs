@@ -71,7 +71,7 @@ impl Oracle for Moved {
                 let broken = self
                     .attempt(item, hand, before, scene, verdict)
                     .or_else(|| timing(item, hand.attempt, scene))
-                    .or_else(|| self.duplicate(item, scene))
+                    .or_else(|| self.duplicate(item, scene, verdict))
                     .or_else(|| (is_ordered && before.is_none()).then(|| self.order(item, hand, scene, verdict))?);
                 broken.map(|text| format!("g{} received {item} {text}", hand.group))
             }
@@ -136,11 +136,17 @@ impl Moved {
             return Some(format!("as attempt {attempt}, but its consumers had taken it only {taken} times"));
         }
         *taken += 1;
+        let before = before.filter(|_| first_drain(scene) < scene.at)?;
         // During the drains, an interrupted move may leave two copies that count separately.
-        let before = before.filter(|before| (before.at..scene.at).contains(&first_drain(scene)))?;
+        let may_have_copies = first_drain(scene) < before.at;
+        let is_stored_twice = scene.ledger.items[item.0 as usize].stores.len() > 1;
         let is_released = before.answered.is_none() && self.stopping.contains(&(before.who.service, before.who.life));
         let is_undone = self.is_near_failover(before.at) || self.undone.contains(&(item, hand.group));
-        if is_released || is_undone || scene.ledger.items[item.0 as usize].stores.len() > 1 {
+        if verdict.exempts(may_have_copies, "exempt from 75: attempt, last delivered after a drain began")
+            || verdict.exempts(is_released, "exempt from 75: attempt, released by a shutdown")
+            || verdict.exempts(is_undone, "exempt from 75: attempt, near a failover")
+            || verdict.exempts(is_stored_twice, "exempt from 75: attempt, stored twice")
+        {
             return None;
         }
         if self.planned.broker_of(before.spot.broker) != self.planned.broker_of(hand.spot.broker) {
@@ -149,10 +155,11 @@ impl Moved {
         (attempt <= before.attempt).then(|| format!("as attempt {attempt}, after attempt {}", before.attempt))
     }
 
-    fn duplicate(&self, item: Item, scene: &Scene<'_>) -> Option<String> {
+    fn duplicate(&self, item: Item, scene: &Scene<'_>, verdict: &mut Verdict) -> Option<String> {
         let handled = *self.handled.get(&Planned::idempotency_key(work(item, scene)?)?)?;
         let is_recorded = |at| !self.is_near_failover(at) && !has_fault(at, at, scene, |_| true);
-        (is_recorded(handled) && is_recorded(scene.at) && handled + SLACK_US < scene.at)
+        let is_near_fault = !is_recorded(handled) || !is_recorded(scene.at);
+        (handled + SLACK_US < scene.at && !verdict.exempts(is_near_fault, "exempt from 75: duplicate, near a fault"))
             .then(|| format!("although it had handled a message with that id at {handled} us"))
     }
 
@@ -166,9 +173,9 @@ impl Moved {
             Trouble::KillClients { .. } => false,
             _ => true,
         };
-        if self.ran.contains(&(work.topic, group))
-            || has_fault(first, last, scene, is_outage)
-            || self.has_strayed(item, scene)
+        if verdict.exempts(self.ran.contains(&(work.topic, group)), "exempt from 75: order, group ran during a drain")
+            || verdict.exempts(has_fault(first, last, scene, is_outage), "exempt from 75: order, outage or restart")
+            || verdict.exempts(self.has_strayed(item, scene), "exempt from 75: order, producer moved the key")
         {
             return None;
         }
@@ -177,7 +184,10 @@ impl Moved {
         *newest = (item, broker).max(*newest);
         // A drain that is out of time does not wait for a key's new home to fail over. It uses the next broker.
         let has_failover = self.planned.failovers.iter().any(|failover| failover.broker == home);
-        if (home != broker && has_failover && self.has_hurried(scene)) || has_expired_copy(item, scene) {
+        let is_displaced = home != broker && has_failover && self.has_hurried(scene);
+        if verdict.exempts(is_displaced, "exempt from 75: order, drain out of time in a failover")
+            || verdict.exempts(has_expired_copy(item, scene), "exempt from 75: order, first copy expired")
+        {
             return None;
         }
         verdict.mark("a key's order was checked after a drain");

@@ -59,7 +59,7 @@ impl Oracle for Retired {
             (_, What::Done { item, result: Ok(place) }) => {
                 let mut stores = scene.ledger.items[item.0 as usize].stores.iter();
                 if let Some(&(server, _, at)) = stores.rfind(|(server, ..)| place.broker == Some(*server))
-                    && let Some(cause) = self.retirement(server, at, scene)
+                    && let Some(cause) = self.retirement(server, at, scene, verdict)
                 {
                     verdict.fail(74, seen.at, seen.host, || format!("broker {server} confirmed {item} {cause}"));
                 }
@@ -107,13 +107,15 @@ impl Oracle for Retired {
             };
             // Invariant 75 checks that no message is skipped before it expires.
             let has_expired = work.expires_ms.is_some_and(|ms| sent + ms * 1_000 < scene.at + SLACK_US);
-            if has_expired || dead.contains(&item) {
-                continue;
-            }
-            let missed = self
-                .owed(work, sent, scene)
-                .into_iter()
-                .find(|group| !self.has(item, *group, scene) && !self.may_be_trimmed(state, work, *group, scene));
+            let missed =
+                readers(work, scene).into_iter().filter(|group| !self.has(item, *group, scene)).find(|group| {
+                    !(verdict.exempts(has_expired, "exempt from 74: expired")
+                        || verdict.exempts(dead.contains(&item), "exempt from 74: dead-lettered")
+                        || verdict
+                            .exempts(self.is_too_new(*group, work, sent, scene), "exempt from 74: group is too new")
+                        || verdict
+                            .exempts(self.may_be_trimmed(state, work, *group, scene), "exempt from 74: broker full"))
+                });
             match missed {
                 Some(_) if self.is_excused(item, state, scene) => verdict.mark("a failover lost a plain send"),
                 Some(group) => verdict.fail(74, scene.at, Host::World, || {
@@ -121,6 +123,7 @@ impl Oracle for Retired {
                         if group == LIST { "its queue".into() } else { format!("g{group} of t{}", work.topic) };
                     format!("{item} was confirmed, but never handled by {reader}; stored: {:?}", state.stores)
                 }),
+                None if has_expired || dead.contains(&item) => {}
                 None if state.stores.iter().any(|(server, ..)| self.is_deleted(*server)) => {
                     verdict.mark("a message outlived its broker's disk");
                 }
@@ -136,15 +139,17 @@ impl Retired {
     }
 
     /// Why a server should no longer have got a send at the true time `at`.
-    fn retirement(&self, server: u32, at: u64, scene: &Scene<'_>) -> Option<&'static str> {
+    fn retirement(&self, server: u32, at: u64, scene: &Scene<'_>, verdict: &mut Verdict) -> Option<&'static str> {
         let broker = self.planned.broker_of(server);
         if self.drained.get(&broker).is_some_and(|drained| at > *drained) {
             return Some("after its drain had succeeded");
         }
         let &(primary, since) = self.promoted.get(&broker)?;
         let is_of_primary = |what: &Trouble| what.clone().broker_mut().is_some_and(|server| *server == primary);
-        (primary != server && at > since + LEAVE_US && !has_fault(since, at, scene, is_of_primary))
-            .then_some("long after its replica had replaced it")
+        (primary != server
+            && at > since + LEAVE_US
+            && !verdict.exempts(has_fault(since, at, scene, is_of_primary), "exempt from 74: successor has a fault"))
+        .then_some("long after its replica had replaced it")
     }
 
     /// Whether a failover may discard a write to `server` at the true time `at`.
@@ -157,18 +162,11 @@ impl Retired {
         self.drained.contains_key(&self.planned.broker_of(server))
     }
 
-    /// The groups that must handle a message that was sent at the true time `sent`.
-    fn owed(&self, work: &Work, sent: u64, scene: &Scene<'_>) -> BTreeSet<u8> {
-        let (plan, latest) = (scene.plan, first_drain(scene).clamp(sent, sent + RETAINED_US));
-        if work.list {
-            return plan.services.iter().flat_map(|service| &service.takes).map(|_| LIST).collect();
-        }
-        let consumes = plan.services.iter().flat_map(|service| &service.consumes);
-        let mut groups: BTreeSet<u8> = consumes.filter(|of| of.topic == work.topic).map(|of| of.group).collect();
-        if groups.len() > 1 {
-            groups.retain(|group| self.created.get(&(Plan::topic(work.topic), *group)).is_some_and(|at| *at < latest));
-        }
-        groups
+    /// Whether a group was created too late to be owed a message that was sent at the true time `sent`.
+    fn is_too_new(&self, group: u8, work: &Work, sent: u64, scene: &Scene<'_>) -> bool {
+        let latest = first_drain(scene).clamp(sent, sent + RETAINED_US);
+        readers(work, scene).len() > 1
+            && self.created.get(&(Plan::topic(work.topic), group)).is_none_or(|at| *at >= latest)
     }
 
     /// Whether a message's broker was full after storing it and before it knew a group. A full server does not keep
@@ -204,4 +202,13 @@ impl Retired {
                 || self.ends.range((state.service, stored)..=(state.service, risk.end() + resend_us)).next().is_some()
         })
     }
+}
+
+/// The groups that read a message's topic or queue.
+fn readers(work: &Work, scene: &Scene<'_>) -> BTreeSet<u8> {
+    let services = scene.plan.services.iter();
+    if work.list {
+        return services.flat_map(|service| &service.takes).map(|_| LIST).collect();
+    }
+    services.flat_map(|service| &service.consumes).filter(|of| of.topic == work.topic).map(|of| of.group).collect()
 }

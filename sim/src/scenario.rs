@@ -21,6 +21,7 @@ mod scale_in;
 mod short_delays;
 mod signed;
 mod sometimes;
+mod swarm;
 mod unequal;
 mod workers;
 

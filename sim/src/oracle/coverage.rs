@@ -71,6 +71,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("a store was cloned", "a store was cloned"),
     ("a takeover in a crowd was prompt", "a takeover in a crowd was prompt"),
     ("a verdict came too late", "a verdict on an exclusive partition was fenced"),
+    ("a worker failed often enough to slow down", "a worker failed often enough to slow down"),
     ("acknowledgement of an entry that was elsewhere already", "an acknowledgement was fenced"),
     ("an acknowledged stream was emptied", "a fully acknowledged stream was trimmed to empty"),
     ("an ambiguous send was executed", "an ambiguous send was executed"),

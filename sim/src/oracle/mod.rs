@@ -43,6 +43,7 @@ mod retry;
 mod routing;
 mod schedule;
 mod signatures;
+mod streaks;
 #[cfg(test)]
 mod testing;
 mod track;
@@ -62,6 +63,7 @@ use std::collections::BTreeMap;
 use flota_core::diagnostic::Diagnostic;
 use permanent::Permanent;
 use signatures::Signatures;
+use streaks::Streaks;
 use track::Lines;
 
 use crate::invariants::CHECK;
@@ -258,6 +260,8 @@ pub(crate) struct Judge {
     permanent: Option<Permanent>,
     /// Present if announcements are signed.
     signatures: Option<Signatures>,
+    /// Present until a worker may have slowed down, if workers do that.
+    streaks: Option<Streaks>,
     verdict: Verdict,
 }
 
@@ -269,6 +273,7 @@ impl Judge {
             oracles: oracles(plan, false),
             permanent: None,
             signatures: None,
+            streaks: None,
             verdict: Verdict::default(),
         }
     }
@@ -322,6 +327,11 @@ impl Judge {
         self.oracles.push(Box::new(blame::Blame(workers)));
     }
 
+    /// Keeps the oracles that assume healthy workers only until a worker has failed often enough to slow down.
+    pub(crate) fn expect_slowing(&mut self) {
+        self.streaks = Some(Streaks::default());
+    }
+
     pub(crate) fn on_cost(&mut self, at: u64, name: &str, commands: u64) {
         self.oracles.iter_mut().for_each(|oracle| oracle.on_cost(at, name, commands));
     }
@@ -347,6 +357,10 @@ impl Judge {
         self.lines.see(seen);
         if let What::Gap(command) = &seen.what {
             self.verdict.fail(0, seen.at, seen.host, || format!("the model broker does not implement {command}"));
+        }
+        if self.streaks.take_if(|streaks| streaks.may_slow_down(seen, &self.ledger.hands)).is_some() {
+            self.verdict.mark("a worker failed often enough to slow down");
+            self.oracles.retain(|oracle| !oracle.assumes_healthy_workers());
         }
         let scene = Scene { at: seen.at, plan, ledger: &self.ledger, lines: &self.lines };
         let is_refused = self.signatures.as_mut().is_some_and(|oracle| oracle.see(seen, plan, &mut self.verdict));

@@ -80,6 +80,9 @@ pub struct Extensions {
     /// If set, invariant 78 applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) workers: Option<Workers>,
+    /// In full fidelity, clients keep `Options::slow_when_failing` on, as they also do with `workers`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) slow_when_failing: bool,
     /// The namespace of all services. Observations name keys without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) namespace: Option<String>,

@@ -2,7 +2,7 @@
 
 use super::{
     Scenario, Seldom, crowd, crowd_queues, large_keyspace, permanent, planned, replicated, scale_in, short_delays,
-    signed, sometimes, unequal, workers,
+    signed, sometimes, swarm, unequal, workers,
 };
 use crate::oracle::Marks;
 use crate::plan::ExtendedPlan;
@@ -234,6 +234,7 @@ impl AnyScenario {
     #[must_use]
     pub fn draw(self, seed: u64, for_ms: u64) -> ExtendedPlan {
         match self {
+            Self::Basic(Scenario::Swarm) => swarm::draw(seed, for_ms),
             Self::Basic(scenario) => scenario.draw(seed, for_ms).into(),
             Self::Permanent => permanent::draw(seed, for_ms),
             Self::ScaleIn => scale_in::draw(seed, for_ms),

@@ -66,8 +66,7 @@ impl FullService {
     pub(crate) fn start(index: u32, life: u32, clock: &HostClock, k: &mut Kernel) -> Self {
         let config = super::config::engine_config(&k.plan, index);
         let keys = k.signing.as_ref().map(super::signing::Signing::keys);
-        // The oracles of the other scenarios assume that a worker keeps its speed, whatever the messages' fates.
-        let slows = k.extensions.workers.is_some();
+        let slows = k.extensions.slow_when_failing || k.extensions.workers.is_some();
         let options = super::config::options(config, k.extensions.namespace.as_deref()).slow_when_failing(slows);
         let options = keys.into_iter().fold(options, Options::announce_keys);
         let (mut service, client) = Self::connect(index, life, clock, k, options).expect("a plan's configuration");

@@ -44,6 +44,9 @@ impl World {
         if let Some(crowd) = &extensions.crowd {
             self.judge.expect_crowd(crowd, &self.k.plan);
         }
+        if extensions.slow_when_failing {
+            self.judge.expect_slowing();
+        }
         if let Some(workers) = extensions.workers {
             self.judge.expect_workers(workers);
         }

@@ -253,7 +253,7 @@ impl Script {
             Self::Retry => "fb131d930c7af5cecd08b694c9a26ddd0e573d13",
             Self::Schedule => "2b7e6c9bf7ffa04f17eba21b082c77b5c1c437dc",
             Self::Skip => "80de084a1698a9741e09af094dfe2814a8af8174",
-            Self::Start => "484b8c6e616af99ec980dcd648ad96ba5e7e2d14",
+            Self::Start => "acfff414f7cb8c9b7973b90abe7c436d22683fc4",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
             Self::Take => "741d3929ba069fd08e474ff9dba16814e9974f56",
             Self::Tick => "7fed29bc5f04f088e3922fde0b776de497e2c8db",

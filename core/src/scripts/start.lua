@@ -14,8 +14,10 @@ for i, k in ipairs(KEYS) do
     local first, last, n = r['first-entry'], r['last-generated-id'] or '0-0', r.length or 0
     local ago = ARGV[2 * i - 1] == '' and tonumber(ARGV[2 * i])
     local before = ago and n > 0 and last_before(k, now - ago, now, is_recent(now - ago, now)) or nil
+    local stamp = before and time_fields(k, redis.call('XRANGE', k, before, before)[1])['stored-ms']
     out[i + 1] = { last, r['entries-added'] or -1, n, first and first[1] or '',
-      n > 0 and at(k, ARGV[2 * i - 1]) or '', n > 0 and not ago and at(k, ARGV[2 * i]) or '', n > 0 and at(k, last) or '', before }
+      n > 0 and at(k, ARGV[2 * i - 1]) or '', n > 0 and not ago and at(k, ARGV[2 * i]) or '', n > 0 and at(k, last) or '', before,
+      believed(tonumber(stamp or ''), now) }
   end
 end
 return out

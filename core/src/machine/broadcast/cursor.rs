@@ -12,6 +12,9 @@ use crate::reply::{StreamId, View};
 /// How much earlier than the listener's start a broker that joins later is read, in addition to clock drift. Publishers
 /// may have found the broker first, and an extra message is better than a missing one.
 const SLACK_MS: u64 = 1_000;
+/// Entries whose ids are ahead of the broker's clock by at most this are delivered, unless that clock shows that they are
+/// older than the listener. A publisher's clock may be behind by any amount.
+const DOUBTFUL_MS: u64 = 300_000;
 
 /// The position just after an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,8 @@ pub(super) struct Found {
     pub(super) start: Option<MessageName>,
     /// The last entry added before the listener started, if its id is later because the clock was ahead.
     pub(super) earlier: Option<StreamId>,
+    /// Whether that entry has its time by the broker's clock, and not only by its publisher's.
+    pub(super) is_stamped: bool,
 }
 
 impl Found {
@@ -50,7 +55,8 @@ impl Found {
         let mut name = || MessageName::from_script(items.next()?.as_bytes()?);
         let (at, start, entry) = (name(), name(), name());
         let earlier = items.next().and_then(View::as_bytes).and_then(StreamId::parse);
-        Some(Self { last: Mark { id: last, entry }, added, len, first, at, start, earlier })
+        let is_stamped = items.next().and_then(View::as_int).is_some();
+        Some(Self { last: Mark { id: last, entry }, added, len, first, at, start, earlier, is_stamped })
     }
 
     /// The number of entries that have been removed.
@@ -115,17 +121,21 @@ impl Cursor {
     }
 
     /// A cursor at the listener's start by the broker's clock, for a broker that joined later. Some earlier messages
-    /// may be delivered, and none is missed unless that clock has jumped.
+    /// may be delivered, and none is missed without a report unless that clock has jumped forward.
     pub(super) fn since(found: &Found, clock: Clock) -> (Self, Option<Missed>) {
-        let at = Mark { id: found.earlier.unwrap_or_else(|| clock.beginning()), entry: None };
+        let earlier = found.earlier.filter(|id| found.is_stamped || id.ms.saturating_sub(clock.now_ms) > DOUBTFUL_MS);
+        let at = Mark { id: earlier.unwrap_or_else(|| clock.beginning()), entry: None };
+        // Too much history to deliver, so the application learns that some of it may have been new.
+        let skipped = Missed { after: clock.beginning(), before: None, count: None, forgotten: false };
+        let skipped = (earlier.is_some() && !found.is_stamped).then_some(skipped);
         if found.last.id <= at.id {
-            return (Self::at_end(found), None);
+            return (Self::at_end(found), skipped);
         }
         // If no older entry is left, the cursor is directly after the removed entries.
         let ordinal = found.removed().filter(|_| found.first.is_some_and(|first| first > at.id));
         let missed = ordinal.is_some_and(|removed| removed > 0);
         let missed = missed.then_some(Missed { after: at.id, before: found.first, count: None, forgotten: false });
-        (Self { start: at, at, ordinal, sure: at.id, behind: 0 }, missed)
+        (Self { start: at, at, ordinal, sure: at.id, behind: 0 }, missed.or(skipped))
     }
 
     pub(super) fn id(&self) -> StreamId {

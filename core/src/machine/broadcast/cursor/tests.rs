@@ -22,6 +22,7 @@ fn stream(first: u8, last: u8, added: Option<u64>) -> Found {
         at: None,
         start: None,
         earlier: None,
+        is_stamped: false,
     }
 }
 
@@ -34,6 +35,7 @@ fn nothing() -> Found {
         at: None,
         start: None,
         earlier: None,
+        is_stamped: false,
     }
 }
 
@@ -148,4 +150,17 @@ fn entries_deleted_by_an_operator_are_detected_by_count() {
     let missed = Missed { after: id(5), before: Some(id(12)), count: Some(4), forgotten: false };
     assert_eq!(cursor.resume(&found, NOW, true), Some(missed));
     assert_eq!(cursor.resume(&found, NOW, true), None);
+}
+
+#[test]
+fn a_publishers_clock_alone_skips_no_entry_in_silence() {
+    let since = |ahead_ms, is_stamped| {
+        let last = Mark { id: id(NOW.now_ms + ahead_ms), entry: named(1) };
+        let found = Found { last, earlier: Some(last.id), is_stamped, ..stream(1, 1, Some(1)) };
+        let (cursor, missed) = Cursor::since(&found, NOW);
+        (if cursor.id() == last.id { "skipped" } else { "delivered" }, missed.is_some())
+    };
+    assert_eq!(since(DOUBTFUL_MS, false), ("delivered", false));
+    assert_eq!(since(DOUBTFUL_MS + 1, false), ("skipped", true));
+    assert_eq!(since(DOUBTFUL_MS, true), ("skipped", false));
 }

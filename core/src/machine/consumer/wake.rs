@@ -97,9 +97,10 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at).filter(|reader| reader.role != Role::None) else { return };
         let role = core::mem::take(&mut reader.role);
         let next = reader.fetch.watch.next_stream();
-        let surplus = reader.fetch.watch.hand_over();
+        let term = role.term_left(reader.session.server_ms(cx.now.mono));
+        let surplus = reader.fetch.watch.hand_over(term.is_some());
         let (mut watcher, mut helper) = (None, next);
-        if let (Role::Watcher(deadline), Some(_)) = (role, role.term_left(reader.session.server_ms(cx.now.mono))) {
+        if let (Role::Watcher(deadline), Some(_)) = (role, term) {
             (watcher, helper) = (Some(watch_word(deadline, reader.fetch.watch.positions())), surplus);
         }
         let wake_ups: Vec<String> = watcher.into_iter().chain(helper.map(|stream| format!("read {stream}"))).collect();

@@ -51,6 +51,8 @@ pub(super) struct Watch {
     must_look: bool,
     /// The last `XREAD` showed several entries, the newest of them in this stream.
     surplus: Option<u16>,
+    /// All known work is the one entry that the last `XREAD` showed.
+    is_single: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,6 +97,7 @@ impl Default for Watch {
             round: Round::Unknown,
             must_look: true,
             surplus: None,
+            is_single: false,
         }
     }
 }
@@ -138,12 +141,18 @@ impl Watch {
 
     /// Adds a stream in which another member saw unread entries.
     pub(super) fn add_hit(&mut self, stream: u16) {
+        self.is_single = false;
         self.hits.push_back(Hit { stream, if_empty: self.position(stream) });
     }
 
     /// Leaves the hits to other members, and returns a stream that is known to have more work than this reader can take.
-    /// One stream stays, because no other member may be idle.
-    pub(super) fn hand_over(&mut self) -> Option<u16> {
+    /// One stream stays, because no other member may be idle. After a single entry it would almost always be found empty, so
+    /// none stays if a watcher follows: that wake-up waits for the first member with credit.
+    pub(super) fn hand_over(&mut self, to_watcher: bool) -> Option<u16> {
+        if self.is_single && to_watcher {
+            self.hits.clear();
+            self.found.clear();
+        }
         self.hits.truncate(usize::from(self.found.is_empty()));
         self.must_look = false;
         self.surplus.take()
@@ -253,6 +262,7 @@ impl Watch {
     /// Records the `entries` that `XREAD` returned, as stream and id.
     fn on_peeked(&mut self, mut entries: Vec<(u16, StreamId)>) {
         entries.sort_by_key(|(_, id)| *id);
+        self.is_single = entries.len() == 1 && !self.has_work();
         self.surplus = entries.last().filter(|_| entries.len() > 1).map(|(stream, _)| *stream);
         for (stream, id) in entries {
             match self.hits.iter_mut().find(|hit| hit.stream == stream) {

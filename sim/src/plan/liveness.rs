@@ -7,10 +7,12 @@ use super::{Calls, Chore, Consume, Errand, Exclusive, Fate, Fault, HOLD_MS, Plan
 pub const CALM_MS: u64 = 40_000;
 /// So long calls go on after that: all differences between the minutes of two clocks come about.
 const CALLS_MS: u64 = 75_000;
+/// The size of the commands that store and acknowledge a message, without its body.
+const COMMAND_BYTES: u64 = 250;
 
 impl Plan {
     /// The time allowed for recovery after all faults have ended, in milliseconds. It is the sum of the worst-case
-    /// timeouts, backoffs, retries and handler times that may still be outstanding.
+    /// timeouts, backoffs, retries, transfers and handler times that may still be outstanding.
     #[must_use]
     pub fn liveness_ms(&self) -> u64 {
         let knobs = &self.knobs;
@@ -32,8 +34,24 @@ impl Plan {
         let slowest = self.services.iter().flat_map(|service| &service.consumes).map(|of| of.handler_us / 500).max();
         let slowest = if knobs.per_key > 0 { slowest.unwrap_or(0) } else { 0 };
         let backlog = self.work.len() as u64 * (20 + slowest);
-        let sum = eviction + 2 * knobs.backoff_cap_ms + knobs.send_init_ms + retries * 2 + handlers + backlog + back;
+        let sum = eviction
+            + 2 * knobs.backoff_cap_ms
+            + knobs.send_init_ms
+            + retries * 2
+            + handlers
+            + backlog
+            + back
+            + self.transfer_ms();
         sum + self.sharing_ms(retries) + self.holding_ms() + self.calling_ms() + self.operating_ms() + 30_000
+    }
+
+    /// The time to write all messages through one send buffer. A full buffer empties when its slowest segment arrives, and it can
+    /// hold so many segments that several have a latency spike.
+    fn transfer_ms(&self) -> u64 {
+        let network = &self.network;
+        let bytes: u64 = self.work.iter().map(|work| u64::from(work.bytes) + COMMAND_BYTES).sum();
+        let spikes_us = if network.spike > 0 { 3 * network.spike_us } else { 0 };
+        bytes / network.send_buffer.max(1) * (network.latency_us + 3 * network.jitter_us + spikes_us) / 1_000
     }
 
     /// What operators add to that: after a restart they do everything again.

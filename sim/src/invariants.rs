@@ -93,7 +93,7 @@ pub const ALL: &[(u8, &str, &str)] = &[
     (36, "names", "a consumer is deleted from its group only when it has no pending entries"),
     (37, "connections", "each broker has one command connection plus its read connections, and reconnects back off"),
     (38, "the wait contract", "a timeout call before the deadline produces no output and keeps the deadline"),
-    (39, "no past deadline", "the engine's next deadline is later than its last input"),
+    (39, "no past deadline", "no input sets a deadline that has been reached, and a timeout leaves none"),
     (40, "no spin", "outputs per turn and timeouts without effect are bounded"),
     (41, "accounts", "the engine's counters match its data structures and stay within their limits"),
     (42, "shutdown", "a shutdown ends within its grace period plus the flush timeout, and no output follows"),

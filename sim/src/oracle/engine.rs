@@ -124,8 +124,8 @@ impl Drive {
         let Some(wait) = turn.wait.filter(|wait| *wait <= now) else { return };
         let text = if time_passed {
             "although it has just handled a timeout"
-        } else if turn.inputs > 1 && (1..TURN_US).contains(&(now.0 - wait.0)) {
-            // An early input of the turn armed this timer for a time before the last one.
+        } else if turn.inputs > 1 && now.0 - wait.0 < TURN_US {
+            // An early input of the turn armed this timer for a time that the last one has reached.
             return;
         } else if !self.hastens && self.wait.is_some_and(|before| before.is_none_or(|before| before > now)) {
             "although no timer was due before the input"

@@ -119,6 +119,11 @@ pub async fn connect_url(urls: &str) -> Result<Client, ConnectError> {
 ///
 /// Outside a tokio runtime, or if the runtime has I/O or time disabled.
 pub async fn connect_with(options: impl Into<Options>) -> Result<Client, ConnectError> {
+    start(options.into())
+}
+
+// Neither generic nor async, so that the driver is compiled once, in this crate, and not in each application.
+fn start(options: Options) -> Result<Client, ConnectError> {
     let alarm = Alarm::new(net::Timer::default());
     let (driver, client) = flota_core::driver::connect_with(options, Tokio::new(), alarm, net::Udp::from_std)?;
     // The handle is not needed: the client notices when the driver ends, even by a panic. The driver limits its own

@@ -9,9 +9,10 @@ use std::time::Instant;
 
 const ENTRIES: u64 = 100;
 
+/// Times one send, from the choice of its broker to the reply.
 fn send(c: &mut Criterion) {
     let mut group = c.benchmark_group("engine/send");
-    for brokers in [1, 10, 1_000] {
+    for brokers in [1, 10, 100, 1_000, 10_000, 100_000] {
         let mut world = World::new(brokers);
         group.bench_function(BenchmarkId::from_parameter(brokers), |b| b.iter(|| world.send_one()));
     }

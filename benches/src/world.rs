@@ -58,8 +58,9 @@ impl World {
     }
 
     fn with_partitions(brokers: usize, partitions: u32) -> Self {
-        let addresses = (0..brokers).map(|n| format!("10.0.{}.{}:6379", n / 250, n % 250));
-        let config = Config::brokers(addresses).expect("addresses");
+        let addresses = (0..brokers).map(|n| format!("10.{}.{}.{}:6379", n / 62_500, n / 250 % 250, n % 250));
+        let mut config = Config::brokers(addresses).expect("addresses");
+        config.limits.brokers = config.limits.brokers.max(brokers as u32);
         let engine = Engine::new(config, Incarnation(1), Seed::from_u64(7), START).expect("a valid configuration");
         let mut world = Self {
             engine,

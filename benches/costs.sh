@@ -18,20 +18,13 @@ readonly BASELINE=benches/costs.txt
 readonly FEWER=2000 MORE=6000
 readonly STAGES=(parse hear submit scan_stored stored scan_entry deliver ack)
 
-# The profile decides, too, so it is the same whoever calls: what .ci/run has built is used again, but our own crates are
-# optimized as a whole, as they are for who measures.
-export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_DEBUG=0
-readonly WHOLE=(--config 'profile.release.package.flota-core.codegen-units=1'
-  --config 'profile.release.package.flota-tokio.codegen-units=1'
-  --config 'profile.release.package.flota-benches.codegen-units=1')
-
 # Copying memory takes other instructions on other processors, unless it is kept from using what only some of them have.
 export GLIBC_TUNABLES=glibc.cpu.hwcaps=-AVX2,-AVX_Fast_Unaligned_Load,-ERMS
 
 main() {
   local compiler stage now before verdict=0
   command -v valgrind >/dev/null || { echo "costs.sh: valgrind is not installed" >&2; exit 2; }
-  cargo build --quiet --release -p flota-benches --bin stages "${WHOLE[@]}"
+  cargo build --quiet --release -p flota-benches --bin stages
   compiler="$(rustc --version) for $(rustc --version --verbose | sed -n 's/^host: //p')"
   if [[ ${1:-} == --update ]]; then
     now=$(for stage in "${STAGES[@]}"; do cost "$stage"; done)

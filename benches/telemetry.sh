@@ -27,12 +27,8 @@ cd "$(dirname "$0")/.."
 readonly ROUNDS=${ROUNDS:-3} LIMIT_PERCENT=5
 readonly RELEASE=${CARGO_TARGET_DIR:-target}/release
 
-# The same profile and C library settings as in costs.sh, so that the two scripts share a build.
-export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_DEBUG=0
+# The same C library settings as in costs.sh.
 export GLIBC_TUNABLES=glibc.cpu.hwcaps=-AVX2,-AVX_Fast_Unaligned_Load,-ERMS
-readonly WHOLE=(--config 'profile.release.package.flota-core.codegen-units=1'
-  --config 'profile.release.package.flota-tokio.codegen-units=1'
-  --config 'profile.release.package.flota-benches.codegen-units=1')
 
 main() {
   local workloads=("$@") workload off unused on note status=0
@@ -55,7 +51,7 @@ main() {
 
 # build NAME FEATURES
 build() {
-  "${CARGO:-cargo}" build --quiet --release -p flota-benches --bin telemetry --features "$2" "${WHOLE[@]}"
+  "${CARGO:-cargo}" build --quiet --release -p flota-benches --bin telemetry --features "$2"
   cp "$RELEASE/telemetry" "$RELEASE/telemetry-$1"
 }
 

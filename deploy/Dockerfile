@@ -21,7 +21,7 @@ FROM ${BUILDER} AS binary
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked --package flota \
+    cargo build --release --locked --package flota \
     && cp target/release/flota /flota
 
 FROM ${BASE}

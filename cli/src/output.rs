@@ -231,7 +231,7 @@ impl Table {
     }
 
     pub(crate) fn row(&mut self, cells: Vec<Cell>) {
-        debug_assert_eq!(cells.len(), self.headings.len());
+        assert_eq!(cells.len(), self.headings.len());
         self.rows.push(cells);
     }
 

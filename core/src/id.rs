@@ -168,7 +168,7 @@ impl<K: Id, V> Slab<K, V> {
 
     /// Creates an empty slab that allocates only one part of the indexes.
     pub(crate) fn part(part: u8) -> Self {
-        debug_assert!(u32::from(part) < Share::PARTS, "there are so many parts");
+        assert!(u32::from(part) < Share::PARTS, "there are so many parts");
         Self { share: Share::Part(part), ..Self::default() }
     }
 

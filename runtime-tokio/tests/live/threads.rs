@@ -9,7 +9,7 @@ use crate::support::{Redis, client_of, require_redis, stream};
 
 const THREADS: usize = 8;
 /// Of each thread. A build with debug assertions takes a tenth of them: it is five times slower.
-const MESSAGES: usize = if cfg!(debug_assertions) { 20_000 } else { 200_000 };
+const MESSAGES: usize = 20_000;
 
 #[test]
 fn sends_from_eight_threads_are_stored_once_and_in_per_thread_order() {

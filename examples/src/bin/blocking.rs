@@ -1,6 +1,7 @@
 //! Runs the engine in a single-threaded loop around `poll(2)`, without an async runtime.
 //!
-//! The program sends 100 messages to the given brokers, consumes them and exits.
+//! The program sends 100 messages to the given brokers, consumes them and exits. Without addresses, it starts an embedded
+//! broker.
 //!
 //! ```sh
 //! cargo run -p flota-examples --bin blocking 127.0.0.1:6379 127.0.0.1:6380
@@ -20,14 +21,19 @@ use flota_core::op::{Send, Sub, Verdict};
 use flota_core::output::{Closed, Event, Output};
 use flota_core::time::Mono;
 use flota_core::topic::TopicSpec;
+use flota_model::embedded::{Embedded, Options};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 const MESSAGES: u32 = 100;
 
 fn main() -> Result<(), Box<dyn Error>> {
+    let mut addresses: Vec<String> = std::env::args().skip(1).collect();
+    let embedded = addresses.is_empty().then(|| Embedded::start(Options::default())).transpose()?;
+    addresses.extend(embedded.iter().map(|broker| broker.address().to_string()));
+
     let clock = Clock::new();
     let (who, seed) = identity()?;
-    let mut engine = Engine::new(Config::brokers(std::env::args().skip(1))?, who, seed, clock.now())?;
+    let mut engine = Engine::new(Config::brokers(addresses)?, who, seed, clock.now())?;
 
     let topic = TopicSpec::following("greetings")?;
     engine.subscribe(clock.now(), Sub::new(topic.clone(), "blocking"))?;
@@ -45,7 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         until = app.carry_out(&mut engine, &clock);
     }
     println!("stored {}, handled {}", app.stored, app.handled);
-    Ok(())
+    app.failure.map_or(Ok(()), |failure| Err(failure.into()))
 }
 
 #[derive(Default)]
@@ -53,6 +59,7 @@ struct App {
     connections: BTreeMap<ConnId, Connection<TcpStream>>,
     stored: u32,
     handled: u32,
+    failure: Option<String>,
     stopped: bool,
 }
 
@@ -89,7 +96,11 @@ impl App {
 
     fn hear(&mut self, engine: &mut Engine, clock: &Clock, event: Event) {
         match event {
-            Event::Done { result, .. } => self.stored += u32::from(result.is_ok()),
+            Event::Done { result: Ok(_), .. } => self.stored += 1,
+            Event::Done { result: Err(error), .. } => {
+                self.failure.get_or_insert(error.to_string());
+                engine.shutdown(clock.now(), Duration::ZERO);
+            }
             Event::Delivery(delivery) => {
                 println!("{}", String::from_utf8_lossy(delivery.body()));
                 // This cannot fail, because the delivery is new.

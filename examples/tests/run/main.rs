@@ -37,6 +37,12 @@ fn the_blocking_example_sends_and_handles_messages() {
 }
 
 #[test]
+fn the_blocking_example_starts_a_broker_if_none_is_given() {
+    let output = Command::new(env!("CARGO_BIN_EXE_blocking")).output().unwrap();
+    assert!(output.status.success() && output.stdout.ends_with(b"stored 100, handled 100\n"), "{output:?}");
+}
+
+#[test]
 fn the_gateway_example_sends_from_its_own_event_loop() {
     let said = run(env!("CARGO_BIN_EXE_gateway"), |line| {
         if let Some(address) = line.strip_prefix("listening on ") {

@@ -10,6 +10,7 @@ from support import ROOT, wait_for
 
 # The first release with a chart. Its StatefulSet has the policy Parallel.
 RELEASED = "2210e824"
+LATEST_RELEASE = "3b8c82b7"
 NEW_POD = {"resources": {"limits": {"memory": "2Gi"}}}
 OWN_SECRETS = {"auth": {"existingSecret": "mine"}, "signing": {"existingSecret": "mine"}}
 
@@ -19,11 +20,17 @@ class RolloutTest(ChartTestCase):
     def setUpClass(cls):
         super().setUpClass()
         cls.cluster.start_controllers("statefulset", "garbagecollector")
-        archive = subprocess.check_output(["git", "-C", ROOT, "archive", RELEASED, "deploy/helm/flota"])
-        subprocess.run(["tar", "-x", "-C", cls.cluster.folder], input=archive, check=True)
-        cls.released = cls.cluster.folder / "deploy/helm/flota"
+        cls.released = cls.extract_chart(RELEASED)
+        # With the current image tag, only the templates and values decide whether an upgrade restarts brokers.
+        (cls.released / "Chart.yaml").write_text((CHART / "Chart.yaml").read_text())
         dashboard = f"{RELEASED}:deploy/monitoring/dash.yaml"
         cls.released_dashboard = subprocess.check_output(["git", "-C", ROOT, "show", dashboard], text=True)
+
+    @classmethod
+    def extract_chart(cls, commit):
+        command = ["git", "-C", ROOT, "archive", f"--prefix={commit}/", f"{commit}:deploy/helm/flota"]
+        subprocess.run(["tar", "-x", "-C", cls.cluster.folder], input=subprocess.check_output(command), check=True)
+        return cls.cluster.folder / commit
 
     def setUp(self):
         super().setUp()
@@ -96,6 +103,13 @@ class RolloutTest(ChartTestCase):
         ready = self.kubelet.set_ready_now(1)
         wait_for(lambda: self.kubelet.stopping() == [0], "the rollout does not continue")
         self.assertGreaterEqual(time.time() - ready, 15)
+
+    def test_an_upgrade_from_the_latest_release_replaces_the_image_one_broker_at_a_time(self):
+        self.install(chart=self.extract_chart(LATEST_RELEASE))
+        before = self.kubelet.pods()[0]["spec"]["containers"][0]["image"]
+        self.upgrade({}, "--reset-then-reuse-values")
+        self.assertEqual(self.kubelet.settle(), [[2], [1], [0]])
+        self.assertNotEqual(self.kubelet.pods()[0]["spec"]["containers"][0]["image"], before)
 
     def test_a_released_fleet_upgrades_scales_and_rolls_with_its_own_values(self):
         sidecar = {"name": "more", "image": "unused", "ports": [{"containerPort": 9121}]}

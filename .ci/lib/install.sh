@@ -73,6 +73,14 @@ cargo_program() {
   command -v "$1" >/dev/null || env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=0 nice -n 10 cargo install --locked "$@"
 }
 
+# Usage: conda_rust VERSION
+# Puts conda-forge's Rust first in PATH, for machines on which rustup cannot install a toolchain or its components.
+conda_rust() {
+  local folder=$CARGO_TARGET_DIR/rust-$1
+  [[ -x $folder/bin/cargo ]] || micromamba create --quiet --yes --prefix "$folder" --override-channels --channel conda-forge "rust=$1"
+  export PATH=$folder/bin:$PATH
+}
+
 nightly_toolchain() {
   cargo +nightly --version >/dev/null 2>&1 || rustup toolchain install nightly --profile minimal
 }

@@ -22,12 +22,12 @@ jobs:
       matrix:
         steps:
           - tools broadcast timing stall
-          - tools image kubernetes announcer http bench
+          - tools image kubernetes announcer http bench readme
           - features combinations costs mutants loom memory
           - fuzz
           - sweep
           - seeds
-          - package platforms
+          - package platforms msrv deny
     steps:
       - uses: actions/checkout@v5
         with:

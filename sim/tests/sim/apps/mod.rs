@@ -58,9 +58,9 @@ async fn send_orders(client: &Client, count: u32) -> Result<(), Error> {
     Ok(())
 }
 
-/// The seeds that correct applications must pass. `.ci/nightly` asks for more.
+/// The seeds that correct applications must pass. CI asks for more.
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("FLOTA_APPS_SEEDS").map_or(30, |count| count.parse().unwrap())
+    0..std::env::var("FLOTA_APPS_SEEDS").map_or(8, |count| count.parse().unwrap())
 }
 
 /// Runs an ignored test of this program in a new process, and returns its output.

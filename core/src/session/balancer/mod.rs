@@ -159,16 +159,18 @@ impl Balancer {
             }
             let (at, broker) = (self.next, available[self.next]);
             self.next += 1;
-            if usable(broker) && self.takes_turn(broker, cx) {
+            if usable(broker) && self.takes_turn(broker, run_length(available.len()), cx) {
                 self.current = Some((at, broker));
                 return broker;
             }
         }
     }
 
-    fn takes_turn(&mut self, broker: BrokerId, cx: &Cx<'_>) -> bool {
+    fn takes_turn(&mut self, broker: BrokerId, run: u32, cx: &Cx<'_>) -> bool {
         let (limit, threshold) = (self.limit, self.threshold);
         let member = self.brokers.get_or_default(broker);
+        // A longer run, from before the fleet shrank, would keep the broker idle for more rounds than `apart` allows.
+        member.owed = member.owed.max(1 - run.cast_signed());
         if member.owed < 0 {
             member.owed += 1;
             return false;

@@ -34,8 +34,6 @@ struct Share {
     late_at: Option<u64>,
     /// The most lost turns that the broker may still make up.
     owed: u64,
-    /// The most turns that the broker may still skip, because it took a run while the fleet was large.
-    ahead: u64,
     /// When each unanswered registration was written.
     registrations: VecDeque<u64>,
     /// The sends that passed the broker while it had yet to answer a registration. They become `owed` if the reply is
@@ -110,10 +108,9 @@ impl Fairness {
         let most = self.brokers.values().map(|share| share.offered).max().unwrap_or(0);
         let share = self.brokers.entry(to).or_default();
         let run = apart(candidates.len()) / 2;
-        if behind.contains(&to) || (run == 0 && share.ahead > 0) {
+        if behind.contains(&to) {
             share.offered = most;
         }
-        share.ahead = (share.ahead + 1).min(run);
         share.offered += 1;
         let is_busy = !share.unconfirmed.is_empty() || candidates.iter().any(|of| of.broker == to && of.is_asked);
         if continues_turn && is_busy && share.owed > 0 {
@@ -127,10 +124,6 @@ impl Fairness {
         for candidate in candidates.iter().filter(|candidate| candidate.broker != to || !continues_turn) {
             let is_behind = behind.contains(&candidate.broker);
             let share = self.brokers.entry(candidate.broker).or_default();
-            if run == 0 && share.ahead > 0 && share.offered + 1 < most {
-                share.ahead -= 1;
-                share.offered += 1;
-            }
             if is_behind || candidate.is_asked {
                 share.offered = most;
                 if is_behind {

@@ -116,7 +116,7 @@ fn lost_turns_may_be_made_up_after_the_fleet_changes() {
 }
 
 #[test]
-fn a_broker_may_skip_turns_for_its_run_after_the_fleet_has_shrunk() {
+fn a_broker_must_not_skip_turns_for_its_run_after_the_fleet_has_shrunk() {
     let after_rounds = |rounds: u32| {
         let mut bench = bench_of(8, 60);
         (0..3).for_each(|item| send(&mut bench, item, 0));
@@ -128,8 +128,8 @@ fn a_broker_may_skip_turns_for_its_run_after_the_fleet_has_shrunk() {
         }
         bench.violated()
     };
-    assert_eq!(after_rounds(4), NOTHING);
-    assert_eq!(after_rounds(5), [16]);
+    assert_eq!(after_rounds(1), NOTHING);
+    assert_eq!(after_rounds(2), [16]);
 }
 
 #[test]

@@ -138,6 +138,7 @@ impl OrderingQueues {
     }
 
     /// The messages that wait for their turn.
+    #[cfg(feature = "std")]
     pub(super) fn queued(&self) -> impl Iterator<Item = &Delivery> {
         self.queues.values().flat_map(|state| &state.waiting)
     }

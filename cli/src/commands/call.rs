@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use flota_core::op::NotSent;
 use flota_tokio::{CallError, Error, Payload};
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 use crate::args::CallArgs;
 use crate::commands::send::blocked;
 use crate::error::{End, Failure, Outcome};
-use crate::fleet::{CLOSE, Fleet};
+use crate::fleet::Fleet;
 use crate::signal::Signals;
 use crate::suggest;
 use crate::{input, output};
@@ -24,7 +25,7 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
     let service = fleet.client.service(&args.service).timeout(args.timeout).compatible();
     let begun = Instant::now();
     let answer = tokio::select! {
-        end = signals.next() => return Ok(end),
+        _ = signals.next() => return Ok(End::Interrupted),
         answer = service.call_bytes(request) => answer,
         missed = fleet.wait_timed_out() => missed.map(|()| Err(Error::Call(CallError::NotSent(NotSent::NoBroker))))?,
     };
@@ -40,7 +41,8 @@ pub(crate) async fn run(args: &CallArgs) -> Outcome {
         }
         Err(error) => Err(failure(&error, args)),
     };
-    let _ = fleet.client.close(CLOSE).await;
+    // In a grace period, the client could still send a request that is reported as not sent.
+    let _ = fleet.client.close(Duration::ZERO).await;
     outcome
 }
 

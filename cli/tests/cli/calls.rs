@@ -1,6 +1,6 @@
 //! Services: called from a shell, and served by one.
 
-use crate::support::{Redis, Running, require_redis, run};
+use crate::support::{Redis, Running, eventually, require_redis, run};
 
 #[test]
 fn serve_replies_to_calls_with_the_output_of_its_command() {
@@ -52,4 +52,14 @@ fn calls_carry_binary_data_and_headers() {
     assert_eq!(call(&[], b"\xff\xfea\0").out, b"a\n");
     assert_eq!(call(&["--raw"], b"\xff\xfea\0").out, b"\xff\xfea\0");
     assert_eq!(call(&["--raw", "text"], b"").out, b"text");
+}
+
+#[test]
+fn a_terminated_call_does_not_exit_with_success() {
+    require_redis!();
+    let redis = Redis::start();
+    let call = Running::start(&["call", "s", "x", "--timeout", "10m", "--broker", &redis.address()]);
+    eventually(|| redis.ask(&["KEYS", "req:s:*"]).len(), |lists| *lists > 0);
+    call.signal("TERM");
+    assert_eq!(call.ended().code(), 130);
 }

@@ -15,7 +15,7 @@ use flota_core::topic::Message;
 use flota_tokio::Sends;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::bodies::Format;
 use self::bodies::{Bodies, Place};
@@ -24,7 +24,7 @@ use self::tally::Tally;
 pub(crate) use self::tally::blocked;
 use crate::args::{LineArgs, SendArgs};
 use crate::error::{End, Failure, Outcome};
-use crate::fleet::{CLOSE, Fleet};
+use crate::fleet::Fleet;
 use crate::output::Progress;
 use crate::signal::Signals;
 
@@ -88,6 +88,9 @@ impl<'a> Sending<'a> {
                 verified = fleet.client.verify_sends() => drop(verified?),
             }
         }
+        if !matches!(ended, Ok(End::Done)) || tally.is_blocked() {
+            let _ = timeout(LAST_SENDS, fleet.client.verify_sends()).await;
+        }
         tally.set_report(fleet.client.send_report().await?);
         let has_ids = self.ids.is_some();
         let ids_printed = self.ids.take().map_or(Ok(()), Ids::finish);
@@ -107,7 +110,8 @@ impl<'a> Sending<'a> {
             Err(bad) if self.many => Err(tally.before(bad)),
             Err(bad) => return Err(bad),
         };
-        fleet.client.clone().close(CLOSE).await?;
+        tally.count_lost(close(fleet).await?);
+        let outcome = outcome.and_then(|end| tally.loss(self.to).filter(|_| end == End::Done).map_or(Ok(end), Err));
         let printed = if has_ids && !self.json {
             tally.log_summary();
             ids_printed
@@ -130,6 +134,19 @@ impl<'a> Sending<'a> {
         }
         fleet.wait_for_choice().await
     }
+}
+
+/// Closes the client, and returns the most confirmed messages that an unfinished failover may have lost.
+async fn close(fleet: &Fleet) -> Result<u64, Failure> {
+    let mut diagnostics = fleet.client.diagnostics();
+    // In a grace period, the client would store lines that are no longer counted.
+    let report = fleet.client.clone().close(Duration::ZERO).await?;
+    while let Some(diagnostic) = diagnostics.next().await {
+        if diagnostic.code() == "sends_possibly_lost" {
+            return Ok(report.failed);
+        }
+    }
+    Ok(0)
 }
 
 /// Counts results until every message has one. A signal or a failure stops the input.

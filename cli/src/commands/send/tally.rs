@@ -43,7 +43,8 @@ pub(super) struct Tally {
     ambiguous: bool,
     /// Messages that were ambiguous or left unconfirmed.
     maybe_stored: u64,
-    report: SendReport,
+    repeated: u64,
+    possibly_lost: u64,
 }
 
 impl Tally {
@@ -64,7 +65,8 @@ impl Tally {
             out_of_memory: false,
             ambiguous: false,
             maybe_stored: 0,
-            report: SendReport::default(),
+            repeated: 0,
+            possibly_lost: 0,
         }
     }
 
@@ -127,7 +129,12 @@ impl Tally {
 
     /// Records how many of the confirmed messages may be stored twice or not at all.
     pub(super) fn set_report(&mut self, report: SendReport) {
-        self.report = report;
+        (self.repeated, self.possibly_lost) = (report.repeated(), report.possibly_lost());
+    }
+
+    /// Records that up to this many more confirmed messages may be lost.
+    pub(super) fn count_lost(&mut self, messages: u64) {
+        self.possibly_lost += messages.min(self.sent.saturating_sub(self.possibly_lost));
     }
 
     pub(super) fn sent(&self) -> u64 {
@@ -154,10 +161,7 @@ impl Tally {
     /// Explains the failed messages, if there are any.
     pub(super) async fn failure(&self, fleet: &Fleet, to: &str) -> Result<Option<Failure>, Failure> {
         if self.failed == 0 {
-            let lost = output::count(self.report.possibly_lost(), "confirmed message");
-            let failure = Failure::new("sends_possibly_lost", format!("a failover may have lost up to {lost} to {to}"));
-            let hint = "send the input again; consumers may then receive messages twice";
-            return Ok((self.report.possibly_lost() > 0).then(|| failure.hint(hint)));
+            return Ok(None);
         }
         let sum =
             format!("failed to send {} of {} to {to}", self.failed, output::count(self.failed + self.sent, "message"));
@@ -176,6 +180,14 @@ impl Tally {
         Ok(Some(failure))
     }
 
+    /// Explains the confirmed messages that may be lost, if there are any.
+    pub(super) fn loss(&self, to: &str) -> Option<Failure> {
+        let lost = output::count(self.possibly_lost, "confirmed message");
+        let failure = Failure::new("sends_possibly_lost", format!("a failover may have lost up to {lost} to {to}"));
+        let hint = "send the input again; consumers may then receive messages twice";
+        (self.possibly_lost > 0).then(|| failure.hint(hint))
+    }
+
     /// How to resume after an early stop. `None` if the command stopped before it took a line.
     pub(super) fn resume(&self) -> Option<String> {
         let line = self.stopped_at_line().filter(|_| self.sent > 0 || self.first_missing.is_some())?;
@@ -183,6 +195,7 @@ impl Tally {
         let how = if line == 1 { "send the input again".to_string() } else { format!("resume with `{rest}`") };
         // Every body before the first missing one is stored.
         let repeats = match self.first_missing.map_or(0, |first| self.sent - first.index) {
+            _ if self.possibly_lost > 0 => ", because a failover may have lost confirmed lines".to_string(),
             0 => String::new(),
             later => format!(", which duplicates {}", output::count(later, "stored line")),
         };
@@ -234,12 +247,14 @@ impl Tally {
 
     /// The numbers of repeated and of possibly lost messages, unless they are zero.
     fn doubts(&self) -> [Option<u64>; 2] {
-        [self.report.repeated(), self.report.possibly_lost()].map(|count| (count > 0).then_some(count))
+        [self.repeated, self.possibly_lost].map(|count| (count > 0).then_some(count))
     }
 
     /// Every line before this one is stored or skipped.
     fn stopped_at_line(&self) -> Option<u64> {
-        (self.lines && self.stopped).then(|| self.first_missing.map_or(self.last_line + 1, |first| first.line))
+        let next = self.first_missing.map_or(self.last_line + 1, |first| first.line);
+        // The client does not report which messages a failover may have lost.
+        (self.lines && self.stopped).then_some(if self.possibly_lost > 0 { 1 } else { next })
     }
 }
 

@@ -30,6 +30,11 @@ impl Feed {
         self.command.until_said(text);
     }
 
+    pub(super) fn interrupt(self) -> Said {
+        self.command.signal("INT");
+        self.command.ended()
+    }
+
     pub(super) fn end(self) -> (u64, Said) {
         drop(self.input);
         (self.lines, self.command.ended_after(Duration::from_secs(25)))

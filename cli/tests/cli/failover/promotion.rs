@@ -196,6 +196,24 @@ fn sends_that_cannot_be_stored_again_fail_the_command() {
     assert_eq!(said.json()[0]["possibly_lost"], 7);
 }
 
+#[test]
+fn a_send_that_is_interrupted_in_a_failover_resumes_before_the_lost_lines() {
+    require_redis!();
+    let mut old = server(&[]);
+    let link = DelayedLink::to(old.address, Duration::ZERO);
+    let _new = replica_of(link.address);
+    link.hold();
+    let mut feed = Feed::start(&["send", "t", "--broker", &old.address()]);
+    feed.write(7);
+    eventually(|| length(&old, "t"), |length| *length == 7);
+    // The server has written its earlier replies by the time that it answers this.
+    old.text(&["PING"]);
+    old.kill();
+    let said = feed.interrupt();
+    let summary = said.json().remove(0);
+    assert!(said.code() == 130 && summary["possibly_lost"] == 7 && summary["stopped_at_line"] == 1, "{said:?}");
+}
+
 #[tokio::test]
 async fn a_client_that_closes_before_it_can_see_the_failover_reports_its_sends() {
     require_redis!();

@@ -63,6 +63,11 @@ impl Found {
     fn removed(&self) -> Option<u64> {
         Some(self.added?.saturating_sub(self.len))
     }
+
+    /// Whether the stream has removed fewer entries than are known to be `gone`, so that its counts have begun again.
+    fn is_recreated(&self, gone: u64) -> bool {
+        self.removed().is_some_and(|removed| removed < gone)
+    }
 }
 
 /// A server's current time, and the listener's age by the local clock.
@@ -214,8 +219,7 @@ impl Cursor {
     fn missed_before(&self, found: &Found, same_process: bool) -> Option<Missed> {
         let missed = |count, forgotten| Missed { after: self.at.id, before: found.first, count, forgotten };
         let nothing_read = self.at.entry.is_none();
-        // A stream with fewer added entries than were read from it was recreated.
-        let is_other = found.added.zip(self.ordinal).is_some_and(|(added, ordinal)| added < ordinal);
+        let is_other = self.ordinal.is_some_and(|ordinal| found.is_recreated(ordinal));
         match (found.removed(), self.ordinal) {
             (Some(removed), Some(ordinal)) if !is_other && (same_process || nothing_read) => {
                 (removed > ordinal).then(|| missed(Some(removed - ordinal), false))
@@ -232,7 +236,9 @@ impl Cursor {
         let there = before.at.entry.is_some() && found.at == before.at.entry;
         let trimmed = !there && found.first.is_none_or(|first| first > before.at.id);
         let missed = |count| Missed { after: before.at.id, before: found.first, count, forgotten: false };
-        let missed = match (found.removed(), before.ordinal) {
+        let ordinal = before.ordinal.filter(|ordinal| !(trimmed && found.is_recreated(ordinal.saturating_add(read))));
+        self.ordinal = ordinal.and(self.ordinal);
+        let missed = match (found.removed(), ordinal) {
             _ if !trimmed => None,
             (Some(removed), Some(ordinal)) => {
                 let count = removed.saturating_sub(ordinal).saturating_sub(read);
@@ -251,6 +257,8 @@ impl Cursor {
     /// Compares the entries read with the server's count. At the end of the stream, any difference was removed
     /// unnoticed: an operator can trim to fewer entries than a channel's limit allows.
     fn count(&mut self, found: &Found) -> Option<Missed> {
+        // A read passes into a recreated stream unnoticed if the connection stays open.
+        self.ordinal.take_if(|ordinal| found.added.is_some_and(|added| added < *ordinal));
         let counted = found.added.zip(self.ordinal);
         let ahead = counted.map(|(added, ordinal)| added.saturating_sub(ordinal));
         if found.last.id != self.at.id {

@@ -164,3 +164,11 @@ fn a_publishers_clock_alone_skips_no_entry_in_silence() {
     assert_eq!(since(DOUBTFUL_MS + 1, false), ("skipped", true));
     assert_eq!(since(DOUBTFUL_MS, true), ("skipped", false));
 }
+
+#[test]
+fn the_count_of_a_deleted_stream_hides_no_gap_in_its_successor() {
+    // Seven entries were read from the old stream. The new one has trimmed three of its nine.
+    let (before, recreated) = (at_seven(Some(5)), stream(13, 18, Some(9)));
+    assert!(at_seven(Some(5)).check(&before, 0, &recreated).is_some());
+    assert!(at_seven(Some(5)).resume(&recreated, NOW, true).is_some());
+}

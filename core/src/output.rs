@@ -407,7 +407,7 @@ impl fmt::Display for Gap {
                 write!(f, "{count} messages of channel {channel} on {broker} were removed before they were read, ")?;
             }
             (false, None) => {
-                write!(f, "messages of channel {channel} on {broker} may have been removed before they were read, ")?;
+                write!(f, "messages of channel {channel} on {broker} may have been skipped, or removed unread, ")?;
             }
         }
         match before {

@@ -22,6 +22,8 @@ pub struct Ears {
     /// The channel of each subscriber, by service.
     channels: Vec<Vec<String>>,
     stored: u64,
+    /// When the application sent each message.
+    sent_at: BTreeMap<Item, u64>,
 }
 
 /// A published message as stored on one broker.
@@ -31,7 +33,7 @@ pub struct Lying {
     pub id: StreamId,
     /// The message that the entry holds.
     pub item: Item,
-    /// The time at which the entry was stored.
+    /// The time at which the entry was stored, or at which it was published if its publisher wrote the time into it.
     pub at: u64,
     /// The entry's position among all published entries of the run.
     pub place: u64,
@@ -74,6 +76,7 @@ impl Ears {
             ears: BTreeMap::new(),
             channels: plan.services.iter().map(|service| channels(&service.listens)).collect(),
             stored: 0,
+            sent_at: BTreeMap::new(),
         }
     }
 
@@ -134,6 +137,7 @@ impl Ears {
 
     fn see_service(&mut self, service: u32, at: u64, what: &What) {
         match what {
+            What::Submitted { item, .. } => drop(self.sent_at.insert(*item, at)),
             What::Listening(ear) => self.ear(service, *ear).since = Some(at),
             What::Unlistening(ear) => drop(self.ears.remove(&(service, *ear))),
             // A stopping process may still receive messages that had already arrived.
@@ -172,6 +176,8 @@ impl Ears {
                         known.is_back |= known.gone.take() == Some(Gone::Trimmed);
                     }
                 } else {
+                    let is_stamped = fields.iter().step_by(2).any(|name| name == "stored-ms");
+                    let at = self.sent_at.get(&item).copied().filter(|_| is_stamped).unwrap_or(at);
                     self.stored += 1;
                     all.push(Lying { id: *id, item, at, place: self.stored, gone: None, is_back: false });
                 }

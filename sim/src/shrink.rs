@@ -32,7 +32,7 @@ pub fn shrink(plan: Plan, mut fails: impl FnMut(&Plan) -> Option<u8>) -> Plan {
         shrinker.plainer_work();
         shrinker.fewer_faults_elsewhere();
         shrinker.plainer_faults();
-        if shrinker.best == before && !shrinker.few_messages() {
+        if shrinker.best == before && !shrinker.smaller_with_longer_faults() && !shrinker.few_messages() {
             break;
         }
     }

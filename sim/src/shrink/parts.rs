@@ -14,6 +14,27 @@ impl<F: FnMut(&Plan) -> Option<u8>> Shrinker<F> {
         });
     }
 
+    /// Lengthens the faults again, if that lets hosts or messages go. With the shortest faults, the failure races against the
+    /// recovery, and so depends on every random number. Returns whether the plan is smaller.
+    pub(super) fn smaller_with_longer_faults(&mut self) -> bool {
+        const SLACK_MS: u64 = 5_000;
+        let before = self.best.clone();
+        let lengthen = |plan: &mut Plan| {
+            plan.heal_at_ms += SLACK_MS;
+            plan.faults.iter_mut().for_each(|fault| fault.for_ms += SLACK_MS);
+        };
+        if !before.faults.is_empty() && self.attempt(lengthen) {
+            self.calmer();
+            self.fewer_hosts();
+            self.thin(|plan| &mut plan.work);
+        }
+        let is_smaller = self.best.items() < before.items();
+        if !is_smaller {
+            self.best = before;
+        }
+        is_smaller
+    }
+
     /// A last resort: keeps one to three messages and sends them together just before a fault. Some failures need a
     /// message in transit at that moment. A large workload provides one by chance, but one well-timed message is
     /// enough.

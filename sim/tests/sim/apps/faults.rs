@@ -260,5 +260,5 @@ fn a_crowd_loses_nothing_in_a_deploy_with_a_drain_and_a_failover() {
             Ok(())
         })
     };
-    check(0..super::seeds().end / 15, build).unwrap();
+    check(0..super::seeds().end.div_ceil(15), build).unwrap();
 }

@@ -521,7 +521,7 @@ fn user_values_and_wakers_are_never_dropped_under_the_lock() {
 #[test]
 fn eight_producers_keep_their_order_and_lose_nothing() {
     const PRODUCERS: u32 = 8;
-    const EACH: u32 = 20_000;
+    const EACH: u32 = if cfg!(miri) { 50 } else { 20_000 };
     let inbox: Arc<Inbox<(u32, u32), ()>> = Inbox::new(PLENTY);
     let handle = Handle::new(&inbox);
     for producer in 0..PRODUCERS {
@@ -560,7 +560,7 @@ fn eight_producers_keep_their_order_and_lose_nothing() {
 #[test]
 fn eight_producers_share_few_credits() {
     const PRODUCERS: u32 = 8;
-    const EACH: u32 = 20_000;
+    const EACH: u32 = if cfg!(miri) { 50 } else { 20_000 };
     let inbox = Small::new(Credits { ops: 5, bytes: 300 });
     let handle = Handle::new(&inbox);
     let producers: Vec<_> = (0..PRODUCERS)

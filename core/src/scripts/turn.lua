@@ -1,7 +1,8 @@
 -- Needs lib/turn_record.lua.
 -- KEYS: the group's turn record and wake-up list, the topic's registry and metadata, the drain mark,
 -- and the retry streams.
--- ARGV: the group; the milliseconds of a turn, of a watcher's term, and that the keys live; 1 to raise the alarm.
+-- ARGV: the group; the milliseconds of a turn, of a watcher's term, and that the keys live; 1 to raise the alarm;
+-- 1 to create the missing retry streams.
 -- Returns {the time, the record without its release marks, 1 if the caller has taken the turn}, or nil during a drain.
 if redis.call('EXISTS', KEYS[5]) == 1 then return false end
 local t = redis.call('TIME')
@@ -19,7 +20,10 @@ if is_over then
   end
   redis.call('PEXPIRE', KEYS[2], ARGV[4])
 end
-if is_over or ARGV[5] == '1' then
+for i = 6, ARGV[6] == '1' and #KEYS or 0 do
+  if redis.call('EXISTS', KEYS[i]) == 0 then redis.call('XGROUP', 'CREATE', KEYS[i], ARGV[1], '0', 'MKSTREAM') end
+end
+if is_over or ARGV[5] == '1' or ARGV[6] == '1' then
   local count = redis.call('HMGET', KEYS[4], 'partitions', 'version', 'partitionCount')
   record = string.format('%.0f %.0f %.0f %s,%s,%s,%.0f %s', began, number, ARGV[5] == '1' and now or alarm or 0,
     count[1] or '', count[2] or '', count[3] or '', redis.call('EXISTS', unpack(KEYS, 6)),

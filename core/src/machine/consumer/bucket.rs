@@ -9,8 +9,8 @@
 //! A consumer moves its own retries when they are due. The polls find those of other consumers. If one is due before the
 //! next scan, the consumer polls about a second after its due time at the latest, by when its owner should have moved it.
 //!
-//! A retry stream is created by the first retry that is moved to it, and is read once a move or a poll has shown that
-//! it exists.
+//! A retry stream is created by the first retry that is moved to it, or earlier in a crowd. It is read once a move or a poll
+//! has shown that it exists.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -9,6 +9,9 @@
 //! *alarm*, which a scan raises if there are entries to claim. When the notice changes, every member does one round of its own.
 //! The record ends with the marks of [released](super::released) entries, so consumers outside a crowd read it too.
 //!
+//! A member with ample credit creates the retry streams before the first retry. Its blocked `XREADGROUP` cannot name a missing
+//! stream, and no wake-up reaches it, so that retry would wait for the next notice while the member is idle.
+//!
 //! A consumer works alone on a broker that is draining, has left the fleet, or refuses any of these commands. So do the
 //! consumers of an exclusive group, which share no streams, and those of earlier releases.
 
@@ -71,6 +74,8 @@ pub(super) struct Crowd {
     turn_until: Mono,
     /// The turn's scan has not raised the alarm yet.
     may_alarm: bool,
+    /// The reader has asked for the missing retry streams since the last new notice.
+    has_asked_for_streams: bool,
     /// The reader works alone until this time, because the broker refused a command.
     refused_until: Mono,
 }
@@ -83,6 +88,8 @@ enum Request {
     /// End the last turn, and take the next.
     Inherit,
     Alarm,
+    /// Create the missing retry streams.
+    RetryStreams,
 }
 
 impl Crowd {
@@ -233,7 +240,8 @@ impl Consumer {
         let shared = [key::groups(topic), key::meta(topic), key::DRAINING.into()];
         let keys: Vec<Key> = own.into_iter().chain(shared).chain(reader.streams.retry_keys().cloned()).collect();
         let turn_ms = if request == Request::Inherit { 0 } else { self.paced(TURN_MS) };
-        let numbers = [turn_ms, self.paced(TERM_MS), KEY_TTL_MS, (request == Request::Alarm).into()];
+        let (alarm, create) = (request == Request::Alarm, request == Request::RetryStreams);
+        let numbers = [turn_ms, self.paced(TERM_MS), KEY_TTL_MS, alarm.into(), create.into()];
         let numbers = numbers.map(|number| number.to_string());
         let args: Vec<&str> = [group].into_iter().chain(numbers.iter().map(String::as_str)).collect();
         self.command(at, Command::script(TURN, &keys, &args), TopicTag::Turn, cx);
@@ -285,10 +293,21 @@ impl Consumer {
         let Some(reader) = self.readers.get_mut(at).filter(|reader| reader.is_live()) else { return };
         let notice = record.splitn(3, ' ').nth(2).unwrap_or_default();
         if cx.now.mono >= reader.crowd.refused_until && reader.crowd.notice.as_deref() != Some(notice) {
-            reader.crowd.notice = Some(notice.into());
+            (reader.crowd.notice, reader.crowd.has_asked_for_streams) = (Some(notice.into()), false);
             self.query_partition_count(at, cx);
             self.scan(at, cx);
             self.poll_due(at, cx);
+        }
+        if !self.is_scarce() {
+            self.create_retry_streams(at, cx);
+        }
+    }
+
+    fn create_retry_streams(&mut self, at: u32, cx: &mut Cx<'_>) {
+        let Some(reader) = self.readers.get_mut(at).filter(|reader| reader.crowd.is_member()) else { return };
+        let lacks_stream = reader.is_active() && reader.streams.absent().next().is_some();
+        if lacks_stream && !core::mem::replace(&mut reader.crowd.has_asked_for_streams, true) {
+            self.send_turn(at, Request::RetryStreams, cx);
         }
     }
 

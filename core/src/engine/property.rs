@@ -564,6 +564,7 @@ impl World {
 
 /// Lets happen what the bytes mean; the first one is the seed. Whether everything works again afterwards is left to the
 /// tests: a fuzzer would spend its time on that.
+#[cfg(all(feature = "lists", not(loom)))]
 pub fn check(input: &[u8]) {
     if let Some((seed, acts)) = input.split_first() {
         run(u64::from(*seed), Act::all(acts), false);

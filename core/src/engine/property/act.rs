@@ -1,7 +1,5 @@
 //! What may happen, and which bytes mean it: drawn by the property tests, written by a fuzzer.
 
-use alloc::vec::Vec;
-
 /// One thing that happens. A `usize` picks one of what there is, whatever its value.
 #[derive(Clone, Debug)]
 pub(super) enum Act {
@@ -40,7 +38,8 @@ pub(super) const BYTES: usize = 6;
 
 impl Act {
     /// Every act that some bytes mean; a rest that is too short for one means nothing.
-    pub(super) fn all(bytes: &[u8]) -> Vec<Self> {
+    #[cfg(all(feature = "lists", not(loom)))]
+    pub(super) fn all(bytes: &[u8]) -> alloc::vec::Vec<Self> {
         bytes.as_chunks::<BYTES>().0.iter().map(|act| Self::of(*act)).collect()
     }
 

@@ -333,21 +333,34 @@ impl Consumer {
             job.suspects.into(),
             if self.spec.order == Order::None { "" } else { "1" }.into()
         ];
-        if job.concerns(&own) && !cx.mutant(Mutant::ClaimOwnInHand) {
-            // The script skips these ids. A detached reader's store may be this store under an earlier id, so skip its
-            // entries too: a late delivery is better than two concurrent ones.
-            let held = self.held_of(at, job.stream, true, deliveries);
-            let unsettled = self.unsettled(at, job.stream).into_iter();
-            // The script does not look before the cursor.
-            let passed = job.cursor.strip_prefix('(').and_then(|id| StreamId::parse(id.as_bytes()));
-            let ahead = |id: &StreamId| passed.is_none_or(|passed| *id > passed);
-            args.extend(held.chain(unsettled).filter(ahead).map(Arg::Id));
+        if !cx.mutant(Mutant::ClaimOwnInHand) {
+            args.extend(self.ids_to_skip(at, &job, deliveries).into_iter().map(Arg::Id));
         }
         if let Some(reader) = self.readers.get_mut(at) {
             reader.claims.running = Some(job);
         }
         let eval = Eval { script: Script::Claim, keys, args };
         self.command(at, Command::Eval(eval.into(), By::Sha1), TopicTag::Claim, cx);
+    }
+
+    /// The entries that the next page of `job` must leave, because this consumer still has them.
+    fn ids_to_skip(&self, at: u32, job: &Job, deliveries: &Deliveries) -> Vec<StreamId> {
+        // The script does not look before the cursor.
+        let passed = job.cursor.strip_prefix('(').and_then(|id| StreamId::parse(id.as_bytes()));
+        let ahead = |id: &StreamId| passed.is_none_or(|passed| *id > passed);
+        if job.concerns(&self.name) {
+            // A detached reader's store may be this store under an earlier id, so skip its entries too: a late delivery
+            // is better than two concurrent ones.
+            let held = self.held_of(at, job.stream, true, deliveries);
+            return held.chain(self.unsettled(at, job.stream)).filter(ahead).collect();
+        }
+        // Another consumer may have claimed an entry whose handler still runs here. If it were claimed back, that
+        // handler's retry would be accepted, and would reset the attempt count. Such entries are the oldest in flight,
+        // so a page of ids is sent, however large the credit is.
+        let mut held: Vec<StreamId> = self.held_of(at, job.stream, false, deliveries).filter(ahead).collect();
+        held.sort_unstable();
+        held.truncate(PAGE as usize);
+        held
     }
 
     /// How many suspects a claim by reader `at` may return: none while one is in flight or may arrive from any broker.

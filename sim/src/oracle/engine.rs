@@ -28,6 +28,8 @@ struct Drive {
     /// The start of the one-second window in which timeouts without output are counted.
     idle_from: u64,
     idle_timeouts: u64,
+    /// The most members and open connections in that window.
+    idle_peak: u64,
     /// The number of commands on each connection that the socket has not fully accepted.
     unsent: BTreeMap<Line, u64>,
     /// Open connections.
@@ -147,13 +149,13 @@ impl Drive {
         let now = members + self.lines;
         let each = now.max(std::mem::replace(&mut self.had, now));
         if scene.at - self.idle_from >= 1_000_000 {
-            self.idle_from = scene.at;
-            self.idle_timeouts = 0;
+            (self.idle_from, self.idle_timeouts, self.idle_peak) = (scene.at, 0, 0);
         }
+        self.idle_peak = self.idle_peak.max(each);
         if time_passed && turn.outputs == 0 {
             self.idle_timeouts += 1;
         }
-        let most = IDLE_TIMEOUTS + IDLE_TIMEOUTS_EACH * each;
+        let most = IDLE_TIMEOUTS + IDLE_TIMEOUTS_EACH * self.idle_peak;
         if self.idle_timeouts > most {
             let idle = self.idle_timeouts;
             verdict.fail(40, scene.at, host, || {

@@ -63,6 +63,24 @@ fn repeated_idle_wakeups_are_a_violation() {
 }
 
 #[test]
+fn closing_connections_does_not_lower_the_limit_for_earlier_wakeups() {
+    use flota_core::id::{ConnId, Id};
+    let mut bench = bench();
+    let to = flota_core::config::Endpoint::Ip(([10, 1, 0, 0], 6379).into());
+    bench.service(What::Dialled { conn: ConnId::from_parts(0, 0), line: Line(0), to });
+    let wake = |bench: &mut Bench, times| {
+        for _ in 0..times {
+            bench.service(turn(0, true, 0, Some(1)));
+        }
+        bench.violated()
+    };
+    assert_eq!(wake(&mut bench, 70), NOTHING);
+    bench.service(What::HungUp(Line(0)));
+    assert_eq!(wake(&mut bench, 2), NOTHING);
+    assert_eq!(wake(&mut bench, 1), [40]);
+}
+
+#[test]
 fn the_outputs_of_a_turn_must_be_bounded() {
     let mut bench = bench();
     bench.service(turn(1, false, 200, None));

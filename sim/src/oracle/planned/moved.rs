@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flota_core::op::Settled;
+
 use super::super::copies::SLACK_US;
 use super::super::hands::group_number;
 use super::super::{HandState, Oracle, Scene, Verdict, Who};
@@ -140,7 +142,9 @@ impl Moved {
         // During the drains, an interrupted move may leave two copies that count separately.
         let may_have_copies = first_drain(scene) < before.at;
         let is_stored_twice = scene.ledger.items[item.0 as usize].stores.len() > 1;
-        let is_released = before.answered.is_none() && self.stopping.contains(&(before.who.service, before.who.life));
+        // A verdict after the grace period is fenced.
+        let is_unsettled = matches!(before.answered, None | Some(Settled::Fenced));
+        let is_released = is_unsettled && self.stopping.contains(&(before.who.service, before.who.life));
         let is_undone = self.is_near_failover(before.at) || self.undone.contains(&(item, hand.group));
         if verdict.exempts(may_have_copies, "exempt from 75: attempt, last delivered after a drain began")
             || verdict.exempts(is_released, "exempt from 75: attempt, released by a shutdown")

@@ -35,6 +35,8 @@ pub(super) struct Routing {
 struct Sender {
     /// Accepted unkeyed messages that are not on any connection.
     unplaced: BTreeSet<Item>,
+    /// The messages that became unplaced in this turn.
+    wanted_in_turn: Vec<Item>,
     /// Counts the unkeyed messages to each broker since the set of ready brokers last changed.
     fairness: Fairness,
     /// Whether a connection reached its pipeline limit and has not yet drained to half of it.
@@ -186,6 +188,7 @@ impl Sender {
             }
             What::Turn { .. } => {
                 self.conserves(service, seen.at, scene, verdict);
+                self.count_unwritten(service, scene);
                 self.read_in_turn.clear();
                 if std::mem::take(&mut self.dealt_before) {
                     self.fairness.restart_count();
@@ -200,6 +203,7 @@ impl Sender {
         let open = scene.ledger.items.get(item.0 as usize).is_some_and(|state| state.done.is_none());
         if open && is_unkeyed(item, scene.plan) {
             self.unplaced.insert(item);
+            self.wanted_in_turn.push(item);
         }
     }
 
@@ -275,11 +279,7 @@ impl Sender {
 
     /// Counts an unkeyed send, and checks that its broker is not too far ahead of any other ready broker (16).
     fn count(&mut self, service: u32, to: u32, seen: &Seen, scene: &Scene<'_>, verdict: &mut Verdict) {
-        let candidate = |standing: &Standing| {
-            let broker = broker_of(standing.address, scene.plan)?;
-            Some(Candidate { broker, is_asked: is_asked(service, standing.address, scene) })
-        };
-        let candidates: Vec<Candidate> = able(service, scene).filter_map(candidate).collect();
+        let candidates = candidates(service, scene);
         self.fairness.on_routed(to, &candidates, seen.at);
         if self.crowded || self.dealt_before {
             return self.fairness.restart_count();
@@ -302,6 +302,14 @@ impl Sender {
                     self.fairness.offered(least.broker)
                 )
             });
+        }
+    }
+
+    /// Counts the unkeyed sends that this turn has left waiting for a registration reply.
+    fn count_unwritten(&mut self, service: u32, scene: &Scene<'_>) {
+        let sends = self.wanted_in_turn.drain(..).filter(|item| self.unplaced.contains(item)).count() as u64;
+        if sends > 0 && able(service, scene).any(|standing| is_asked(service, standing.address, scene)) {
+            self.fairness.on_unwritten(sends, &candidates(service, scene), scene.at);
         }
     }
 
@@ -354,6 +362,14 @@ fn able<'a>(service: u32, scene: &Scene<'a>) -> impl Iterator<Item = &'a Standin
     let is_cloned =
         move |at| ledger.clones().any(|(original, clone)| address_of(original) == at || address_of(clone) == at);
     scene.lines.fleet(service).into_iter().flat_map(Members::able).filter(move |standing| !is_cloned(standing.address))
+}
+
+fn candidates(service: u32, scene: &Scene<'_>) -> Vec<Candidate> {
+    let candidate = |standing: &Standing| {
+        let broker = broker_of(standing.address, scene.plan)?;
+        Some(Candidate { broker, is_asked: is_asked(service, standing.address, scene) })
+    };
+    able(service, scene).filter_map(candidate).collect()
 }
 
 /// If `word` is a send, returns its broker and the time at which it was accepted.

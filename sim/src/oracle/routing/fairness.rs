@@ -136,6 +136,20 @@ impl Fairness {
         }
     }
 
+    /// Records unkeyed sends that wait for a registration reply. They may never be written to the broker that they were routed
+    /// to, but have cost the brokers that are behind now their turns.
+    pub(super) fn on_unwritten(&mut self, sends: u64, candidates: &[Candidate], now: u64) {
+        let behind = self.behind(candidates, true, now);
+        for candidate in candidates {
+            let share = self.brokers.entry(candidate.broker).or_default();
+            if behind.contains(&candidate.broker) {
+                share.owed += sends;
+            } else if candidate.is_asked {
+                share.passed_while_asked += sends;
+            }
+        }
+    }
+
     /// The number of sends to `broker` that count against it.
     pub(super) fn received(&self, broker: u32) -> u64 {
         self.brokers.get(&broker).map_or(0, |share| share.received)

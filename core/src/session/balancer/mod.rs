@@ -114,6 +114,7 @@ impl Balancer {
     ) -> Option<BrokerId> {
         if available.len() < 2 {
             (self.next, self.first, self.threshold) = (available.len(), 0, Threshold::default());
+            self.current = None;
             return available.first().copied();
         }
         self.update_threshold(available);

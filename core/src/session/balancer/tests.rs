@@ -260,3 +260,16 @@ fn an_avoided_broker_is_picked_only_if_all_are_avoided() {
     assert_eq!([(); 4].map(|()| fleet.pick(|broker| broker == id(1))), [0, 2, 0, 2]);
     assert_eq!([(); 3].map(|()| fleet.pick(|_| true)), [0, 1, 2]);
 }
+
+#[test]
+fn a_turn_ends_when_only_one_broker_is_left() {
+    let mut fleet = Fleet::with_delays(&[FAST; 2]);
+    assert_eq!([fleet.send(), fleet.send()], [0, 1]);
+    fleet.balancer.brokers.get_or_default(id(1)).owed = 1;
+    let away = fleet.brokers.pop().unwrap();
+    fleet.send();
+    fleet.brokers.push(away);
+    assert_eq!(fleet.send(), 1);
+    while fleet.confirm_next(SECOND) {}
+    assert_eq!(fleet.send(), 0);
+}

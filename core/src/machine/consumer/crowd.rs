@@ -47,7 +47,7 @@ const SHORT_CHECK_MS: u32 = 800;
 /// The time between a member's reads, for each member. Together they read so often that one of them soon sees a release.
 const CHECK_MS_PER_MEMBER: u32 = 160;
 /// The length of a watcher's term. It outlasts the turn only briefly, because two watchers double the wake-ups of a message.
-pub(super) const TERM_MS: u32 = 1_750;
+pub(super) const TERM_MS: u32 = 1_550;
 /// The time between two trims of a stream.
 const TRIM_MS: u64 = 15_000;
 /// How long the group's keys outlive its last member.

@@ -150,6 +150,12 @@ impl Server {
             // Servers that start together must not poll together.
             None => now + self.phases.duration(POLL, MAX_POLL_INTERVAL),
         };
+        let interval = match previous {
+            Some(pace) if longest_interval <= pace.longest_interval * 3 / 2 => pace.interval.min(longest_interval),
+            _ if longest_interval == POLL => POLL,
+            // Nor must they check together, and then all pause for two thirds of the interval.
+            _ => self.phases.duration(POLL, longest_interval),
+        };
         state.census.pace = Some(Pace {
             until: next + MAX_ROUND_TRIP,
             clock_offset_ms: server_ms.saturating_sub(millis(sent)),
@@ -157,7 +163,7 @@ impl Server {
             next_poll,
             last_check: previous.map_or(Mono(0), |pace| pace.last_check),
             last_heartbeat: previous.map_or(Mono(0), |pace| pace.last_heartbeat),
-            interval: previous.map_or(POLL, |pace| pace.interval.min(longest_interval)),
+            interval,
         });
         if !cx.mutant(Mutant::CensusSparesDead) {
             let dead = parts.next().and_then(View::items).into_iter().flatten();

@@ -13,6 +13,9 @@ use siphasher::sip::SipHasher13;
 use crate::name::MessageId;
 use crate::rng::{Purpose, Rng, Seed};
 
+/// The fewest ids that are remembered per store. A duplicate on an unreachable broker can outlast many short streams.
+const LEAST_ROOM: usize = 10_000;
+
 /// The identity of the message in an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessageName {
@@ -45,7 +48,7 @@ pub(super) struct Ring {
 impl Ring {
     /// A ring that holds at least `len` ids.
     pub(super) fn for_stream_of(len: u64) -> Self {
-        let mut ring = Self { ids: VecDeque::new(), room: 0 };
+        let mut ring = Self { ids: VecDeque::new(), room: LEAST_ROOM };
         ring.fit(len);
         ring
     }
@@ -143,12 +146,12 @@ mod tests {
         let mut seen = Seen::new(Seed::from_u64(1));
         let (mut quiet, mut busy) = (Ring::for_stream_of(0), Ring::for_stream_of(0));
         assert!(seen.note(id(255), &mut quiet));
-        for n in 0..1_000u16 {
+        for n in 0..20_000u16 {
             let mut bytes = [0; 16];
             bytes[..2].copy_from_slice(&n.to_be_bytes());
             assert!(seen.note(MessageId(bytes), &mut busy));
         }
-        assert_eq!(seen.ids.len(), 201);
+        assert_eq!(seen.ids.len(), LEAST_ROOM + 1);
         assert!(!seen.note(id(255), &mut quiet));
     }
 }

@@ -184,9 +184,8 @@ impl Cursor {
                 self.ordinal = found.removed();
             }
             missed
-        } else if self.at.entry.is_none() {
+        } else if self.at.entry.is_none() && self.at.id <= found.last.id {
             // The cursor was set by id, and nothing has been read since.
-            self.at.id = self.at.id.min(found.last.id);
             None
         } else {
             // The stream was rolled back: the server loaded an older file, or lost its latest entries and its clock is
@@ -203,15 +202,13 @@ impl Cursor {
     /// Where to read again after a rollback. Message ids filter out the messages that were already delivered.
     fn beginning_in(&self, found: &Found, clock: Clock) -> Mark {
         let start = self.start;
-        let is_there = found.last.id >= start.id && start.entry == found.start;
+        let is_there = start.entry.is_some() && start.entry == found.start;
         let all_later = found.first.is_some_and(|first| first > start.id);
         if is_there || all_later {
             start
-        } else if found.last.id < start.id && clock.now_ms >= start.id.ms {
-            // The rollback went past the start, and entries added since would have later ids.
-            Mark { entry: None, ..found.last }
         } else {
-            Mark { id: clock.beginning().min(found.last.id), entry: None }
+            // The clock may have been set back or forward since the start.
+            Mark { id: clock.beginning().min(start.id).min(found.last.id), entry: None }
         }
     }
 

@@ -89,7 +89,7 @@ fn a_rolled_back_stream_is_reread_from_the_subscription_start() {
     assert_eq!(cursor.id(), id(5));
     // It went back beyond the start: what is there is older.
     let mut cursor = at_seven(Some(5));
-    assert!(cursor.resume(&stream(1, 4, Some(4)), NOW, false).is_some());
+    assert!(cursor.resume(&stream(1, 4, Some(4)), Clock { now_ms: 2_000, ..NOW }, false).is_some());
     assert_eq!(cursor.id(), id(4));
     // … unless its clock is behind: then it may have been added since.
     let mut cursor = at_seven(Some(5));
@@ -101,6 +101,17 @@ fn a_rolled_back_stream_is_reread_from_the_subscription_start() {
     let found = Found { at: None, start: named(55), ..stream(1, 6, Some(6)) };
     assert!(cursor.resume(&found, NOW, false).is_some());
     assert_eq!(cursor.id(), StreamId::MIN);
+}
+
+#[test]
+fn a_stream_that_is_recreated_with_lower_ids_is_read_although_the_start_has_no_entry() {
+    let start = Found { last: Mark { id: id(5), entry: None }, ..nothing() };
+    let mut unused = Cursor::at_end(&start);
+    let mut used = unused;
+    used.pass(id(7), MessageName::Anonymous);
+    assert!(unused.resume(&stream(1, 4, Some(4)), NOW, true).is_some());
+    assert!(used.resume(&stream(1, 6, Some(6)), NOW, true).is_some());
+    assert_eq!([unused.id(), used.id()], [StreamId::MIN; 2]);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use super::conn::{Facts, Phase, read_info};
 use super::{Link, Links, State};
 use crate::command::Command;
 use crate::diagnostic::Diagnostic;
-use crate::effect::{Cx, Effect, Lineage, Own, Replica, Route};
+use crate::effect::{Cx, Effect, Lineage, Own, Replica, Route, is_same_process};
 use crate::id::{BrokerId, ConnId};
 use crate::key;
 use crate::mutant::Mutant;
@@ -49,6 +49,8 @@ pub(super) struct Succession {
     /// The store id and the lineage of the last primary at this address.
     store: Arc<str>,
     lineage: Lineage,
+    /// Tells one server with two addresses from two servers.
+    run_id: Arc<str>,
     /// When this client first saw the server as a primary after seeing it as a replica. Only used without `INFO`.
     promoted_at: Option<Mono>,
     seen: Seen,
@@ -83,8 +85,9 @@ impl Succession {
     }
 
     fn follows(&self, old: &Self) -> bool {
-        self.lineage.promoted_from() == Some(old.lineage.id())
-            || (old.lineage.id().is_empty() && self.promoted_at > old.promoted_at)
+        let is_later = self.lineage.promoted_from() == Some(old.lineage.id())
+            || (old.lineage.id().is_empty() && self.promoted_at > old.promoted_at);
+        is_later && !is_same_process(&self.run_id, &old.run_id)
     }
 }
 
@@ -100,6 +103,7 @@ impl Links {
     /// Handles a primary that has completed the handshake. It becomes ready, held or refused.
     pub(super) fn on_primary(&mut self, id: ConnId, broker: BrokerId, mut facts: Facts, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
+        self.links.get_mut(broker).into_iter().for_each(|link| link.succession.run_id = facts.run_id.clone());
         // An old primary that restarts takes a new replication id, and is still replaced.
         let was_replaced = facts.lineage.promoted_from().is_none() && self.successor(broker, cx).is_some();
         let Some(Link { succession: known, .. }) = self.links.get_mut(broker) else { return };

@@ -347,6 +347,10 @@ impl Drain {
     /// [`Error::LastBroker`] if there is no other broker, and when a broker is full or does not respond. It is safe to repeat.
     pub async fn copy_topic_settings(&self) -> Result<(), Error> {
         let source = &self.source().await?;
+        // A drain for shutdown answers only for its own server.
+        if !self.is_for_shutdown {
+            self.await_source_replicas(source).await?;
+        }
         Targets::check_source_is_alone(self, source).await?;
         let targets = &Targets::find_writable(self, source, true).await?.ok_or_else(|| source.unexpected())?;
         self.restore_order(targets, None).await?;

@@ -1,11 +1,12 @@
-//! Whether a target is still its broker's primary, and whether its replicas have the copies.
+//! Whether a server is still its broker's primary, and whether its replicas have the drain's writes.
 //!
 //! A primary does not know that one of its replicas has been promoted. It accepts writes until it is demoted, and then
 //! discards them. It only knows that a replica has left, so a primary that has lost all its replicas gets no messages.
 
 use alloc::string::{String, ToString};
+use core::time::Duration;
 
-use super::Broker;
+use super::{Broker, Drain};
 use crate::driver::admin::scope::unless_refused;
 use crate::driver::admin::{parse, words};
 use crate::driver::client::Error;
@@ -90,6 +91,17 @@ impl Replicas {
         }
         let wait = words(["WAIT", &self.connected.to_string(), CONFIRM_MS]);
         Ok(broker.read(wait, parse::number).await? >= self.connected)
+    }
+}
+
+impl Drain {
+    /// Waits until the replicas of the empty `source` are empty too, or until the promotion of one would be visible.
+    pub(super) async fn await_source_replicas(&self, source: &Broker) -> Result<(), Error> {
+        let replicas = Replicas::of(source, Some(Replicas::default())).await?;
+        if unless_refused(replicas.confirm(source).await)? != Some(true) || replicas.has_lost_one() {
+            self.admin.wait(Duration::from_millis(PROMOTION_NOTICE_MS), |_| false).await?;
+        }
+        Ok(())
     }
 }
 

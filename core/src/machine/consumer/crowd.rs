@@ -178,7 +178,8 @@ impl Consumer {
         let period = period_ms * 1_000;
         let phase = fnv1a(self.name.as_bytes()).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32) % period;
         let wait = period - (cx.now.mono.0 % period + phase) % period;
-        self.plan_check(at, cx.now.mono + Duration::from_micros(wait), cx);
+        let renewal = if cx.now.mono < crowd.turn_until { crowd.turn_until } else { Mono::NEVER };
+        self.plan_check(at, renewal.min(cx.now.mono + Duration::from_micros(wait)), cx);
     }
 
     fn plan_check(&mut self, at: u32, when: Mono, cx: &mut Cx<'_>) {
@@ -271,8 +272,12 @@ impl Consumer {
         let until = cx.now.mono + Duration::from_millis(length_ms);
         // The rest of `claim_period` is for the alarm to reach the members.
         let scans = u64::try_from(self.spec.claim_period.as_millis() * 3 / 5).unwrap_or(u64::MAX) / length_ms;
-        let Some(reader) = self.readers.get_mut(at).filter(|reader| reader.is_live()) else { return };
+        let Some(reader) = self.readers.get_mut(at) else { return };
         (reader.crowd.turn_until, reader.crowd.may_alarm) = (until, true);
+        if !reader.is_live() {
+            // The end of its registration scans, polls and plans the next check.
+            return;
+        }
         let streams: Vec<u16> = reader.readable().map(|(_, stream)| stream).collect();
         let is_due = |stream, turns: u64| u64::from(partition_of(stream)) % turns.max(1) == number % turns.max(1);
         for stream in streams {

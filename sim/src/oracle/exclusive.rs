@@ -27,6 +27,8 @@ pub(crate) struct Owning {
     acked: BTreeMap<(Spot, u8), BTreeSet<u64>>,
     /// Entries that a former owner read, because the network delayed its read for longer than the lease.
     strayed: BTreeSet<(Spot, u8)>,
+    /// Entries that were released, perhaps before the application had taken them.
+    released: BTreeSet<(Spot, u8)>,
     /// The newest token that went to a handler, by broker, topic, group and partition.
     newest: BTreeMap<(u32, u8, u8, u32), u64>,
     lines: BTreeMap<Line, Past>,
@@ -209,6 +211,7 @@ impl Owning {
             }
             return;
         };
+        self.released.extend(is_free.then(|| (spot.clone(), group)));
         let by = if is_free { from } else { to };
         let by_owner = Who::named(by).is_some_and(|by| owner.is_some_and(|owner| owner.who == by));
         if by_owner {
@@ -254,7 +257,8 @@ impl Owning {
         let id = hand.spot.id;
         // A release before the handler started resets the delivery count, so look for earlier deliveries too.
         let again = scene.ledger.hands.at(&hand.spot).filter(|other| other.group == hand.group).count() > 1;
-        if hand.deliveries == 1 && !again && !retry && !strayed {
+        let may_be_overtaken = !is_ordered(mode, line) && self.released.contains(&(hand.spot.clone(), hand.group));
+        if hand.deliveries == 1 && !again && !retry && !strayed && !may_be_overtaken {
             if id < past.first {
                 verdict.fail(22, scene.at, host, || {
                     format!(

@@ -6,10 +6,13 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use super::hands::{ConsumerState, HandState, Spot, Who, group_number};
 use super::ledger::PendingState;
 use super::quiet::Quiet;
 use super::{Oracle, Scene, Verdict};
+use crate::broker::Change;
 use crate::plan::{Exclusive, Plan, Trouble};
 use crate::seen::{Given, Host, Seen, What};
 
@@ -21,6 +24,8 @@ pub(crate) struct Progress {
     forgetful: Vec<bool>,
     /// The time at which each broker's memory became full, while it is full.
     full: Vec<Option<u64>>,
+    /// The last read on a full broker, by broker, stream and group. The next entry of a backlog waits from then on.
+    read_at: BTreeMap<(u32, Bytes, Bytes), u64>,
 }
 
 /// The last times at which a consumer had a reason not to fetch. A congested command connection counts as `held` and
@@ -53,6 +58,7 @@ impl Progress {
             busy: BTreeMap::new(),
             forgetful: vec![false; plan.brokers.len()],
             full: vec![None; plan.brokers.len()],
+            read_at: BTreeMap::new(),
         }
     }
 }
@@ -68,6 +74,13 @@ impl Oracle for Progress {
             (Host::Broker(broker), What::Forgot(_)) => {
                 if let Some(forgetful) = self.forgetful.get_mut(broker as usize) {
                     *forgetful = true;
+                }
+            }
+            (Host::Broker(broker), What::Changed(change))
+                if matches!(self.full.get(broker as usize), Some(Some(_))) =>
+            {
+                if let Change::Pending { key, group, from: None, .. } = &**change {
+                    self.read_at.insert((broker, key.clone(), group.clone()), seen.at);
                 }
             }
             // The message may have been in flight for less than the interval between checks.
@@ -125,7 +138,8 @@ impl Progress {
                 let next = stream.entries.range(group.last..).find(|(id, _)| **id > group.last);
                 if let (Some((id, entry)), Some(number)) = (next, group_number(name)) {
                     let spot = Spot { broker: *broker, key: key.clone(), id: *id };
-                    self.look_at_waiting(&spot, number, entry.at, scene, verdict);
+                    let read_at = self.read_at.get(&(*broker, key.clone(), name.clone())).copied().unwrap_or(0);
+                    self.look_at_waiting(&spot, number, entry.at.max(read_at), scene, verdict);
                 }
             }
         }
@@ -268,7 +282,7 @@ impl Progress {
     }
 
     /// Checks that an undelivered entry on a broker with full memory is read in time.
-    fn look_at_waiting(&self, spot: &Spot, group: u8, added_at: u64, scene: &Scene<'_>, verdict: &mut Verdict) {
+    fn look_at_waiting(&self, spot: &Spot, group: u8, next_at: u64, scene: &Scene<'_>, verdict: &mut Verdict) {
         let Some(full) = self.full.get(spot.broker as usize).copied().flatten() else { return };
         let most = self.limit_us(spot.broker, scene.plan);
         for (who, consumer) in scene.ledger.hands.open().filter(|(_, consumer)| consumer.group == group) {
@@ -280,7 +294,7 @@ impl Progress {
             }
             let quiet = self.quiet.since(who.service, spot.broker, scene.at, scene.plan, is_full);
             let busy = self.busy.get(&who).copied().unwrap_or_default();
-            let mut since = full.max(added_at).max(busy.full).max(quiet);
+            let mut since = full.max(next_at).max(busy.full).max(quiet);
             if scene.ledger.owners.mode(consumer.topic, consumer.group).is_some() {
                 let Some(owner) = scene.ledger.owners.at(spot, group).filter(|owner| owner.who == who) else {
                     continue;

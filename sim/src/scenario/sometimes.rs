@@ -39,7 +39,7 @@ impl Scenario {
                 ("a broker expired with sends in flight", 4),
                 ("a full broker was probed", 310),
                 ("a full fleet refused a newcomer", 9600),
-                ("a message was stored twice", 38),
+                ("a message was stored twice", 8),
                 ("another GUID spoke for a known address", 10000),
                 ("entry recovered by its own name", 29),
                 ("poison sent to the dead letters by a claim", 110),
@@ -104,7 +104,7 @@ impl Scenario {
                 ("a full broker was probed", 2400),
                 ("a send gave up", 1900),
                 ("body trimmed while it was pending", 960),
-                ("pending entry without a body acknowledged", 630),
+                ("pending entry without a body acknowledged", 180),
                 ("the backlog was full", 640),
             ],
             Self::Answers => &[

@@ -386,6 +386,7 @@ async fn a_silent_connection_is_no_list_consumer() {
         let (_, rest) = list.split_once("host:gone").unwrap().1.split_once("idle=").unwrap();
         rest.split(' ').next().unwrap().parse::<u32>().unwrap()
     };
+    tokio::time::sleep(Duration::from_secs(30)).await;
     eventually(idle, |idle_s| *idle_s > 30).await;
     assert_eq!(within(drain.move_idle()).await, Ok(1));
 }

@@ -258,8 +258,8 @@ impl Owning {
         // A release before the handler started resets the delivery count, so look for earlier deliveries too.
         let again = scene.ledger.hands.at(&hand.spot).filter(|other| other.group == hand.group).count() > 1;
         let may_be_overtaken = !is_ordered(mode, line) && self.released.contains(&(hand.spot.clone(), hand.group));
-        if hand.deliveries == 1 && !again && !retry && !strayed && !may_be_overtaken {
-            if id < past.first {
+        if hand.deliveries == 1 && !again && !retry && !strayed {
+            if id < past.first && !verdict.exempts(may_be_overtaken, "exempt from 22: released, without order") {
                 verdict.fail(22, scene.at, host, || {
                     format!(
                         "{} was delivered for the first time after {}, which was stored later",

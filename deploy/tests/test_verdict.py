@@ -260,6 +260,9 @@ def an_idle_fleet_with_scheduled_messages(fleet):
 def deploy_gaps_with_an_old_backlog(fleet):
     fleet.old_messages("orders", 20_000)
     fleet.repeat("consume", "orders", "-g", "g", "--max", 200)
+    # Only a page that has seen a worker's whole turn can know that the backlog shrinks.
+    fleet.watch()
+    fleet.run("consume", "orders", "-g", "g", "--max", 200)
 
 
 @situation("ok")

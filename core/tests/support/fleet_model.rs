@@ -45,7 +45,8 @@ impl Model {
         let member = &mut self.members[index];
         // An alternative with an announcer of its own becomes a member, unless it is known who answers there.
         let is_unknown = member.at != addr && member.answered != Some(addr) && member.newest_guid(addr).is_some();
-        let splits = is_unknown && member.pairs.iter().all(|p| p.guid != guid);
+        let links = |p: &Pair| p.guid == guid && (p.addr == member.at || Some(p.addr) == member.answered);
+        let splits = is_unknown && !member.pairs.iter().any(links);
         let pairs = &mut member.pairs;
         let mut pair = Pair { addr, guid, gone_at_ms: 0, first: self.heard, last: self.heard };
         // The latest `up` decides alone, by its own interval: strictly more than interval + 5 s of silence.

@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::index::AddressKey;
 use super::member::{Location, Member, State};
 use super::{Fleet, disarm, rearm, report_change};
 use crate::announce::Guid;
@@ -115,6 +116,7 @@ impl Fleet {
     fn merge(&mut self, earlier: BrokerId, later: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(later) else { return };
         member.state = State::Merged;
+        member.location.merged = true;
         disarm(member, cx);
         let last_up = member.last_up;
         let address = member.location.address.clone();
@@ -182,14 +184,13 @@ impl Fleet {
         });
     }
 
-    /// Splits off an unverified alternative that now has an announcer of its own.
+    /// Splits off an unverified alternative whose announcer names neither the current address nor a verified one.
     ///
     /// The announcement that linked the two addresses may have been wrong, or forged to hide one broker behind another.
     /// The address becomes a separate member, and its handshake decides whether it is merged again.
-    pub(super) fn split_announced(&mut self, broker: BrokerId, guid: Guid, cx: &mut Cx<'_>) {
+    pub(super) fn split_announced(&mut self, broker: BrokerId, address: AddressKey<'_>, guid: Guid, cx: &mut Cx<'_>) {
         self.split(broker, cx, |member, location| {
-            let is_there = location.guids.iter().any(|record| record.guid == guid);
-            is_there && is_unverified(location) && member.address_count(guid) == 1
+            AddressKey::from(&location.address) == address && is_unverified(location) && !is_linked(member, guid)
         });
     }
 
@@ -249,7 +250,12 @@ impl Fleet {
     }
 }
 
-/// Whether the address is not configured and no handshake there has reported a run id.
+/// Whether `guid` is announced for the member's current address or a verified one.
+fn is_linked(member: &Member, guid: Guid) -> bool {
+    member.location.has_guid(guid) || member.cold.alternatives.iter().any(|it| !is_unverified(it) && it.has_guid(guid))
+}
+
+/// Whether the address is not configured and no connection there has identified the server.
 fn is_unverified(location: &Location) -> bool {
-    location.run.is_none() && !location.configured
+    location.run.is_none() && !location.merged && !location.configured
 }

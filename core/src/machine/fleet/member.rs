@@ -79,6 +79,8 @@ pub(super) struct Location {
     /// A configured address needs no announcements and ignores `down`: the configuration is trusted more than an
     /// unsigned datagram.
     pub(super) configured: bool,
+    /// The address was proved to be the member's server, possibly without a run id, and has had no new announcer since.
+    pub(super) merged: bool,
     /// The run id from the last handshake at this address.
     pub(super) run: Option<Arc<str>>,
     /// The logical time of the last switch to this address, or 0 if there was none.
@@ -108,7 +110,7 @@ pub(super) enum Step {
 
 impl Location {
     pub(super) fn new(address: Endpoint, configured: bool) -> Self {
-        Self { address, configured, guids: SmallVec::new(), run: None, tried: 0 }
+        Self { address, configured, merged: false, guids: SmallVec::new(), run: None, tried: 0 }
     }
 
     pub(super) fn is_alive(&self) -> bool {
@@ -117,6 +119,10 @@ impl Location {
 
     pub(super) fn newest(&self) -> Option<Guid> {
         self.guids.last().map(|record| record.guid)
+    }
+
+    pub(super) fn has_guid(&self, guid: Guid) -> bool {
+        self.guids.iter().any(|record| record.guid == guid)
     }
 
     pub(super) fn record_mut(&mut self, guid: Guid) -> Option<&mut GuidRecord> {
@@ -129,6 +135,7 @@ impl Location {
         let next = self.guids.iter().enumerate().min_by_key(|(_, record)| (record.deadline, record.first));
         let evicted = next.filter(|_| full).map(|(index, _)| index).map(|index| self.guids.remove(index).guid);
         self.guids.push(record);
+        self.merged = false;
         evicted
     }
 
@@ -206,8 +213,7 @@ impl Member {
 
     /// Counts the member's addresses that are announced with `guid`.
     pub(super) fn address_count(&self, guid: Guid) -> u32 {
-        let has_guid = |location: &&Location| location.guids.iter().any(|record| record.guid == guid);
-        self.locations().filter(has_guid).map(|_| 1).sum()
+        self.locations().filter(|location| location.has_guid(guid)).map(|_| 1).sum()
     }
 
     /// When the next GUID expires or the next address switch is due.

@@ -132,8 +132,8 @@ impl Fleet {
         }
     }
 
-    /// Handles an `up` announcement. Every broker sends one per second, so the common case is one lookup, one
-    /// comparison and one store.
+    /// Handles an `up` announcement. Every broker sends one per second, so the common case is one lookup, a few
+    /// comparisons and one store.
     fn on_up(
         &mut self,
         from: SocketAddr,
@@ -163,6 +163,10 @@ impl Fleet {
         // the above, whereas the timer fires needlessly only once per expiry period.
         if deadline < member.armed {
             rearm(member, cx);
+        }
+        // The record that linked an alternative to this member may have expired.
+        if AddressKey::from(&member.location.address) != address {
+            self.split_announced(broker, address, record.guid, cx);
         }
         Ok(())
     }
@@ -252,7 +256,7 @@ impl Fleet {
         }
         rearm(member, cx);
         if !in_use {
-            self.split_announced(broker, record.guid, cx);
+            self.split_announced(broker, address, record.guid, cx);
         }
         Ok(())
     }

@@ -172,6 +172,38 @@ fn an_alternative_with_an_announcer_of_its_own_becomes_a_member() {
 }
 
 #[test]
+fn a_stray_announcement_hides_a_broker_only_until_it_expires() {
+    for (addresses, members) in [(&[B][..], "A@1, B@2"), (&[B, C], "A@1, B@2, C@2")] {
+        let mut world = World::new();
+        world.up_every(1, A, "60");
+        assert!(world.ready(A, "run-1"));
+        world.up(2, A);
+        for _ in 0..2 {
+            addresses.iter().for_each(|address| world.up(2, address));
+            assert_eq!(world.fleet.members.len(), 1);
+            world.pass_ms(4_000);
+        }
+        addresses.iter().for_each(|address| world.up(2, address));
+        assert_eq!(world.members(), members);
+        model::check(&world);
+    }
+}
+
+#[test]
+fn addresses_merged_without_a_run_id_stay_merged_until_a_new_announcer() {
+    let mut world = World::new();
+    two_members(&mut world);
+    assert!(world.ready(A, "") && world.ready(B, ""));
+    let (earlier, later) = (world.at(A), world.at(B));
+    world.run(|fleet, cx| fleet.on_same_server(earlier, later, cx));
+    world.forget(later);
+    world.up(2, B);
+    assert_eq!(world.members(), "A@1 (alternative 10.0.4.13:6379)");
+    world.up(3, B);
+    assert_eq!(world.members(), "A@1, B@3");
+}
+
+#[test]
 fn an_alternative_with_its_own_announcer_joins_once_the_fleet_has_capacity() {
     let mut world = World::with(|config| config.limits.brokers = 2);
     world.up(1, A);

@@ -256,7 +256,7 @@ impl Script {
             Self::Start => "acfff414f7cb8c9b7973b90abe7c436d22683fc4",
             Self::Tail => "5676994c293ad0058782b202f44a10b567a08828",
             Self::Take => "741d3929ba069fd08e474ff9dba16814e9974f56",
-            Self::Tick => "7fed29bc5f04f088e3922fde0b776de497e2c8db",
+            Self::Tick => "5efbde9c3f44355041ebe09b1b391a2e1ae596fb",
             Self::Trim => "675bbeb948a40e9d01e772d605a988acb6408c02",
             Self::Waits => "7eb5a3710af8d4fc31f5419e35e5f0d83a909666",
         }

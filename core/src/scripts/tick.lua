@@ -83,10 +83,12 @@ for i = 1, #all, 2 do
   local tok, who = string.match(all[i + 1], '^(%d+) (.*)$')
   if tok and alive[who] then own[all[i]] = { n(tok), who } else drop(all[i]) end
 end
+local removed = {}                                   -- beyond P, but in use until the member has heard of it
 for i = 1, nh do
   local p, tok = ARGV[12 + 2 * i], n(ARGV[13 + 2 * i])
   local o, is = own[p], n(p) < P
   if is and o and o[2] == me and o[1] == tok then held[p] = true; mine = mine + 1
+  elseif o and o[2] == me and o[1] == tok then removed[p] = true
   elseif is and grace > 0 and tok > floor and tok > (o and o[1] or 0) then
     put(p, tok)
     fence = math.max(fence, tok)
@@ -98,7 +100,7 @@ if grace > 0 and now >= grace then grace, floor, changed = 0, 0, true end
 local M, r, q = redis.call('ZCARD', KEYS[4]), redis.call('ZRANK', KEYS[4], me), 0
 if r then q = math.floor(P / M) + (r < P % M and 1 or 0) end
 local may, stray, more = mode == 'run' and grace == 0, {}, 0
-for p, o in pairs(own) do if o[2] == me and not held[p] then stray[#stray + 1] = p end end
+for p, o in pairs(own) do if o[2] == me and not held[p] and not removed[p] then stray[#stray + 1] = p end end
 table.sort(stray)
 for _, p in ipairs(stray) do
   if may and mine < q and n(p) < P then grant(p) else drop(p) end
@@ -119,4 +121,4 @@ redis.call('HSET', KEYS[1], 'gen', s(gen), 'fence', s(fence), 'clock', s(now), '
 for i = 1, 4 do redis.call('PEXPIRE', KEYS[i], KEEP) end
 local list = {}
 for p in pairs(held) do list[#list + 1] = p; list[#list + 1] = s(own[p][1]) end
-return { 'full', s(now), mode == 'run' and more == 0 and s(gen) or '0', s(fence), P, q, M, s(grace > 0 and grace - now or 0), more, list }
+return { 'full', s(now), mode == 'run' and more == 0 and not next(removed) and s(gen) or '0', s(fence), P, q, M, s(grace > 0 and grace - now or 0), more, list }

@@ -56,6 +56,8 @@
 //!   and no member receives a partition that another still uses.
 //! - If the member set is lost but the owners are not, the script restores the owners as members. Otherwise the first
 //!   member to tick could take back partitions that it had lost.
+//! - If the partition count falls, a removed partition keeps its owner until that member stops reporting it. The count
+//!   may rise again before the member has heard of the removal.
 //! - A member that has said goodbye stays in the member set until its TTL ends, so that a late tick still finds its
 //!   sequence number. Its state is then removed, so starts and stops leave nothing behind.
 //!
@@ -78,11 +80,12 @@
 //!
 //! Otherwise leases overlap only if the server cannot know of the earlier one:
 //!
-//! - its clock jumped forward past the former owner's deadline; or
+//! - its clock jumped forward past the former owner's deadline, or it restored a snapshot from before such a jump; or
 //! - it was flushed or lost a key, and the first tick afterwards came from a member that had never seen a token.
 //!
 //! The later owner then has the larger token. The former owner learns of the loss with its next tick or, if the server
-//! has lost that grant too, with its first tick after the later owner's.
+//! has lost that grant too, with its first tick after the later owner's. If the server lost data and its clock was also
+//! set back, the later token can be the smaller one. The later owner may then be the one to give way.
 //!
 //! The simulator's lease tests run one to eight members against the real script on the model broker, and judge them by
 //! true time. `calm` schedules measure how soon shares are even and how many partitions move. `storm` schedules look

@@ -45,6 +45,10 @@ pub(super) struct Ledger {
     losses: Vec<Loss>,
     /// The server's clock was set forward: when, and by how many microseconds.
     leaps: Vec<(u64, u64)>,
+    /// When the last snapshot was taken.
+    copied: Option<u64>,
+    /// When a snapshot was loaded, and when it had been taken.
+    restores: Vec<(u64, u64)>,
 }
 
 /// The server forgot something.
@@ -65,6 +69,14 @@ impl Ledger {
 
     pub(super) fn leapt(&mut self, at: u64, by_us: u64) {
         self.leaps.push((at, by_us));
+    }
+
+    pub(super) fn copied(&mut self, at: u64) {
+        self.copied = Some(at);
+    }
+
+    pub(super) fn restored(&mut self, at: u64) {
+        self.restores.extend(self.copied.map(|copied| (at, copied)));
     }
 
     /// A tick was executed: its grants are new ones, larger than any before.
@@ -115,7 +127,10 @@ impl Ledger {
     /// Either its clock had leapt, so that by the clock the former holder's time was over; or it had forgotten so much, and
     /// had then heard of somebody who knew nothing either, before any of those who knew.
     pub(super) fn excuses(&self, rests: u64, granted: u64, ttl_us: u64) -> bool {
-        let leaps = self.leaps.iter().filter(|(at, _)| (rests..=granted).contains(at));
+        // A restored snapshot has deadlines from before the clock jumps that followed it.
+        let restores = self.restores.iter().filter(|(at, _)| (rests..=granted).contains(at));
+        let from = restores.map(|(_, copied)| *copied).fold(rests, u64::min);
+        let leaps = self.leaps.iter().filter(|(at, _)| (from..=granted).contains(at));
         let leapt: u64 = leaps.map(|(_, by)| by).sum();
         let over = leapt > 0 && granted.saturating_sub(rests) + leapt >= ttl_us * 98 / 100;
         let since = |loss: &Loss| loss.whole && (rests..=granted).contains(&loss.at);

@@ -83,7 +83,7 @@ enum Event {
     Connect(Who),
     Exit(Who),
     Arrive(Box<Request>),
-    Up { copy: bool, failover: bool },
+    Up { process: u64, copy: bool, failover: bool },
 }
 
 /// A tick on its way.
@@ -154,7 +154,9 @@ impl<'a> World<'a> {
                 Event::Connect(who) => self.connect(who)?,
                 Event::Exit(who) => self.exit(who),
                 Event::Arrive(request) => self.arrive(*request)?,
-                Event::Up { copy, failover } => self.up(copy, failover),
+                // A later crash has replaced this start with its own.
+                Event::Up { process, .. } if process != self.server.process => {}
+                Event::Up { copy, failover, .. } => self.up(copy, failover),
             }
         }
         Ok(())
@@ -203,7 +205,10 @@ impl<'a> World<'a> {
                     return self.input(who, Input::Closed { conn });
                 }
             }
-            Fault::Copy => self.server.copy(),
+            Fault::Copy => {
+                self.server.copy();
+                self.ledger.copied(at);
+            }
             Fault::Restart { copy, down_us, failover } => {
                 self.server.stop();
                 for slot in 0..self.slots.len() {
@@ -213,7 +218,7 @@ impl<'a> World<'a> {
                         self.push(at + delay, Event::To(who, Input::Closed { conn }));
                     }
                 }
-                self.push(at + down_us, Event::Up { copy, failover });
+                self.push(at + down_us, Event::Up { process: self.server.process, copy, failover });
             }
             Fault::Flush => {
                 self.server.flush(at);
@@ -277,6 +282,7 @@ impl<'a> World<'a> {
             // A copy from before the first tick is as good as none.
             let whole = !self.server.has_state(self.at);
             self.ledger.lost(self.at, whole);
+            self.ledger.restored(self.at);
         }
     }
 
@@ -572,12 +578,16 @@ impl<'a> World<'a> {
                 let Some((_, other)) = other else { continue };
                 let Some(others) = other.believes(at, partition) else { continue };
                 let (ours, theirs) = (self.ledger.granted(partition, token), self.ledger.granted(partition, others));
-                let (former, granted) = if ours < theirs { (this, theirs) } else { (other, ours) };
+                let (former, later, granted) = if ours < theirs { (this, other, theirs) } else { (other, this, ours) };
                 // What the former's belief rested on when the later grant was made; what prolonged it since should have
                 // ended it, unless that grant was forgotten.
                 let place = former.rests.partition_point(|rests| *rests <= granted);
                 let rests = place.checked_sub(1).and_then(|place| former.rests.get(place)).copied().unwrap_or(0);
-                let since = former.rests.get(place).copied();
+                let mut since = former.rests.get(place).copied();
+                if later.believes(at, partition) < former.believes(at, partition) {
+                    // Invariant 46 has allowed the smaller token. The larger one wins, so the later owner must give way.
+                    since = since.and_then(|adopted| later.rests.iter().copied().find(|tick| *tick > adopted));
+                }
                 let told = since.is_some_and(|tick| !self.ledger.forgot(granted, tick));
                 let key = (partition, token.min(others), token.max(others));
                 if told || !self.ledger.excuses(rests, granted, self.schedule.ttl_us()) {

@@ -45,7 +45,19 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 /// Seeds that found something once.
-const REMEMBERED: [u64; 6] = [202, 512, 580, 1193, 1466, 8799];
+const REMEMBERED: [u64; 11] = [
+    202,
+    512,
+    580,
+    1193,
+    1466,
+    8799,
+    17_986_271_900_369,
+    17_986_271_903_741,
+    17_986_271_904_224,
+    17_986_271_905_950,
+    17_986_271_909_871,
+];
 
 /// Runs all seeds, on all cores.
 fn run_all(family: Family) -> Sum {

@@ -19,7 +19,7 @@ pub struct Model {
 struct Member {
     at: u8,
     pairs: Vec<Pair>,
-    /// Where somebody has answered: at its first address, while that is announced.
+    /// Where somebody has answered: at its first address, while that is announced and gets no new GUID.
     answered: Option<u8>,
 }
 
@@ -43,6 +43,9 @@ impl Model {
             self.members.len() - 1
         });
         let member = &mut self.members[index];
+        if member.newest_guid(addr).is_some() && !member.pairs.iter().any(|p| p.addr == addr && p.guid == guid) {
+            member.answered.take_if(|at| *at == addr);
+        }
         // An alternative with an announcer of its own becomes a member, unless it is known who answers there.
         let is_unknown = member.at != addr && member.answered != Some(addr) && member.newest_guid(addr).is_some();
         let links = |p: &Pair| p.guid == guid && (p.addr == member.at || Some(p.addr) == member.answered);

@@ -39,7 +39,7 @@ impl Fleet {
             // The new GUID belongs to another announcer of the same process, unless another broker also has it.
             return self.warn_of_shared_guids(broker, cx);
         }
-        member.location.run = None;
+        (member.location.run, member.location.verified) = (None, false);
         if let Some(run) = member.cold.run.take() {
             self.index.remove_run(&run, broker);
         }
@@ -90,6 +90,7 @@ impl Fleet {
         let Some(member) = self.members.get_mut(broker) else { return };
         let was_ready = core::mem::replace(&mut member.ready, true);
         member.cold.unready = None;
+        member.location.verified |= run.is_some();
         let run = run.cloned();
         let before = core::mem::replace(&mut member.location.run, run.clone());
         let restarted = before.is_some() && run.is_some() && before != run;
@@ -116,7 +117,7 @@ impl Fleet {
     fn merge(&mut self, earlier: BrokerId, later: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(later) else { return };
         member.state = State::Merged;
-        member.location.merged = true;
+        member.location.verified = true;
         disarm(member, cx);
         let last_up = member.last_up;
         let address = member.location.address.clone();
@@ -255,7 +256,8 @@ fn is_linked(member: &Member, guid: Guid) -> bool {
     member.location.has_guid(guid) || member.cold.alternatives.iter().any(|it| !is_unverified(it) && it.has_guid(guid))
 }
 
-/// Whether the address is not configured and no connection there has identified the server.
+/// Whether the address is not configured and no connection there has identified the server since its newest
+/// announcer began. Another server may have taken the address.
 fn is_unverified(location: &Location) -> bool {
-    location.run.is_none() && !location.merged && !location.configured
+    !location.verified && !location.configured
 }

@@ -80,7 +80,7 @@ pub(super) struct Location {
     /// unsigned datagram.
     pub(super) configured: bool,
     /// The address was proved to be the member's server, possibly without a run id, and has had no new announcer since.
-    pub(super) merged: bool,
+    pub(super) verified: bool,
     /// The run id from the last handshake at this address.
     pub(super) run: Option<Arc<str>>,
     /// The logical time of the last switch to this address, or 0 if there was none.
@@ -110,7 +110,7 @@ pub(super) enum Step {
 
 impl Location {
     pub(super) fn new(address: Endpoint, configured: bool) -> Self {
-        Self { address, configured, merged: false, guids: SmallVec::new(), run: None, tried: 0 }
+        Self { address, configured, verified: false, guids: SmallVec::new(), run: None, tried: 0 }
     }
 
     pub(super) fn is_alive(&self) -> bool {
@@ -135,7 +135,7 @@ impl Location {
         let next = self.guids.iter().enumerate().min_by_key(|(_, record)| (record.deadline, record.first));
         let evicted = next.filter(|_| full).map(|(index, _)| index).map(|index| self.guids.remove(index).guid);
         self.guids.push(record);
-        self.merged = false;
+        self.verified = false;
         evicted
     }
 

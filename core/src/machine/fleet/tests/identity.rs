@@ -190,6 +190,39 @@ fn a_stray_announcement_hides_a_broker_only_until_it_expires() {
 }
 
 #[test]
+fn a_new_announcer_at_a_verified_alternative_gets_a_handshake() {
+    for (run, members) in [("run-2", "A@1, B@3"), ("run-1", "A@1 (alternative 10.0.4.13:6379)")] {
+        let mut world = World::new();
+        two_members(&mut world);
+        let later = world.at(B);
+        assert!(world.ready(A, "run-1") && !world.ready(B, "run-1"));
+        world.forget(later);
+        world.up(3, B);
+        assert_eq!(world.members(), "A@1, B@3");
+        let newcomer = world.at(B);
+        if !world.ready(B, run) {
+            world.forget(newcomer);
+        }
+        world.up(3, B);
+        assert_eq!(world.members(), members);
+    }
+}
+
+#[test]
+fn a_server_that_takes_the_address_which_a_member_then_leaves_becomes_a_member() {
+    let mut world = World::new();
+    world.up(1, A);
+    world.up_every(1, B, "60");
+    assert!(world.ready(A, "run-1"));
+    world.unready(A, UnreadyReason::Closed);
+    world.up(2, A);
+    world.pass_ms(3_000);
+    assert!(world.ready(B, "run-1"));
+    world.up(2, A);
+    assert_eq!(world.members(), "A@2, B@1");
+}
+
+#[test]
 fn addresses_merged_without_a_run_id_stay_merged_until_a_new_announcer() {
     let mut world = World::new();
     two_members(&mut world);

@@ -55,7 +55,8 @@ pub(crate) enum Own {
     SetName,
     Select,
     ClientId,
-    Unblock,
+    /// `CLIENT UNBLOCK` for this read connection.
+    Unblock(ConnId),
     Kill,
     Info,
     Ping,
@@ -209,8 +210,6 @@ pub(crate) enum BroadcastTag {
     /// `NOSCRIPT`.
     Inspect(u32),
     Read,
-    /// Unblocking a read, on the command connection.
-    Wake,
 }
 
 /// Identifies the command that a reply belongs to. The number is the serial of a comparison.

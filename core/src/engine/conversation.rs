@@ -173,6 +173,7 @@ conversations! {
     handshake_refused
     handshake_renamed
     idle_timeout
+    unblock_overtakes_read
     unblock_refused
     keys_departed
     keys_move

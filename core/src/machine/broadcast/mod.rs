@@ -198,7 +198,6 @@ impl Broadcasts {
             BroadcastTag::Begin(number) => self.on_inspected(broker, number, true, reply, cx),
             BroadcastTag::Inspect(number) => self.on_inspected(broker, number, false, reply, cx),
             BroadcastTag::Read => self.on_read(broker, reply, cx),
-            BroadcastTag::Wake => self.on_woken(broker, reply),
         }
         self.mark(broker);
     }
@@ -209,7 +208,6 @@ impl Broadcasts {
         let Some(reader) = self.readers.get_mut(broker) else { return };
         match tag {
             BroadcastTag::Read => reader.lose_read(),
-            BroadcastTag::Wake => {}
             BroadcastTag::Begin(number) | BroadcastTag::Inspect(number) => {
                 let asked = reader.asked.remove(&number).unwrap_or_default();
                 self.inspect_again(broker, number, asked, cx);

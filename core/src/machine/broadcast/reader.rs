@@ -37,9 +37,6 @@ const MAX_TOTAL: usize = 1 << 16;
 const FIRST: u32 = 64;
 /// The target size of one read, per stream.
 const BYTES: u64 = 1 << 20;
-/// The maximum number of `CLIENT UNBLOCK` attempts for one read. They use another connection, so they can overtake the
-/// read.
-const WAKES: u32 = 8;
 /// The backoff after an error reply.
 const BACKOFF: Duration = Duration::from_secs(1);
 /// The delay before a key that was not a stream is inspected again.
@@ -77,9 +74,8 @@ pub(super) struct Reader {
 struct Outstanding {
     streams: Vec<(Key, Vec<ListenerId>)>,
     count: u32,
-    /// The number of `CLIENT UNBLOCK` attempts. `waking` is set unless the last one is known to have missed the read.
-    wakes: u32,
-    waking: bool,
+    /// `CLIENT UNBLOCK` has been requested.
+    woken: bool,
 }
 
 impl Reader {
@@ -139,8 +135,7 @@ impl Broadcasts {
         let Some(reader) = self.readers.get_mut(broker) else { return };
         if let Some(read) = &mut reader.read {
             let wanted = reader.needs_new_read || !unsure.is_empty();
-            if wanted && ready && !read.waking && read.wakes < WAKES {
-                (read.wakes, read.waking) = (read.wakes + 1, true);
+            if wanted && ready && !core::mem::replace(&mut read.woken, true) {
                 cx.effect(Effect::Unblock { sub: SubId::BROADCAST, broker });
             }
             return;
@@ -267,20 +262,10 @@ impl Broadcasts {
         let from = streams.iter().map(|(key, (from, _))| ((*key).clone(), *from)).collect();
         let streams = streams.into_iter().map(|(key, (_, listeners))| (key.clone(), listeners)).collect();
         reader.needs_new_read = false;
-        reader.read = Some(Outstanding { streams, count, wakes: 0, waking: false });
+        reader.read = Some(Outstanding { streams, count, woken: false });
         let command = Command::Read(Box::new(Read { count, block_ms, from }));
         let route = Route::Broadcast(BroadcastTag::Read);
         cx.effect(Effect::ReaderCommand { sub: SubId::BROADCAST, broker, command, route });
-    }
-
-    /// Handles the reply to `CLIENT UNBLOCK`. 0 means that the read was not blocked yet.
-    pub(super) fn on_woken(&mut self, broker: BrokerId, reply: &Reply) {
-        let read = self.readers.get_mut(broker).and_then(|reader| reader.read.as_mut());
-        if let Some(read) = read
-            && *reply == Reply::Int(0)
-        {
-            read.waking = false;
-        }
     }
 
     pub(super) fn on_read(&mut self, broker: BrokerId, reply: &Reply, cx: &mut Cx<'_>) {
@@ -300,7 +285,7 @@ impl Broadcasts {
             return;
         };
         reader.refused = false;
-        reader.found_nothing = entries.is_empty() && read.wakes == 0;
+        reader.found_nothing = entries.is_empty() && !read.woken;
         if entries.is_empty() {
             cx.stats.empty_reads += 1;
             for id in read.streams.into_iter().flat_map(|(_, listeners)| listeners) {

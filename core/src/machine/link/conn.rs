@@ -132,6 +132,8 @@ struct Slot {
     expect: Expect,
     names: Option<Names>,
     block_ms: u32,
+    /// How many more times a `CLIENT UNBLOCK` that misses this read is repeated.
+    unblock_retries: u8,
     /// The script and how it was sent, kept for resending after `NOSCRIPT`.
     script: Option<(Arc<Eval>, By)>,
 }
@@ -175,7 +177,22 @@ impl Conn {
         }
         let script = if let Command::Eval(eval, by) = command { Some((eval.clone(), *by)) } else { None };
         let block_ms = command.block_ms().unwrap_or(0);
-        self.slots.push_back(Slot { route, expect: Expect::of(command), names: None, block_ms, script });
+        let expect = Expect::of(command);
+        self.slots.push_back(Slot { route, expect, names: None, block_ms, unblock_retries: 0, script });
+    }
+
+    /// Allows `retries` for the unanswered blocking read. A later read does not inherit them.
+    pub(super) fn allow_unblock_retries(&mut self, retries: u8) {
+        if let Some(read) = self.slots.iter_mut().find(|slot| slot.block_ms > 0) {
+            read.unblock_retries = retries;
+        }
+    }
+
+    /// Uses up one of those retries. Returns false if none is left, or the read has been answered.
+    pub(super) fn take_unblock_retry(&mut self) -> bool {
+        let Some(read) = self.slots.iter_mut().find(|slot| slot.unblock_retries > 0) else { return false };
+        read.unblock_retries -= 1;
+        true
     }
 
     /// Records where the reply to the last pushed command will have names that start with the namespace.

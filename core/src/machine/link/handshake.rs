@@ -37,8 +37,8 @@ impl Links {
             Own::SetName => self.select_database(id, cx),
             Own::Select => self.on_selected(id, reply, cx),
             Own::ClientId => self.on_client_id(id, reply, cx),
-            Own::Unblock => {
-                self.on_unblocked(id, reply);
+            Own::Unblock(reader) => {
+                self.on_unblocked(id, reader, reply, cx);
                 if let Reply::Error(error) = reply {
                     self.on_refusal(id, error.class(), error.text().to_string(), cx);
                 }

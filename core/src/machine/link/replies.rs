@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use super::conn::{Conn, Matched, Role};
 use super::{Links, stale};
 use crate::command::{By, Command, Eval};
-use crate::effect::{Answered, BroadcastTag, Cx, Effect, Route};
+use crate::effect::{Answered, Cx, Effect, Route};
 use crate::id::{BrokerId, ConnId, SubId};
 use crate::mutant::Mutant;
 use crate::output::UnreadyReason;
@@ -88,9 +88,6 @@ impl Links {
         if let Route::Own(own) = matched.route {
             self.on_own(id, own, &reply, cx);
         } else if let Reply::Error(error) = &reply {
-            if matched.route == Route::Broadcast(BroadcastTag::Wake) {
-                self.on_unblocked(id, &reply);
-            }
             let class = if error.is_wait_on_replica() { ErrorClass::ReadOnly } else { error.class() };
             self.on_refusal(id, class, error.text().to_string(), cx);
         }

@@ -4,31 +4,39 @@
 //! a reply that is on its way.
 
 use super::Links;
+use super::conn::Conn;
 use crate::command::Command;
 use crate::command::list::OnList;
-use crate::effect::{BroadcastTag, Cx, Own, Route};
+use crate::effect::{Cx, Own, Route};
 use crate::id::{BrokerId, ConnId, SubId};
 use crate::reply::Reply;
 
 /// The longest `BLOCK` of a read that cannot be woken. Servers round it up to their next tick, usually 100 ms.
 const SHORT_BLOCK_MS: u32 = 250;
+/// The most `CLIENT UNBLOCK` commands for one wake-up. They use another connection, so they can overtake the read.
+const ATTEMPTS: u8 = 8;
 
 impl Links {
     /// Wakes a blocked read without losing its reply.
     pub(crate) fn unblock(&mut self, sub: SubId, broker: BrokerId, cx: &mut Cx<'_>) {
-        let client = self.reader(broker, sub).and_then(|r| r.conn).and_then(|c| self.conns.get(c)?.client);
-        if let Some(client) = client
+        let Some(reader) = self.reader(broker, sub).and_then(|reader| reader.conn) else { return };
+        self.conns.get_mut(reader).into_iter().for_each(|conn| conn.allow_unblock_retries(ATTEMPTS - 1));
+        self.send_unblock(reader, cx);
+    }
+
+    fn send_unblock(&mut self, reader: ConnId, cx: &mut Cx<'_>) {
+        if let Some(&Conn { broker, client: Some(client), .. }) = self.conns.get(reader)
             && self.links.get(broker).is_some_and(|link| link.allows_unblock != Some(false))
         {
-            // The broadcast reader must learn whether its read had begun to block.
-            let is_broadcast = sub == SubId::BROADCAST;
-            let route = if is_broadcast { Route::Broadcast(BroadcastTag::Wake) } else { Route::Own(Own::Unblock) };
-            self.send(broker, Command::Unblock(client), route, cx);
+            self.send(broker, Command::Unblock(client), Route::Own(Own::Unblock(reader)), cx);
         }
     }
 
-    /// Records whether the server permits `CLIENT UNBLOCK`, based on its reply.
-    pub(super) fn on_unblocked(&mut self, id: ConnId, reply: &Reply) {
+    /// Repeats a `CLIENT UNBLOCK` that may have overtaken the read, and records whether the server permits the command.
+    pub(super) fn on_unblocked(&mut self, id: ConnId, reader: ConnId, reply: &Reply, cx: &mut Cx<'_>) {
+        if *reply == Reply::Int(0) && self.conns.get_mut(reader).is_some_and(Conn::take_unblock_retry) {
+            self.send_unblock(reader, cx);
+        }
         let Some(link) = self.conns.get(id).and_then(|conn| self.links.get_mut(conn.broker)) else { return };
         match reply.error() {
             None => link.allows_unblock = Some(true),

@@ -6,6 +6,7 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::index::AddressKey;
 use super::member::{Location, Member, State};
@@ -15,9 +16,12 @@ use crate::config::Endpoint;
 use crate::effect::{Cx, Effect, Replica};
 use crate::id::BrokerId;
 use crate::output::{BrokerChange, Event, Warning};
+use crate::time::Mono;
 
 /// The longest accepted run id. Redis uses 40 characters, so a much longer value comes from another protocol.
 const RUN_BYTES_MAX: usize = 64;
+/// How long a merge lasts at least. Otherwise each GUID of a flood would cause a connection and a handshake.
+const MERGE_MIN: Duration = Duration::from_secs(1);
 
 impl Fleet {
     /// Records that a handshake found a replica. If its primary or store has changed, it is reported as unready again.
@@ -117,7 +121,7 @@ impl Fleet {
     fn merge(&mut self, earlier: BrokerId, later: BrokerId, cx: &mut Cx<'_>) {
         let Some(member) = self.members.get_mut(later) else { return };
         member.state = State::Merged;
-        member.location.verified = true;
+        (member.location.verified, member.location.merged_until) = (true, cx.now.mono + MERGE_MIN);
         disarm(member, cx);
         let last_up = member.last_up;
         let address = member.location.address.clone();
@@ -190,15 +194,17 @@ impl Fleet {
     /// The announcement that linked the two addresses may have been wrong, or forged to hide one broker behind another.
     /// The address becomes a separate member, and its handshake decides whether it is merged again.
     pub(super) fn split_announced(&mut self, broker: BrokerId, address: AddressKey<'_>, guid: Guid, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
         self.split(broker, cx, |member, location| {
-            AddressKey::from(&location.address) == address && is_unverified(location) && !is_linked(member, guid)
+            AddressKey::from(&location.address) == address && may_split(location, now) && !is_linked(member, guid)
         });
     }
 
     /// Performs the splits that were postponed while the fleet was full.
     pub(super) fn split_waiting(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
         let is_match = |member: &Member, location: &Location| {
-            is_unverified(location) && location.guids.iter().any(|record| member.address_count(record.guid) == 1)
+            may_split(location, now) && location.guids.iter().any(|record| member.address_count(record.guid) == 1)
         };
         let with_others = |(_, member): &(BrokerId, &Member)| !member.cold.alternatives.is_empty();
         let all: Vec<BrokerId> = self.members.iter().filter(with_others).map(|(broker, _)| broker).collect();
@@ -254,6 +260,10 @@ impl Fleet {
 /// Whether `guid` is announced for the member's current address or a verified one.
 fn is_linked(member: &Member, guid: Guid) -> bool {
     member.location.has_guid(guid) || member.cold.alternatives.iter().any(|it| !is_unverified(it) && it.has_guid(guid))
+}
+
+fn may_split(location: &Location, now: Mono) -> bool {
+    is_unverified(location) && now >= location.merged_until
 }
 
 /// Whether the address is not configured and no connection there has identified the server since its newest

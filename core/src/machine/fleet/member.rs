@@ -81,6 +81,8 @@ pub(super) struct Location {
     pub(super) configured: bool,
     /// The address was proved to be the member's server, possibly without a run id, and has had no new announcer since.
     pub(super) verified: bool,
+    /// A new announcer does not undo a merge before this time.
+    pub(super) merged_until: Mono,
     /// The run id from the last handshake at this address.
     pub(super) run: Option<Arc<str>>,
     /// The logical time of the last switch to this address, or 0 if there was none.
@@ -110,7 +112,15 @@ pub(super) enum Step {
 
 impl Location {
     pub(super) fn new(address: Endpoint, configured: bool) -> Self {
-        Self { address, configured, verified: false, guids: SmallVec::new(), run: None, tried: 0 }
+        Self {
+            address,
+            configured,
+            verified: false,
+            merged_until: Mono(0),
+            guids: SmallVec::new(),
+            run: None,
+            tried: 0,
+        }
     }
 
     pub(super) fn is_alive(&self) -> bool {

@@ -198,11 +198,15 @@ fn a_new_announcer_at_a_verified_alternative_gets_a_handshake() {
         assert!(world.ready(A, "run-1") && !world.ready(B, "run-1"));
         world.forget(later);
         world.up(3, B);
+        assert_eq!(world.fleet.members.len(), 1, "at most one handshake per second");
+        world.pass_ms(1_000);
+        world.up(3, B);
         assert_eq!(world.members(), "A@1, B@3");
         let newcomer = world.at(B);
         if !world.ready(B, run) {
             world.forget(newcomer);
         }
+        world.pass_ms(1_000);
         world.up(3, B);
         assert_eq!(world.members(), members);
     }
@@ -230,6 +234,7 @@ fn addresses_merged_without_a_run_id_stay_merged_until_a_new_announcer() {
     let (earlier, later) = (world.at(A), world.at(B));
     world.run(|fleet, cx| fleet.on_same_server(earlier, later, cx));
     world.forget(later);
+    world.pass_ms(1_000);
     world.up(2, B);
     assert_eq!(world.members(), "A@1 (alternative 10.0.4.13:6379)");
     world.up(3, B);

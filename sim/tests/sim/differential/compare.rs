@@ -205,7 +205,7 @@ impl Known {
         }
         // Both ids can already be known from other streams if the two sides generated them at different times.
         let uncertain = self.uncertain_ms.iter().any(|span| span.contains(&a.0) && span.contains(&b.0));
-        (new.0 || new.1 || uncertain) && a.0.abs_diff(b.0) < TOLERANCE_MS.unsigned_abs()
+        (a == b || new.0 || new.1 || uncertain) && a.0.abs_diff(b.0) < TOLERANCE_MS.unsigned_abs()
     }
 }
 
@@ -506,4 +506,12 @@ fn known_ids_pair_differently_only_where_a_script_hid_the_time() {
     };
     assert!(pairs_again(vec![404..=405]));
     assert!(!pairs_again(vec![]) && !pairs_again(vec![403..=404, 405..=406]));
+}
+
+#[test]
+fn equal_ids_match_after_the_clocks_disagreed_in_another_stream() {
+    let (mut known, ms) = (Known::default(), 1_798_655_775_259);
+    assert!(known.learn((ms - 1, 0), (ms, 0)) && known.learn((ms, 0), (ms, 1)));
+    assert!(known.learn((ms, 0), (ms, 0)));
+    assert!(!known.learn((ms - 1, 0), (ms, 1)));
 }

@@ -319,8 +319,11 @@ impl<'b, 'a> Run<'b, 'a> {
             // The server goes first, so that the subject can be told what its clock said.
             let reply = self.read(client)?;
             let span = at_us / 1000..=now_us() / 1000;
-            let times = times_in(&reply, span.clone());
-            if span.start() < span.end() && !real[0].eq_ignore_ascii_case(b"XADD") {
+            let is_add = real[0].eq_ignore_ascii_case(b"XADD");
+            // The server's clock can differ slightly from ours. Other replies may also hold older ids.
+            let slack_ms = if is_add && real.iter().any(|word| word == "*") { 10 } else { 0 };
+            let times = times_in(&reply, span.start() - slack_ms..=span.end() + slack_ms);
+            if span.start() < span.end() && !is_add {
                 self.known.uncertain_ms.push(span);
             }
             if let Some(ms) = times.first() {

@@ -22,6 +22,7 @@ pub(super) const NAME: &str = "planned";
 pub(super) const COVERAGE: &[(&str, u64)] = &[
     ("a broker was emptied", 250),
     ("a replica was promoted", 80),
+    ("a failover lost a plain send", 5),
     ("a message outlived its broker's disk", 2_000),
     ("a moved message kept its attempt number", 20),
     ("a duplicate was skipped after a drain", 350),
@@ -78,6 +79,7 @@ pub(super) fn draw(seed: u64, for_ms: u64) -> ExtendedPlan {
     draft.drains();
     draft.messages();
     draft.restarts();
+    draft.producer_restarts();
     draft.omit_some();
     let Draft { mut rng, mut plan, planned, brokers, .. } = draft;
     plan.work.sort_by_key(|work| work.at_ms);
@@ -213,6 +215,20 @@ impl Draft {
             };
             let (at_ms, for_ms) = (self.during_drains(), self.rng.between(200, 4_000));
             self.fault(at_ms, for_ms, what);
+        }
+    }
+
+    /// A producer ends early in some failovers, before it can repeat the sends that only the old primary has.
+    fn producer_restarts(&mut self) {
+        let mut rng = Rng::new(self.plan.seed, "producer restarts");
+        for failover in self.planned.failovers.clone() {
+            let service = rng.below(RUNNING.into()) as u32;
+            let what = match rng.below(4) {
+                0 => Trouble::ServiceStop { service, grace_ms: 500 },
+                1 => Trouble::ServiceCrash { service, machine: false },
+                _ => continue,
+            };
+            self.fault(failover.at_ms + rng.between(200, 1_000), rng.between(200, 1_000), what);
         }
     }
 

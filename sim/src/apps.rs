@@ -30,6 +30,9 @@
 //! When no application has used its client for 10 s, no message is waiting and the last fault ended 35 s ago, the simulator *skips*: it suspends the
 //! clients until an application uses one, or until 20 s before a message is due. Tasks and their timers keep running.
 //! Leases expire during a skip, so exclusive partitions get new fencing tokens. After more than a week, that takes 15 s.
+//!
+//! A recurring job or a `Group::wait` does not count as use of the client, and does not poll during a skip. The skip ends 1 s
+//! before the next tick or the wait's timeout.
 
 mod backlog;
 mod blocking;

@@ -117,6 +117,11 @@ impl<M, R> Inbox<M, R> {
         self.state.lock().credit.limit
     }
 
+    /// The number of messages that the driver has yet to take.
+    pub(crate) fn queued(&self) -> usize {
+        self.state.lock().queue.len()
+    }
+
     /// Queues a message that needs no credit and has no result.
     ///
     /// # Errors

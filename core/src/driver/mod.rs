@@ -47,6 +47,8 @@ pub use admin::{Doctor, Finding, RosterEntry, RosterState};
 pub use admin::{JobList, JobState, ListedJob, ScheduledMessage, ScheduledSelection};
 pub use admin::{JobStatus, TrackedState};
 pub use alarm::{Alarm, Timer};
+#[doc(hidden)]
+pub use client::activity::Activity;
 pub use client::broadcast::{Broadcast, KEPT, Listener, Overflow, Published};
 pub use client::group::{Group, Subscription};
 pub use client::job::{Job, Receipt};

@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use flota_core::config::Config;
-use flota_core::driver::Client;
+use flota_core::driver::{Activity, Client};
 use flota_core::options::Options;
 
 use super::env::{Env, Shared, Stop};
@@ -26,6 +27,7 @@ pub(super) struct Process {
 struct Running {
     runtime: Runtime,
     client: Client,
+    activity: Arc<Activity>,
     stop: Arc<Stop>,
     is_paused: bool,
     /// When tasks last ran.
@@ -52,11 +54,13 @@ impl Process {
         let mut config = Config::discover();
         config.service = Some(self.service.clone());
         let client = world.connect(self.host, configure(Options::new(config)));
-        let client = client.map_err(|error| format!("the options of {:?} are invalid: {error}", self.service))?;
+        let mut client = client.map_err(|error| format!("the options of {:?} are invalid: {error}", self.service))?;
+        let activity = Activity::attach(&mut client);
         let (env, stop) = Env::new(shared, self.instance);
         let now_ms = world.now() / 1_000;
         let runtime = Runtime::new(now_ms, env.random(), (self.program)(client.clone(), env));
-        self.running = Some(Running { runtime, client, stop, is_paused: false, ran_ms: now_ms, busy_since_ms: None });
+        self.running =
+            Some(Running { runtime, client, activity, stop, is_paused: false, ran_ms: now_ms, busy_since_ms: None });
         Ok(())
     }
 
@@ -86,6 +90,11 @@ impl Process {
     /// The client, unless the process is down or paused.
     pub(super) fn client(&self) -> Option<&Client> {
         self.active().map(|running| &running.client)
+    }
+
+    /// What the client is doing, unless the process is down or paused.
+    pub(super) fn activity(&self) -> Option<&Activity> {
+        self.active().map(|running| &*running.activity)
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -123,6 +132,7 @@ impl Process {
     /// Fires the due timers, and runs the tasks that are ready.
     pub(super) fn run(&mut self, now_ms: u64) -> Turn {
         let Some(running) = self.running.as_mut().filter(|running| !running.is_paused) else { return Turn::Idle };
+        running.activity.begin_turn(Duration::from_millis(now_ms));
         let was_busy = running.busy_since_ms.take();
         let turn = match running.runtime.run(now_ms) {
             Turn::Idle if was_busy.is_none() => return Turn::Idle,

@@ -14,6 +14,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flota_core::driver::Activity;
+
 use super::chaos::{self, Chaos, Selection};
 use super::env::{Request, Shared};
 use super::failure::{Cause, Ending};
@@ -146,7 +148,10 @@ impl<'a> Simulation<'a> {
             if let Some(polled) = self.world.step().filter(|host| *host <= test)
                 && self.processes[polled as usize].is_woken()
             {
-                self.idle.on_activity(self.world.now());
+                // The reply to a poll is no activity.
+                if !self.processes[polled as usize].activity().is_some_and(Activity::is_polling) {
+                    self.idle.on_activity(self.world.now());
+                }
                 self.schedule_run(polled, self.world.now());
             }
             return Ok(());
@@ -232,6 +237,8 @@ impl<'a> Simulation<'a> {
         let requests = self.shared.take_requests();
         if self.world.schedule_driver(process) != wakes || !requests.is_empty() {
             self.end_skip();
+        }
+        if self.processes[process as usize].activity().is_some_and(Activity::has_requests) || !requests.is_empty() {
             self.idle.on_activity(now);
         }
         for request in requests {

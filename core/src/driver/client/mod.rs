@@ -1,5 +1,6 @@
 //! The client and its handles for topics, channels, services and list queues.
 
+pub(super) mod activity;
 mod announcer;
 pub(super) mod broadcast;
 pub(super) mod group;
@@ -82,6 +83,8 @@ pub struct Client {
     fleet: Arc<FleetView>,
     admin: Arc<admin::Shared>,
     spans: Option<Arc<Spans>>,
+    /// Set only in a simulation.
+    activity: Option<Arc<activity::Activity>>,
     /// See [`Net::has_threads`](super::net::Net::has_threads).
     pub(super) has_threads: bool,
     #[cfg(feature = "lists")]
@@ -101,6 +104,7 @@ impl Client {
             handle: Handle::new(&Inbox::new(credits)),
             admin: Arc::new(admin::Shared::new(options)),
             spans: Spans::of(options, &fleet).map(Arc::new),
+            activity: None,
             has_threads: true,
             fleet,
             #[cfg(feature = "lists")]
@@ -276,14 +280,6 @@ impl Client {
     ) -> (Submit<'_, Message, Completion, impl FnOnce(Ticket) -> Message + use<>>, OperationSpan) {
         let span = self.spans.as_ref().map(|spans| spans.send(&mut op)).unwrap_or_default();
         (self.submit(op), span)
-    }
-
-    /// Waits on the driver's clock.
-    pub(super) async fn sleep(&self, after: Duration) -> Result<(), Stopped> {
-        match self.handle.push_with_ticket(|ticket| Message::WakeAt { after, ticket }).await {
-            Ok(Completion::Timer(_)) => Ok(()),
-            _ => Err(Stopped),
-        }
     }
 
     /// Subscribes and returns the feed that receives the deliveries.

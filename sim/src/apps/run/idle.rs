@@ -2,7 +2,8 @@
 //!
 //! An idle client still polls its brokers every second, which would make a long delay slow. A skip therefore suspends the
 //! drivers and the announcers, and with them all periodic events. The applications keep running. The skip ends when one of
-//! them uses its client, or shortly before a message is due.
+//! them uses its client, or shortly before a message, a tick or the timeout of a wait is due. The polls of a schedule or
+//! a wait do not count as use, and stop with their driver.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -24,6 +25,8 @@ const SETTLE_US: u64 = 2_000_000;
 const SKIP_AFTER_US: u64 = 10_000_000;
 /// How long before a due message a skip ends. After a week, exclusive consumers need 15 s to get new leases.
 const WAKE_EARLY_US: u64 = 20_000_000;
+/// How long before the deadline of a client's own timer a skip ends, so that the driver has caught up by then.
+const RESUME_EARLY_US: u64 = 1_000_000;
 /// The longest skip: two years, which is also tokio's longest timer.
 const LONGEST_SKIP_US: u64 = 2 * 365 * 86_400_000_000;
 /// The most that a turn during a skip counts towards the time limit. A periodic timer must not keep a test running forever.
@@ -106,7 +109,7 @@ impl Simulation<'_> {
             return;
         }
         let quiet_us = now - self.idle.working_at.max(lock(&self.shared.history).last_at());
-        let wake_at = due.map(|due| due.saturating_sub(WAKE_EARLY_US));
+        let wake_at = self.wake_at(due);
         let has_outage = self.faults.has_lasting_outage();
         let is_recovering = self.faults.ended_at().is_some_and(|at| now - at < RECOVERY_US);
         // A broadcast that a listener has yet to read leaves no backlog.
@@ -115,9 +118,16 @@ impl Simulation<'_> {
             self.probe();
         } else if due.is_none() && !self.idle.settling.is_empty() {
             self.idle.settling.clear();
-        } else if may_skip && !is_recovering && !has_outage && wake_at.is_none_or(|at| at > now + SKIP_AFTER_US) {
+        } else if may_skip && !is_recovering && !has_outage && wake_at > now + SKIP_AFTER_US {
             self.begin_skip(wake_at);
         }
+    }
+
+    /// When a skip must end, given the time at which the first message is due.
+    fn wake_at(&self, due: Option<u64>) -> u64 {
+        let timer = self.processes.iter().filter_map(|process| Some(process.activity()?.idle_until())).min();
+        let timer = timer.and_then(|at| u64::try_from(at.as_micros()).ok()).unwrap_or(u64::MAX);
+        timer.saturating_sub(RESUME_EARLY_US).min(due.unwrap_or(u64::MAX).saturating_sub(WAKE_EARLY_US))
     }
 
     /// Asks each client for its state. A client that has not reconnected may still hold sends.
@@ -133,11 +143,11 @@ impl Simulation<'_> {
         self.idle.probes = Some(probes);
     }
 
-    fn begin_skip(&mut self, wake_at: Option<u64>) {
+    fn begin_skip(&mut self, wake_at: u64) {
         let now = self.world.now();
         self.idle.skipping_since = Some(now);
         self.agenda.retain(|(_, action)| *action != Action::CheckIdle);
-        self.agenda.insert((wake_at.unwrap_or(u64::MAX).min(now + LONGEST_SKIP_US + CHECK_US), Action::EndSkip));
+        self.agenda.insert((wake_at.min(now + LONGEST_SKIP_US + CHECK_US), Action::EndSkip));
         self.world.stop_announcers();
         self.suspend_drivers(true);
     }

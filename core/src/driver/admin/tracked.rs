@@ -280,14 +280,17 @@ impl Group {
     pub async fn wait(&self, id: MessageId, timeout: Duration) -> Result<JobStatus, Error> {
         let (client, mut pause) = (self.names().0.client(), POLL[0]);
         let deadline = client.now().await?.mono + timeout;
-        loop {
-            let (status, left) = (self.status(id).await?, deadline.since(client.now().await?.mono));
-            if status.state.is_final() || left.is_zero() {
-                return Ok(status);
+        let polls = async {
+            loop {
+                let (status, left) = (self.status(id).await?, deadline.since(client.now().await?.mono));
+                if status.state.is_final() || left.is_zero() {
+                    return Ok(status);
+                }
+                client.poll_pause(pause, left).await?;
+                pause = (pause * 2).min(POLL[1]);
             }
-            client.sleep(pause.min(left)).await?;
-            pause = (pause * 2).min(POLL[1]);
-        }
+        };
+        client.polling(polls).await
     }
 }
 

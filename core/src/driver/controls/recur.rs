@@ -124,7 +124,9 @@ impl Recurring {
         let Some(scheduler) = unless(signal.as_mut(), Scheduler::start(self)).await else { return Ok(()) };
         let mut scheduler = scheduler?;
         loop {
-            let Some(tick) = unless(signal.as_mut(), scheduler.next_due()).await else { return Ok(()) };
+            let Some(tick) = unless(signal.as_mut(), self.topic.client().polling(scheduler.next_due())).await else {
+                return Ok(());
+            };
             let tick = tick?;
             let has_claim = scheduler.write(tick).await?.is_some_and(|(_, has_claim)| has_claim);
             let is_sent = has_claim && {
@@ -237,7 +239,7 @@ impl<'a> Scheduler<'a> {
             let before = ready(&self.client().fleet());
             let pause = match self.write(0).await? {
                 Some((now, _)) => match self.job.schedule.next_ms(self.last).unwrap_or(u64::MAX) {
-                    next if next > now => HEARTBEAT.min(Duration::from_millis(next - now)),
+                    next if next > now => Duration::from_millis(next - now),
                     next => match self.skip_missed(next, now) {
                         Some(tick) => return Ok(tick),
                         None => continue,
@@ -246,7 +248,7 @@ impl<'a> Scheduler<'a> {
                 None => POLL,
             };
             let changed = pin!(self.client().until(|fleet| ready(fleet) != before));
-            unless(changed, self.client().sleep(pause)).await.transpose()?;
+            unless(changed, self.client().poll_pause(HEARTBEAT, pause)).await.transpose()?;
         }
     }
 

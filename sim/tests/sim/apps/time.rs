@@ -1,14 +1,14 @@
 //! Virtual time, skips, and waiting until nothing is left to do.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use flota_core::diagnostic::Level;
-use flota_core::driver::app::{Client, HandlerResult, Job, Mail, Message, Order, Request};
+use flota_core::driver::app::{Client, HandlerResult, Job, Mail, Message, Order, Request, Schedule, TrackedState};
 use flota_sim::apps::{self, Apps};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, sleep, timeout};
 
-use super::{HOUR, Log, SECOND, worker};
+use super::{HOUR, Log, SECOND, seeds, worker};
 
 /// Without a skip, every test that waits for an hour would exceed this limit.
 const SHORT: Duration = Duration::from_secs(120);
@@ -125,6 +125,85 @@ fn the_timers_of_a_service_are_never_early_and_at_most_five_percent_late() {
         .service("sleeper", 1, sleeper)
         .test(async move |_, _| Ok(all_ended.recv().await.ok_or("no end")?));
     apps.run().unwrap();
+}
+
+#[test]
+fn a_schedule_lets_time_skip_and_ticks_on_time() {
+    // The longer period outlasts the schedule's record.
+    for period in [HOUR * 24, HOUR * 24 * 40] {
+        let scheduler = async move |client: Client, env: apps::Env| -> HandlerResult {
+            let job = client.topic("reports").recur("regular", Schedule::every(period)?)?;
+            Ok(job.run_until(env.stopping(), |_| "report").await?)
+        };
+        let apps = Apps::new(0).brokers(3).service("scheduler", 2, scheduler);
+        let apps = apps.time_limit(SHORT).test(async move |client, env| {
+            let mut jobs = client.topic("reports").group("mail").subscribe().await?;
+            env.settle().await;
+            let periods = env.now().duration_since(UNIX_EPOCH)?.as_secs() / period.as_secs();
+            for tick in (1..=3).map(|count| UNIX_EPOCH + period * (periods as u32 + count)) {
+                drop(jobs.next().await.unwrap().done());
+                let late = env.now().duration_since(tick)?;
+                assert!(late < SECOND / 50, "{late:?}");
+            }
+            Ok(())
+        });
+        apps.run().unwrap();
+    }
+}
+
+#[test]
+fn a_wait_lets_time_skip_until_its_timeout_or_its_job() {
+    let apps = Apps::new(0).brokers(2).time_limit(SHORT).test(async |client, _| {
+        let group = client.topic("reports").group("mail").track(HOUR);
+        tokio::spawn(group.run(async |_: Job| ()));
+        let id = client.topic("reports").send(Message::new("report").delay(HOUR)).await?.id;
+        let start = Instant::now();
+        let wait = async |timeout| (group.wait(id, timeout).await.unwrap().state, start.elapsed());
+        let (short, long) = tokio::join!(biased; wait(HOUR / 2), wait(HOUR * 2));
+        assert!(!short.0.is_final() && (HOUR / 2..HOUR / 2 + SECOND / 100).contains(&short.1), "{short:?}");
+        assert!(long.0 == TrackedState::Done && long.1 < HOUR + SECOND, "{long:?}");
+        Ok(())
+    });
+    apps.run().unwrap();
+}
+
+#[test]
+fn many_waits_and_a_schedule_let_time_skip_under_random_faults() {
+    let scheduler = async |client: Client, env: apps::Env| -> HandlerResult {
+        let job = client.topic("reports").recur("hourly", Schedule::every(HOUR)?)?;
+        Ok(job.run_until(env.stopping(), |_| "report").await?)
+    };
+    let waiting = |seed| {
+        Apps::new(seed).brokers(2).chaos().service("scheduler", 2, scheduler).test(async |client, env| {
+            for _ in 0..10 {
+                let (group, id) = (client.topic("unread").group("mail"), client.topic("unread").send("x").await?.id);
+                tokio::spawn(async move { group.wait(id, HOUR * 4).await });
+                sleep(SECOND / 20).await;
+            }
+            sleep(HOUR * 3).await;
+            assert_eq!(env.sent("reports").len(), 3);
+            Ok(())
+        })
+    };
+    apps::check(seeds(), waiting).unwrap();
+}
+
+#[test]
+fn a_wait_notices_a_cancellation_just_before_a_skip_or_during_one() {
+    for after in (38..48).map(|quarters| SECOND * quarters / 4).chain([HOUR]) {
+        let apps = Apps::new(0).time_limit(SHORT).test(async move |client, _| {
+            let (topic, start) = (client.topic("reports"), Instant::now());
+            let (group, id) = (topic.group("mail"), topic.send("report").await?.id);
+            let cancel = async {
+                sleep(after).await;
+                topic.cancel(id).await.unwrap();
+            };
+            assert_eq!(tokio::join!(biased; group.wait(id, HOUR * 2), cancel).0?.state, TrackedState::Cancelled);
+            assert!(start.elapsed() < after + SECOND, "{:?}", start.elapsed());
+            Ok(())
+        });
+        apps.run().unwrap();
+    }
 }
 
 #[test]

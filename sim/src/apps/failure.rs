@@ -15,7 +15,7 @@ use crate::report::Report;
 use crate::seen::Host;
 
 /// The most lines of history in a report.
-const LINES: usize = 40;
+const LINES: usize = 60;
 
 /// Why a run failed.
 pub(super) struct Cause {
@@ -69,18 +69,20 @@ impl Ending {
         let mut text = format!("seed {} failed after {} s: {cause}\n", self.seed, seconds(self.at).trim_start());
         let faults = self.faults.iter().map(String::as_str);
         section(&mut text, if self.faults.is_empty() { "this run has no faults" } else { faults_heading }, faults);
-        let (lines, left_out) = self.history.involved(&cause.message);
+        let touched = self.history.touched();
+        if !touched.is_empty() {
+            section(&mut text, "messages that the faults touched (not necessarily the cause):", touched.iter());
+        }
+        let (selection, lines) = self.history.excerpt(&cause.message);
+        let heading = format!("history: {selection}");
         let omitted = lines.len().saturating_sub(LINES);
         let first = (omitted > 0).then(|| format!("{omitted} earlier lines are omitted"));
-        let lines = first.into_iter().chain(lines[omitted..].iter().map(|line| shown(line)));
+        let lines = first.into_iter().chain(lines[omitted..].iter().map(shown));
         section(
             &mut text,
-            if self.history.lines().is_empty() { "no topic or channel has a message" } else { "history:" },
+            if self.history.lines().is_empty() { "no topic or channel has a message" } else { &heading },
             lines,
         );
-        if left_out > 0 {
-            let _ = writeln!(text, "  {left_out} more may be involved; name a message in the assertion to select it");
-        }
         let _ = write!(text, "\nreplay: {}", command(replay));
         let (seed, reason) = (self.seed, cause.to_string());
         let _ = match self.draw(&text) {

@@ -1,6 +1,8 @@
 //! The history of a run: each message's events, derived from the changes on the brokers, and those of processes and faults.
 
-use std::collections::BTreeMap;
+mod touched;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use flota_core::key;
@@ -9,6 +11,8 @@ use flota_core::reply::StreamId;
 use super::Sent;
 use crate::broker::{Change, msgpack};
 use crate::draw::Mark;
+pub(super) use touched::Target;
+use touched::Touched;
 
 const CLAIMS: &str = "claims";
 
@@ -44,21 +48,16 @@ pub(super) struct Origin {
 
 struct Message {
     sent: Sent,
-    /// The processes that have the message in flight.
-    holders: Vec<u32>,
+    /// For each group that has the message in flight: the process, and the broker that it came from.
+    holders: BTreeMap<Bytes, (u32, u32)>,
+    /// The broker on which the message waits for its next delivery.
+    waits_on: Option<u32>,
     /// How often the message was stored in a partition or a channel.
     copies: u32,
-    suspicion: Suspicion,
-}
-
-/// How likely a message is to be involved in a failure.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Suspicion {
-    None,
-    /// It was retried or dead-lettered.
-    Failed,
-    /// It met a fault or a panic, was claimed, or was stored twice.
-    Disturbed,
+    /// Whether the message was stored again or claimed after the first fault began.
+    is_repeated: bool,
+    /// Whether the message was retried or dead-lettered.
+    has_failed: bool,
 }
 
 #[derive(Default)]
@@ -73,6 +72,11 @@ pub(super) struct History {
     /// The contents of each store in order of arrival, without duplicates.
     stores: BTreeMap<(Store, String), Vec<Sent>>,
     lines: Vec<Line>,
+    touched: Vec<Touched>,
+    /// The indices of the lines that [`on_interrupt`](Self::on_interrupt) keeps.
+    last_steps: BTreeSet<usize>,
+    /// The service's process that has panicked.
+    panicked: Option<u32>,
 }
 
 impl History {
@@ -110,22 +114,6 @@ impl History {
         self.stores.keys().any(|(store, _)| *store == Store::Channel)
     }
 
-    /// Marks the last message of a process that has panicked.
-    pub(super) fn suspect_last_of(&mut self, process: u32) {
-        let last = self.lines.iter().rfind(|line| line.mark.is_some_and(|(actor, _)| actor == process));
-        if let Some(message) = last.and_then(|line| line.message) {
-            self.messages[message].suspicion = Suspicion::Disturbed;
-        }
-    }
-
-    /// Marks the messages that a process has in flight when a fault hits it, or else its last one.
-    pub(super) fn suspect_messages_of(&mut self, process: u32) {
-        let held = self.messages.iter_mut().filter(|message| message.holders.contains(&process));
-        if held.map(|message| message.suspicion = Suspicion::Disturbed).count() == 0 {
-            self.suspect_last_of(process);
-        }
-    }
-
     pub(super) fn see(&mut self, origin: Origin, change: &Change) {
         let entry = |key: &Bytes, id: &StreamId| self.entries.get(&(origin.server, key.clone(), *id)).copied();
         match change {
@@ -139,6 +127,11 @@ impl History {
             // A consumer renews its messages by claiming them from itself.
             Change::Pending { key, group, id, consumer, from, .. } if from.as_ref() != Some(consumer) => {
                 let Some(message) = entry(key, id) else { return };
+                let holders = &mut self.messages[message].holders;
+                match process_of(consumer) {
+                    Some(process) => holders.insert(group.clone(), (process, origin.broker)),
+                    None => holders.remove(group),
+                };
                 let group = String::from_utf8_lossy(group);
                 let (origin, mark, verb) = match (process_of(consumer), from) {
                     (None, _) => (origin, Mark::Retried, "releases"),
@@ -149,8 +142,9 @@ impl History {
                 };
                 self.record(origin, message, mark, verb, &format!("in group {group}"));
             }
-            Change::Acked { key, id, .. } => {
+            Change::Acked { key, group, id, .. } => {
                 let Some(message) = entry(key, id) else { return };
+                self.messages[message].holders.remove(group);
                 // The script of a retry, a dead letter or a move also acknowledges the old entry.
                 if self.lines.last().is_none_or(|line| (line.at, line.message) != (origin.at, Some(message))) {
                     self.record(origin, message, Mark::Acked, "acknowledges", "");
@@ -182,6 +176,10 @@ impl History {
         let message = self.message(store, name, &sent);
         self.messages[message].copies += u32::from(origin.process.is_some());
         self.record(origin, message, Mark::Sent, "stores", &format!("in {name} on broker {broker}"));
+        if store == Store::Channel {
+            // Listeners leave no trace of their reads.
+            self.messages[message].waits_on = None;
+        }
         Some(message)
     }
 
@@ -208,9 +206,11 @@ impl History {
         if message == next {
             self.messages.push(Message {
                 sent: sent.clone(),
-                holders: Vec::new(),
+                holders: BTreeMap::new(),
+                waits_on: None,
                 copies: 0,
-                suspicion: Suspicion::None,
+                is_repeated: false,
+                has_failed: false,
             });
             self.stores.entry((store, name.to_string())).or_default().push(sent.clone());
         }
@@ -219,37 +219,14 @@ impl History {
 
     fn record(&mut self, origin: Origin, message: usize, mark: Mark, verb: &str, rest: &str) {
         let Some(process) = origin.process else { return };
-        let Message { holders, copies, suspicion, .. } = &mut self.messages[message];
-        holders.retain(|holder| *holder != process || mark == Mark::Sent);
-        holders.extend((mark == Mark::Given || verb == CLAIMS).then_some(process));
-        *suspicion = (*suspicion).max(match mark {
-            _ if verb == CLAIMS || *copies > 1 => Suspicion::Disturbed,
-            Mark::Retried | Mark::Dead => Suspicion::Failed,
-            _ => Suspicion::None,
-        });
+        let Message { waits_on, copies, is_repeated, has_failed, .. } = &mut self.messages[message];
+        *waits_on = (matches!(mark, Mark::Sent | Mark::Retried) && verb != CLAIMS).then_some(origin.broker);
+        *is_repeated |= !self.touched.is_empty() && (verb == CLAIMS || (mark == Mark::Sent && *copies > 1));
+        *has_failed |= matches!(mark, Mark::Retried | Mark::Dead);
+        self.touched.iter_mut().for_each(|touched| touched.on_event(message, process, origin.broker));
         let text = format!("{} {verb} {} {rest}", self.name(process), self.messages[message].sent.quoted());
         let (text, mark) = (text.trim_end().to_string(), Some((process, mark)));
         self.lines.push(Line { at: origin.at, text, message: Some(message), mark });
-    }
-
-    /// The events of processes and faults, and of the messages that a failure with this text most likely involves. Also
-    /// returns how many equally likely messages are left out.
-    pub(super) fn involved(&self, failure: &str) -> (Vec<&Line>, usize) {
-        const MOST: usize = 5;
-        // Later lines of an assertion hold the compared values.
-        let numbers: Vec<&str> = numbers(failure.lines().next().unwrap_or_default()).collect();
-        let score = |Message { sent, suspicion, .. }: &Message| {
-            let text = sent.text();
-            let key = String::from_utf8_lossy(sent.key().unwrap_or_default());
-            let is_named = [&*text, sent.id(), &*key].iter().any(|name| names(failure, name));
-            (is_named, *suspicion, self::numbers(&text).any(|number| numbers.contains(&number)))
-        };
-        let scores: Vec<_> = self.messages.iter().map(score).collect();
-        let best = scores.iter().max().filter(|best| **best != (false, Suspicion::None, false));
-        let mut chosen: Vec<usize> = (0..scores.len()).filter(|at| Some(&scores[*at]) == best).collect();
-        let left_out = chosen.split_off(chosen.len().min(MOST)).len();
-        let is_chosen = |message| chosen.is_empty() || chosen.contains(&message);
-        (self.lines.iter().filter(|line| line.message.is_none_or(is_chosen)).collect(), left_out)
     }
 }
 
@@ -257,16 +234,4 @@ impl History {
 fn process_of(consumer: &[u8]) -> Option<u32> {
     let incarnation = std::str::from_utf8(consumer).ok()?.rsplit('.').nth(1)?;
     u32::from_str_radix(incarnation.get(..8)?, 16).ok()
-}
-
-fn numbers(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_ascii_digit()).filter(|number| !number.is_empty())
-}
-
-/// Whether `text` contains `name` as whole words: `order 17` does not contain `order 1`.
-fn names(text: &str, name: &str) -> bool {
-    let is_whole = |(at, _): (usize, &str)| {
-        !text[..at].ends_with(char::is_alphanumeric) && !text[at + name.len()..].starts_with(char::is_alphanumeric)
-    };
-    !name.is_empty() && text.match_indices(name).any(is_whole)
 }

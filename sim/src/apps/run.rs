@@ -202,6 +202,9 @@ impl<'a> Simulation<'a> {
 
     fn kill(&mut self, process: u32, machine: bool) {
         self.processes[process as usize].kill(&mut self.world, machine);
+        if self.faults.keeps_down(process) {
+            lock(&self.shared.history).on_interrupt(process);
+        }
         // After a real crash, no destructor would have run.
         drop(take_panic());
         self.agenda.retain(|(_, action)| ![Action::Start(process), Action::Kill(process)].contains(action));
@@ -288,7 +291,7 @@ impl<'a> Simulation<'a> {
         let Some(panic) = take_panic() else { return Ok(()) };
         let name = self.current.map_or_else(|| "the simulator".to_string(), |process| self.name(process));
         if let Some(process) = self.current.filter(|process| *process != self.test()) {
-            lock(&self.shared.history).suspect_last_of(process);
+            lock(&self.shared.history).on_panic(process);
         }
         let is_socket = panic.message.contains("`enable_io`");
         let message =

@@ -4,6 +4,7 @@ use std::mem::discriminant;
 
 use super::super::chaos::{FOREVER_MS, Fault, Kind};
 use super::super::failure::{Cause, seconds};
+use super::super::history::Target;
 use super::super::lock;
 use super::{Action, End, Simulation};
 use crate::plan::{Trouble, Way};
@@ -154,9 +155,7 @@ impl Simulation<'_> {
         }
         let text = fault.describe(&if kind.hits_process() { self.name(target) } else { format!("broker {target}") });
         self.note(text.clone());
-        if kind.hits_process() {
-            lock(&self.shared.history).suspect_messages_of(target);
-        }
+        lock(&self.shared.history).on_fault(index, text.clone(), target_of(fault));
         let is_open = matches!(kind, Kind::Stop | Kind::Drain);
         let for_ms = if kind == Kind::FailOver { TWO_PRIMARIES_MS } else { for_ms };
         let recorded = self.world.record(self.trouble(kind, host), if is_open { FOREVER_MS } else { for_ms });
@@ -171,7 +170,10 @@ impl Simulation<'_> {
                 self.agenda.insert((self.world.now() + GRACE_US, Action::Kill(host)));
             }
             Kind::Stop => self.kill(host, false),
-            Kind::Pause => self.processes[host as usize].set_paused(&mut self.world, true),
+            Kind::Pause => {
+                lock(&self.shared.history).on_interrupt(host);
+                self.processes[host as usize].set_paused(&mut self.world, true);
+            }
             Kind::Partition { .. } | Kind::CrashBroker { .. } | Kind::PauseBroker => self.world.apply(recorded),
             Kind::Drain => self.world.drain(target),
             Kind::FailOver | Kind::Join => {}
@@ -232,6 +234,7 @@ impl Simulation<'_> {
             return Ok(());
         };
         self.world.record_end(recorded);
+        lock(&self.shared.history).on_fault_end(index);
         // Of overlapping faults of one kind, the last one to end restores the host.
         let is_last = !self.faults.is_active(host, |other| discriminant(&other) == discriminant(&kind));
         let text = match kind {
@@ -261,5 +264,13 @@ impl Simulation<'_> {
         };
         self.note(text);
         Ok(())
+    }
+}
+
+fn target_of(Fault { kind, target, .. }: Fault) -> Target {
+    match kind {
+        Kind::Partition { broker } => Target { process: Some(target), broker },
+        _ if kind.hits_process() => Target { process: Some(target), broker: None },
+        _ => Target { process: None, broker: Some(target) },
     }
 }

@@ -6,6 +6,7 @@ mod bugs;
 mod controls;
 mod determinism;
 mod faults;
+mod history;
 mod reports;
 mod time;
 

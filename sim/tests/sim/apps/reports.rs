@@ -178,7 +178,9 @@ fn the_history_shows_the_message_that_a_fault_has_hit() {
         Err("2 are wrong".into())
     });
     let report = assert_fails(apps, &["billing 0 claims `order 6`"]);
-    assert!(report.lines().filter(|line| line.contains("`order")).all(|line| line.contains("order 6")), "{report}");
+    let history = report.split_once("history:").unwrap().1;
+    let others: Vec<_> = history.lines().filter(|line| line.contains("`order") && !line.contains("order 6")).collect();
+    assert!(matches!(others[..], [line] if line.contains("`order 5` (its last acknowledgement before")), "{report}");
     let page = std::fs::read_to_string(report.rsplit_once("timeline: ").unwrap().1).unwrap();
     assert!(page.contains(" s skipped<"));
 }

@@ -13,6 +13,7 @@ mod audit;
 mod controls;
 #[cfg(test)]
 mod conversation;
+mod debounce;
 mod failover;
 mod identity;
 mod lend;
@@ -34,7 +35,7 @@ mod timing;
 #[cfg(any(test, fuzzing))]
 mod watched;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -111,6 +112,8 @@ pub struct Engine {
     announcer: Option<Announcer>,
     stalls: Stalls,
     diagnostics: diagnostic::Queue,
+    /// The hashes of the topics for which `debounce_without_key` was reported.
+    keyless_topics: BTreeSet<u64>,
     life: Life,
     /// Whether an input has arrived since the last flush.
     unflushed: bool,
@@ -228,6 +231,7 @@ impl Engine {
             announcer,
             stalls,
             diagnostics: diagnostic::Queue::default(),
+            keyless_topics: BTreeSet::new(),
             life: Life::Running,
             unflushed: false,
             timers,
@@ -324,6 +328,9 @@ impl Engine {
     pub fn submit(&mut self, now: Now, op: impl Into<Op>) -> Result<OpId, Rejected<Op>> {
         self.with(now, |engine, _| match op.into() {
             Op::Send(send) => {
+                if send.topic.debounce().is_some() {
+                    engine.check_debounced(&send);
+                }
                 let (producer, mut cx) = engine.lend_producer();
                 producer.submit_send(send, &mut cx)
             }

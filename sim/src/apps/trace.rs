@@ -54,10 +54,13 @@ impl Trace {
                 _ => {}
             }
         }
-        // The brokers' changes show no trace of these losses.
-        for (process, loss) in world.take_diagnostics().iter().filter(|(_, of)| of.code() == "sends_possibly_lost") {
-            history
-                .note(world.now(), format!("{} reports {}: {}", history.name(*process), loss.code(), loss.message()));
+        // The brokers' changes show no trace of these problems.
+        let is_shown = |code: &str| matches!(code, "sends_possibly_lost" | "debounce_without_key");
+        for (process, warning) in world.take_diagnostics().iter().filter(|(_, of)| is_shown(of.code())) {
+            history.note(
+                world.now(),
+                format!("{} reports {}: {}", history.name(*process), warning.code(), warning.message()),
+            );
         }
         notable
     }

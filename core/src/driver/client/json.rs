@@ -39,13 +39,23 @@ impl Message {
 }
 
 impl Topic {
-    /// Sends `value` as JSON. To add a key or headers, pass [`Message::json`] to [`send`](Self::send).
+    /// Sends `value` as JSON, without a [key](Self::send_json_with_key). To add headers, pass [`Message::json`] to
+    /// [`send`](Self::send).
     ///
     /// # Errors
     ///
     /// [`Error::Encode`] if `value` cannot be serialized; otherwise as for [`send`](Self::send).
     pub async fn send_json<T: Serialize + ?Sized>(&self, value: &T) -> Result<Stored, Error> {
         self.send(Message::json(value).map_err(encode_error)?).await
+    }
+
+    /// Sends `value` as JSON with a [key](Message::key), which ordering and [`debounce`](Self::debounce) need.
+    ///
+    /// # Errors
+    ///
+    /// As for [`send_json`](Self::send_json).
+    pub async fn send_json_with_key<T: Serialize + ?Sized>(&self, key: &str, value: &T) -> Result<Stored, Error> {
+        self.send(Message::json(value).map_err(encode_error)?.key_str(key)).await
     }
 }
 

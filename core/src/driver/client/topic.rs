@@ -176,7 +176,9 @@ impl Topic {
     /// delivered too if the key has moved to another broker, a send was repeated after a lost reply, or the message has been
     /// due for a minute without a consumer. Sends that never pause postpone the delivery for ever.
     ///
-    /// A message without a key, or with its own delay or time, is sent as usual.
+    /// A message without a key, or with its own delay or time, is sent as usual. The client reports the first one without a
+    /// key in each topic with the warning `debounce_without_key`. `send_text` and `send_json` set no key; for JSON, use
+    /// `send_json_with_key`.
     #[must_use]
     pub fn debounce(mut self, quiet: Duration) -> Self {
         self.spec = self.spec.map(|spec| spec.debounced(quiet));

@@ -4,6 +4,7 @@
 mod adopted;
 mod bugs;
 mod controls;
+mod debounce;
 mod determinism;
 mod faults;
 mod history;

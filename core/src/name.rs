@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use core::fmt;
+use core::str::FromStr;
 
 use crate::time::Wall;
 
@@ -19,6 +20,8 @@ pub fn is_name(name: &str) -> bool {
 ///
 /// By default it is a UUIDv7, which contains its creation time. [`MessageId::of`] derives a UUIDv5 from a name that the
 /// sender chooses.
+///
+/// `Display`, `FromStr` and, with the feature `serde`, every serialization format use the hyphenated 36-character text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId(pub [u8; 16]);
 
@@ -57,6 +60,40 @@ impl fmt::Debug for MessageId {
         fmt::Display::fmt(self, f)
     }
 }
+
+impl FromStr for MessageId {
+    type Err = InvalidMessageId;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::parse(text).ok_or_else(|| InvalidMessageId(text.into()))
+    }
+}
+
+#[cfg(feature = "serde")]
+impl serde::Serialize for MessageId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for MessageId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+/// The error for text that is not a [`MessageId`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InvalidMessageId(String);
+
+impl fmt::Display for InvalidMessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} is not a message id; expected a UUID with hyphens", self.0)
+    }
+}
+
+impl core::error::Error for InvalidMessageId {}
 
 /// The 64-bit FNV-1a hash. It maps a message key to a partition, and is easy to reproduce in any language.
 #[must_use]

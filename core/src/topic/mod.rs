@@ -25,7 +25,7 @@ pub use self::lease::{Fence, Scope, Token};
 use self::retention::Retention;
 pub use self::trace::{BadTraceparent, TRACEPARENT, TRACESTATE, Trace};
 use crate::key::{self, Key};
-pub use crate::name::{MessageId, fnv1a, is_name};
+pub use crate::name::{InvalidMessageId, MessageId, fnv1a, is_name};
 use crate::time::Wall;
 
 /// The error for a topic or channel name that does not match `[A-Za-z0-9._-]{1,100}`. Holds the name.

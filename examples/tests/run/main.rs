@@ -4,6 +4,7 @@
 
 mod api;
 mod apps;
+mod message_id;
 #[cfg(unix)]
 mod orders;
 mod public_paths;

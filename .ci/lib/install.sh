@@ -61,6 +61,14 @@ broadcast_programs() {
   debian_programs redis-server nats-server rabbitmq-server
 }
 
+# Debian keeps the server's programs out of PATH.
+postgres_programs() {
+  local pattern='/usr/lib/postgresql/*/bin/initdb'
+  if command -v initdb >/dev/null; then return 0; fi
+  compgen -G "$pattern" >/dev/null || debian_programs initdb=postgresql
+  PATH=$PATH:$(dirname "$(compgen -G "$pattern" | sort -V | tail -n 1)")
+}
+
 # librdkafka is compiled from its C source. libssl-dev has no program, so its package name stands in for one.
 kafka_build_programs() {
   debian_programs cc=build-essential make pkg-config

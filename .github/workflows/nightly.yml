@@ -22,7 +22,7 @@ jobs:
       matrix:
         steps:
           - tools broadcast timing stall
-          - tools image kubernetes announcer http bench readme
+          - tools image kubernetes announcer http outbox bench readme
           - features combinations costs mutants loom memory
           - fuzz
           - sweep

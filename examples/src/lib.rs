@@ -4,6 +4,7 @@
 //! its folder.
 
 pub mod propagator;
+pub mod summary;
 
 #[cfg(doctest)]
 mod pages {
@@ -32,6 +33,7 @@ mod pages {
         Operations: "../../docs/operations.md",
         Ordering: "../../docs/ordering.md",
         Priorities: "../../docs/priorities.md",
+        Recipes: "../../docs/recipes.md",
         Recurring: "../../docs/recurring.md",
         Replication: "../../docs/replication.md",
         RequestReply: "../../docs/request-reply.md",

@@ -8,6 +8,7 @@ mod message_id;
 #[cfg(unix)]
 mod orders;
 mod public_paths;
+mod summary;
 #[cfg(unix)]
 mod telemetry;
 
